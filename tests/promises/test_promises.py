@@ -637,9 +637,13 @@ def test_long_migration_of_sqlite_is_reported_and_succeeds(tmp_path, monkeypatch
     """Release 0.7.0 had no limit for it."""
     try_with_rows = store.try_with_rows
 
-    def try_slowly(file, scripts, version, rules, is_abandoned):
+    def try_slowly(file, scripts, version, rules, is_abandoned, *more):
         on_call("trial")
-        return "interrupted" if is_abandoned() else try_with_rows(file, scripts, version, rules, is_abandoned)
+        return (
+            "interrupted"
+            if is_abandoned()
+            else try_with_rows(file, scripts, version, rules, is_abandoned, *more)
+        )
 
     async def scenario(site):
         site.durations_s["trial"] = site.world.settings.migration_timeout_s + 5

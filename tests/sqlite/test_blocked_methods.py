@@ -34,7 +34,7 @@ class Mill(SqliteMachine):
 
     @command
     def other(self) -> int:
-        return self.work(False)
+        return self.work.direct(False)
 
 
 def new_client(addresses):

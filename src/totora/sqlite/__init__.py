@@ -18,6 +18,7 @@
 - `kept_rows`: keeps the unread rows of a cursor, so that no statement is running while a command changes the database.
 - `layouts`: the columns of a table, the names of its rowid, and the order of its rows.
 - `machine`: the base class of users, which gives a node the methods of `totora.stored`.
+- `methods`: classes with `@command` and `@query`, whose commands only the leader executes.
 - `migrations`: runs and tries the scripts that create and change the tables.
 - `own_tables`: the tables that totora keeps beside those of the user, so that one transaction changes both.
 - `parallel_connection`: the connection of a query that runs beside commands.

@@ -44,13 +44,16 @@ class CommandConnection(CheckedConnection):
         self._plain: dict[str, Statement] = {}
         """The statements that `_is_plain` has accepted since the last change of the schema."""
         self._follow_schema()
-        self._functions = Functions(connection, self._refuse_in_function)
+        self._functions = self._new_functions()
         self._trial_numbers = count()
         self._has_changed_schema = False
         """Whether the current command has done so."""
         self._late_refusal: str | None = None
         """Why a statement of the current command was refused after it took effect. The command fails even if it catches that."""
         self.use_rules(RULES)
+
+    def _new_functions(self) -> Functions:
+        return Functions(self._connection, self._refuse_in_function)
 
     def use_rules(self, rules: int) -> None:
         """Those of the next commands and scripts."""

@@ -34,7 +34,7 @@ _REFUSED: Final = {
 }
 """Each function, and what to do instead."""
 
-_TIME_POSITIONS: Final = {
+TIME_POSITIONS: Final = {
     "date": 0,
     "time": 0,
     "datetime": 0,
@@ -45,7 +45,7 @@ _TIME_POSITIONS: Final = {
 }
 """The date functions, and which of their arguments is the time. Modifiers follow it."""
 
-_NOW: Final = frozenset(("now", "subsec", "subsecond"))
+NOW: Final = frozenset(("now", "subsec", "subsecond"))
 _TIME_ZONES: Final = frozenset(("localtime", "utc"))
 _ANY_ARGUMENTS: Final = -1
 _DETERMINISTIC: Final = 0x800
@@ -66,7 +66,7 @@ class Functions:
         self._original = sqlite3.connect(":memory:")
         for name in _REFUSED:
             connection.create_function(name, _ANY_ARGUMENTS, partial(self._call, name))
-        for name in filter(self._exists, _TIME_POSITIONS):
+        for name in filter(self._exists, TIME_POSITIONS):
             # Indexes and generated columns accept only deterministic functions.
             connection.create_function(name, _ANY_ARGUMENTS, partial(self._call, name), deterministic=True)
         # SQLite prefers the function of an extension to a replacement, unless that has the same number of arguments.
@@ -98,22 +98,24 @@ class Functions:
         return self._original.execute(f"SELECT {name}({placeholders})", arguments).fetchone()[0]
 
 
-def refusal_of_call(name: str, arguments: Sequence[object]) -> str | None:
-    """Why a command may not call this function; None: it may."""
+def refusal_of_call(name: str, arguments: Sequence[object], *, may_draw: bool = False) -> str | None:
+    """Why a command may not call this function; None: it may. may_draw: it may use the clock and random numbers."""
+    if may_draw and name.startswith(("random", "current_")):
+        return None
     if name in _REFUSED:
         return f"{name}() differs between replicas: {_REFUSED[name]}"
-    if name not in _TIME_POSITIONS:
+    if name not in TIME_POSITIONS:
         return None
-    words = [_word_of(argument) for argument in arguments[_TIME_POSITIONS[name] :]]
+    words = [word_of(argument) for argument in arguments[TIME_POSITIONS[name] :]]
     times = words if name == "timediff" else words[:1]
-    if not times or not _NOW.isdisjoint(times):
+    if not may_draw and (not times or not NOW.isdisjoint(times)):
         return f"{name}() of the current time differs between replicas: {_PASS_TIME}"
     if not _TIME_ZONES.isdisjoint(words):
         return f"{name}() with 'localtime' or 'utc' depends on the host: use a modifier such as '+2 hours'"
     return None
 
 
-def _word_of(argument: object) -> str:
+def word_of(argument: object) -> str:
     """An argument as the date functions compare it: a blob counts as text, and text ends at a zero byte."""
     text = argument.decode("latin-1") if isinstance(argument, bytes) else str(argument)
     return text.partition("\0")[0].lower()

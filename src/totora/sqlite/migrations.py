@@ -20,6 +20,8 @@ from .scripts import Scripts
 from .sql_text import first_line_of, statements_of, tokens_of, unquoted
 from .watchdog import Watchdog
 
+NewCommands = Callable[[sqlite3.Connection, Path], CommandConnection]
+
 _ORPHANS: Final = 'SELECT "table", parent FROM pragma_foreign_key_check'
 
 
@@ -88,25 +90,25 @@ def advice_for(statement: str) -> str | None:
             return None
 
 
-def try_without_rows(scripts: Scripts) -> None:
+def try_without_rows(scripts: Scripts, new_commands: NewCommands) -> None:
     """Run all scripts on an empty database, as a new cluster would. Raises ConfigurationError and LocalFailure.
 
     So a typing mistake ends an upgrade at its first node.
     The node's own rows would not do: they may be old, and a refused node could never get newer ones.
     """
     with suppress(ConfigurationError):
-        _run_in_memory(scripts, RULES)
+        _run_in_memory(scripts, RULES, new_commands)
         return
     try:
         # A script that has run cannot be corrected, and may need the defaults of this build.
-        _run_in_memory(scripts, Rule.SQLITE_BUILDS - 1)
+        _run_in_memory(scripts, Rule.SQLITE_BUILDS - 1, new_commands)
     except ConfigurationError as error:
         raise ConfigurationError(f"on an empty database, {error}") from error.__cause__
 
 
-def _run_in_memory(scripts: Scripts, rules: int) -> None:
+def _run_in_memory(scripts: Scripts, rules: int, new_commands: NewCommands) -> None:
     connection = connect_to_memory()
-    with closing(connection), closing(CommandConnection(connection, Path(":memory:"))) as commands:
+    with closing(connection), closing(new_commands(connection, Path(":memory:"))) as commands:
         commands.use_rules(rules)
         connection.execute("BEGIN")
         OwnTables(connection).create(Position(), owner=None)
@@ -114,7 +116,12 @@ def _run_in_memory(scripts: Scripts, rules: int) -> None:
 
 
 def try_with_rows(
-    file: DatabaseFile, scripts: Scripts, version: int, rules: int, is_abandoned: Callable[[], bool]
+    file: DatabaseFile,
+    scripts: Scripts,
+    version: int,
+    rules: int,
+    is_abandoned: Callable[[], bool],
+    new_commands: NewCommands,
 ) -> str | None:
     """Run the scripts up to this version, and undo them. Returns their error. Raises LocalFailure and sqlite3.Error.
 
@@ -122,7 +129,7 @@ def try_with_rows(
     """
     with (
         closing(file.connect_writer()) as connection,
-        closing(CommandConnection(connection, file.path)) as commands,
+        closing(new_commands(connection, file.path)) as commands,
     ):
         commands.use_rules(rules)
         tables = OwnTables(connection)

@@ -6,7 +6,10 @@ import sqlite3
 from collections.abc import Sequence
 from typing import Final, NamedTuple
 
-OWN_TABLES: Final = frozenset(("totora_state", "totora_results", "totora_rowid"))
+KEY_TABLES: Final = ("totora (keys)", "totora (outcomes)", "totora (result types)")
+"""Only a class with methods has these (`methods.keys`). Unlike the others, they are in snapshots and comparisons."""
+
+OWN_TABLES: Final = frozenset(("totora_state", "totora_results", "totora_rowid", *KEY_TABLES))
 
 OWN: Final = "/* totora */ "
 """Begins each statement of totora. Otherwise the user's SQL could find it in the cache, and pass the authorizer."""

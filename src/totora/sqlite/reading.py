@@ -16,7 +16,7 @@ import msgspec
 from ..raft.machine.checksums import DERIVED
 from ..raft.wire.results import listed
 from .layouts import SEQUENCES, Layout, layout_of
-from .own_tables import OWN_TABLES, OwnTables
+from .own_tables import KEY_TABLES, OWN_TABLES, OwnTables
 from .sql_text import normalized, quoted
 from .virtual_tables import InnerTables, inner_tables_of
 
@@ -71,7 +71,12 @@ class Reader:
         self.position: Final = OwnTables(connection).position()  # The first read chooses the version.
 
     def definitions(self) -> list[Definition]:
-        return definitions_in(self._connection)
+        """With the tables for idempotency keys. They come first, whenever they were created."""
+        own = "SELECT type, name, sql FROM sqlite_master WHERE name = ?"
+        rows = [row for table in KEY_TABLES for row in self._connection.execute(own, (table,))]
+        return [Definition(kind, name, sql, False) for kind, name, sql in rows] + definitions_in(
+            self._connection
+        )
 
     def inner_tables(self) -> InnerTables:
         return inner_tables_of(self._connection)

@@ -19,7 +19,7 @@ from ..errors import ConfigurationError
 from .builds import DEFENSIVE_MODE, can_write_schema
 from .flushing import SYNC_BYTES
 from .layouts import SEQUENCES, has_sequences
-from .own_tables import OwnTables, Position
+from .own_tables import KEY_TABLES, OwnTables, Position
 from .reading import Definition, Reader
 from .sql_text import quoted
 
@@ -100,6 +100,8 @@ def build(
     is_complete = False
     for data in parts:
         match part := _DECODER.decode(data):
+            case Create(Definition(name=table)) | Rows(table) if position is None and table in KEY_TABLES:
+                pass
             case Create():
                 _create(connection, part.definition)
             case Rows() | Clear() if part.table == SEQUENCES and not has_sequences(connection):

@@ -5,6 +5,7 @@ from __future__ import annotations
 import sqlite3
 from collections.abc import Callable, Generator
 from contextlib import ExitStack, closing, contextmanager, suppress
+from pathlib import Path
 from threading import get_ident
 from typing import Final, TypeVar
 
@@ -63,14 +64,14 @@ class Store:
             opened.callback(self._flushing.close)
             self._writer = file.connect_writer()
             opened.callback(self._writer.close)
-            self._commands = CommandConnection(self._writer, file.path)
+            self._commands = self._new_commands(self._writer, file.path)
             opened.callback(self._commands.close)
             self._watchdog = Watchdog(self._writer)
             opened.callback(self._watchdog.close)
             self.own_tables: Final = OwnTables(self._writer)
             self.version = self._load().version
             if max(self.version, 1) < scripts.latest_version:
-                try_without_rows(scripts)
+                try_without_rows(scripts, self._new_commands)
             self.problem = check_file(file)
             if self.problem is not None:
                 self._shorten_wal()
@@ -82,6 +83,9 @@ class Store:
             pool.open(file)
             opened.callback(pool.close)
             self._opened = opened.pop_all()
+
+    def _new_commands(self, connection: sqlite3.Connection, path: Path) -> CommandConnection:
+        return CommandConnection(connection, path)
 
     def _load(self) -> Position:
         with self.transaction():
@@ -119,7 +123,7 @@ class Store:
     @contextmanager
     def transaction(self) -> Generator[None]:
         """Commits the changes of the commands together with the last index, or none of them."""
-        self._execute("BEGIN IMMEDIATE")
+        self._begin()
         try:
             with self._until_stop():
                 yield
@@ -127,7 +131,7 @@ class Store:
                 raise self._commands.failure
             if self._last_index is not None:
                 with stopping_at_errors(self.file.path):
-                    self.own_tables.store_index(self._last_index)
+                    self._store_index(self._last_index)
             self._execute("COMMIT")
         except BaseException:
             with suppress(LocalFailure):  # SQLite rolls back by itself after some failures.
@@ -140,6 +144,12 @@ class Store:
             self._limit_wal()
         except OSError as error:
             raise failure_of(self.file.path, error) from error
+
+    def _begin(self) -> None:
+        self._execute("BEGIN IMMEDIATE")
+
+    def _store_index(self, index: int) -> None:
+        self.own_tables.store_index(index)
 
     @contextmanager
     def _until_stop(self) -> Generator[None]:
@@ -198,7 +208,9 @@ class Store:
     def try_version(self, version: int, rules: int, is_abandoned: Callable[[], bool]) -> str | None:
         """See `try_with_rows`."""
         with stopping_at_errors(self.file.path):
-            failure = try_with_rows(self.file, self._scripts, version, rules, is_abandoned)
+            failure = try_with_rows(
+                self.file, self._scripts, version, rules, is_abandoned, self._new_commands
+            )
             if failure is not None:
                 self._shorten_wal()
         return failure

@@ -40,11 +40,12 @@ class Watchdog:
                 self._is_watching = True
             self._is_abandoned = is_abandoned
 
-    def end_query(self) -> None:
-        """SQLite forgets an interruption as soon as all cursors are closed."""
+    def end_query(self) -> bool:
+        """Returns whether it was interrupted. SQLite forgets an interruption as soon as all cursors are closed."""
         with self._lock:
             self._is_abandoned = None
-            self.has_interrupted = False
+            has_interrupted, self.has_interrupted = self.has_interrupted, False
+        return has_interrupted
 
     def close(self) -> None:
         self._closed.set()

@@ -145,3 +145,14 @@ def test_only_a_repetition_counts_as_appended() -> None:
     assert not proposals.is_appended(c.nodes[1].state, first)
     offer(c, [b"a"], first)
     assert [proposals.is_appended(c.nodes[1].state, each) for each in (first, second)] == [True, False]
+
+
+def test_records_without_pieces_end_at_the_first_refusal() -> None:
+    c = elected_cluster()
+    offer(c, [], call(1))
+    before = content(c)
+    after_gap = call(3)
+    after_gap.session, after_gap.sequence = 7, 5
+    assert offer(c, [], after_gap, call(2))[-1] == fx.Refused(("k", 2), "transfer")
+    assert content(c) == before
+    assert [kind for kind, _ in before] == [Kind.ENTRIES]

@@ -3,35 +3,23 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
-from typing import Any, Final
+from typing import Final
 
 import msgspec
 
 from ...errors import OutcomeUnknown
 from ...raft.api.plugin import CallerObjects, CallerSide
-from ...raft.api.value_decoder import ValueDecoder
 from ...raft.machine.listing import Listed
 from ...raft.machine.signature import Described
 from ...raft.methods.binding import Caller, Relay
+from ...raft.methods.results import read_result
 from ...raft.schema.matching import Mismatch
-from ...raft.schema.translation import FromStored
 from ...raft.wire.results import KeptOutcome
-from ..declaring.call_types import result_schema
-from ..declaring.idempotency import read_result
 from ..declaring.metadata import binding_of
 from ..declaring.state_guard import guard, unguard
 from ..objects import Objects
 from ..ready_made.leases import RENEWAL
 from .execution import marked
-
-
-class StoredDecoder(ValueDecoder):
-    """Decodes values in their stored form (`raft.schema.translation`)."""
-
-    def _adapted(self, kind: Any, decode: Callable[[Any], Any]) -> Callable[[Any], Any]:
-        if (translate := FromStored(result_schema(kind))).is_needed:
-            return lambda value: decode(translate(bytes(value)))
-        return decode
 
 
 class _CallerObjects:
@@ -80,9 +68,6 @@ class _CallerSide:
     def for_caller(self, machine: Described) -> CallerObjects:
         assert isinstance(machine, Objects), "only `Objects` has a signature with this plug-in"
         return _CallerObjects(machine)
-
-    def decoder(self) -> ValueDecoder:
-        return StoredDecoder()
 
 
 SIDE: Final[CallerSide] = _CallerSide()

@@ -14,13 +14,10 @@ import msgspec
 from ...errors import ConfigurationError
 from ...raft.core.rules import Rule
 from ...raft.deferred import DEFERRED
-from ...raft.schema.decoding import decoder_of
+from ...raft.methods.results import result_decoder, result_translation
 from ...raft.schema.exact import exact_test, never
-from ...raft.schema.hints import custom_types, refused
-from ...raft.schema.models import encode, is_model
+from ...raft.schema.models import encode
 from ...raft.schema.schema import Schema
-from ...raft.schema.schema_reader import unsupported
-from ...raft.schema.translation import ToStored
 from ...raft.schema.type_info import format_type, has_models
 from ..transactions.running import HERE, follows, running_here
 from ..values.unset_fields import completed, incomplete_records
@@ -76,16 +73,6 @@ def copying_result(
     return run
 
 
-def result_decoder(returns: Any, name: str) -> Callable[[bytes], Any]:
-    """Raises ConfigurationError for an invalid annotation, or one with a model that is not supported."""
-    if models := list(filter(is_model, custom_types(returns))):
-        raise ConfigurationError(f"the result of {name} {refused(models, 'which cannot be sent')}")
-    try:
-        return decoder_of(returns)
-    except TypeError as error:
-        raise unsupported(f"the result of {name}:", returns, error) from error
-
-
 def _returning_models(function: Callable[..., Any]) -> Callable[..., Any]:
     """Wrap a command so that its result is not compared with the error that earlier releases make of a model."""
 
@@ -114,10 +101,7 @@ def with_stored_result(
     function: Callable[..., Any], schema: Schema, name: str, *, changes: bool
 ) -> Callable[..., Any]:
     """Wrap a function so that it returns its result encoded, if clients of earlier versions need it translated."""
-    # Clients ignore added fields, except in closed records.
-    translate = (
-        ToStored(schema, 1) if any(record.is_closed for record in schema.records) else ToStored(schema)
-    )
+    translate = result_translation(schema)
     if not translate.is_needed:
         return function
 

@@ -13,10 +13,10 @@ from ...raft.core.version_numbers import joined
 from ...raft.machine.steps import Steps, advance, steps_of
 from ...raft.methods.messages import declaring_class, hints_of, message_of
 from ...raft.methods.method import Method
+from ...raft.methods.results import result_schema
 from ...raft.schema.interface import CallTypes
 from ...raft.schema.schema import Schema
 from ...raft.schema.schema_reader import schema_of
-from ...raft.schema.type_info import types_in
 from ..values.hints import may_change
 from ..values.unset_fields import has_added_fields, may_be_incomplete, set_added_fields
 from .call_results import copying_result, requiring_finished, with_complete_result, with_stored_result
@@ -136,15 +136,6 @@ def _with_added_fields(function: Callable[..., Any]) -> Callable[..., Any]:
         return function(replica, *values)
 
     return run
-
-
-def result_schema(returns: Any) -> Schema:
-    """The schema of a result. Its annotation need not be one that msgspec supports."""
-    try:
-        is_supported = bool(types_in(returns))
-    except NameError:
-        is_supported = False
-    return schema_of(returns, allows_custom=True) if is_supported else Schema("any")
 
 
 def _query_schema(message: type) -> Schema:

@@ -23,33 +23,27 @@ from ...errors import CommandFailed, InvalidRequest, KeyReused, OutcomeUnknown
 from ...raft.core.rules import Rule
 from ...raft.machine.local_failures import is_local
 from ...raft.machine.steps import Steps, in_steps
+from ...raft.methods.digests import FINGERPRINT_BYTES, overlap
 from ...raft.methods.method import command
+from ...raft.methods.results import EXPIRED_MAX, KEYS_MAX, OUTCOMES_BYTES_MAX, RETENTION_NS, read_result
 from ...raft.methods.wrapper import require_key
-from ...raft.schema.matching import Mismatch, Purpose, matching_of
+from ...raft.schema.matching import Mismatch
 from ...raft.wire import object_entries
 from ...raft.wire.object_entries import name_of_call
-from ...raft.wire.results import KeptOutcome, Results, encode_with_digests, listed
+from ...raft.wire.results import KeptOutcome, Results, encode_with_digests
 from ..store.changes import KeyUsed
 from ..store.containers.backlog import Backlog
 from ..transactions.running import require_moment
-from ..values.fingerprints import FINGERPRINT_BYTES
 from .metadata import group_of
 from .replicated import Replicated
 
 KEYS: Final = object_entries.KEYS
 """The name of the object. No class can have it."""
 
-KEYS_MAX: Final = 250_000
-RETENTION_NS: Final = 24 * 3_600 * 1_000_000_000
-OUTCOMES_BYTES_MAX: Final = 64 << 20
-
 FINGERPRINT_BYTES_MAX: Final = 32
 
 ID_BYTES: Final = 8
 """The size of the ID of a result type."""
-
-EXPIRED_MAX: Final = 8
-"""The number of expired keys that a new key removes."""
 
 _DECODE: Final = msgspec.msgpack.Decoder(Results).decode
 
@@ -154,7 +148,7 @@ class Keys(Replicated):
 
     def _repeated(self, key: str, fingerprint: bytes, command: Callable[[], str], rules: int) -> KeptOutcome:
         """command: returns its name, or raises ValueError."""
-        may_differ = rules >= Rule.UNORDERED_RETRIES and _overlap(self.keys[key][0], fingerprint)
+        may_differ = rules >= Rule.UNORDERED_RETRIES and overlap(self.keys[key][0], fingerprint)
         if self.keys[key][0] != fingerprint and not may_differ:
             raise KeyReused(
                 f"the idempotency key {key!r} was used with another command or other arguments: use a new key"
@@ -211,25 +205,8 @@ def full_fingerprint(key: str, fingerprint: bytes, digest: bytes, third: bytes, 
     return fingerprint + digest if has_digest else fingerprint
 
 
-def _overlap(first: bytes, retry: bytes) -> bool:
-    """Whether two calls share a fingerprint or a digest."""
-    size = FINGERPRINT_BYTES
-    known, given = ({each[at : at + size] for at in range(0, len(each), size)} for each in (first, retry))
-    return bool(known & given)
-
-
 def id_of_type(schema: bytes) -> bytes:
     return blake2b(schema, digest_size=ID_BYTES).digest()
-
-
-def read_result(values: bytes, written: bytes, read: bytes) -> bytes:
-    """Convert the `Results.values` of one call between two encoded schemas. An empty one is unknown. Raises Mismatch."""
-    if not written or not read or written == read:
-        return values
-    matching = matching_of(written, read, Purpose.RESULT)
-    if matching.missing and matching.extra:  # It may be a rename, so the default would be a wrong value.
-        raise Mismatch(matching.missing[0])
-    return listed([matching(values[1:])])
 
 
 class _Once(msgspec.Struct, array_like=True, tag=f"{KEYS}.once"):

@@ -12,6 +12,7 @@ from typing import Any, Final, cast
 import msgspec
 
 from ...errors import ConfigurationError, VersionTooNew
+from ...raft.methods.results import result_decoder
 from ...raft.schema.depth import DEPTH_MAX, is_too_deep
 from ...raft.schema.exact import exact_test, never
 from ...raft.schema.fitting import Unfit, unreadable_additions
@@ -23,7 +24,6 @@ from ..transactions.lost_changes import FIRST_QUERIES, check_query
 from ..transactions.running import HERE, running_here
 from ..transactions.transaction import APPLIED, Transaction
 from ..values.hints import may_change
-from .call_results import result_decoder
 from .finished import require_finished_call
 from .replicated import Replicated
 from .tables.results import encode_with_tables

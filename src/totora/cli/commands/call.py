@@ -5,6 +5,7 @@ from __future__ import annotations
 import sys
 from collections.abc import Callable
 from difflib import get_close_matches
+from functools import partial
 from inspect import Parameter, Signature
 from typing import Any, Final
 
@@ -13,6 +14,8 @@ import click
 from ...errors import CommandFailed, QueryFailed, RaftError, describe_error
 from ...raft.api.plugin import together
 from ...raft.client.client import Client
+from ...raft.methods.messages import hints_of
+from ...raft.methods.method import Method, methods_of
 from ...raft.schema.json_values import JsonForm
 from ...raft.service.machine import ServiceMachine
 from .. import extensions
@@ -30,7 +33,7 @@ totora call --objects bank:service Ledger.transfer ann bob cents=500
 totora call --objects bank:service Ledger.open '{"owner": "ann"}'
 totora call --objects stock:service apply '{"type": "Add", "sku": "pear"}'
 
-A state machine has the methods apply and query, without an OBJECT.
+A state machine needs no OBJECT. It has its marked methods, or apply and query.
 Each argument is JSON as in totora export, by position or as NAME=JSON. Plain text needs no quotes.
 If the method raises an error, the exit code is 1."""
 
@@ -49,6 +52,13 @@ def call(options: ClusterOptions, method: str, words: tuple[str, ...], name: str
         whole = together(objects, None)
         client = new_client(options, objects=whole)
         known = extensions.callees(objects, whole)
+    elif machine.signature.has_methods:
+        client = new_client(options, machine=machine.instance)
+        known = {
+            each.name: partial(_callee_of, machine.instance, each)
+            for each in methods_of(type(machine.instance))
+        }
+        method = method.removeprefix(f"{machine.name}.")
     elif key is not None:
         raise Unusable(
             f"the option --key is only for replicated objects, and {machine.name} is a state machine"
@@ -81,6 +91,13 @@ def call(options: ClusterOptions, method: str, words: tuple[str, ...], name: str
 
     result = run(asking, "at once", use_uvloop=False)
     sys.stdout.buffer.write(f"{to_json(_form_of(callee.returns).shown(result))}\n".encode())
+
+
+def _callee_of(machine: object, method: Method[..., Any]) -> Callee:
+    hints = hints_of(type(machine), method)
+    returns = hints.pop("return", Any)
+    send = getattr(machine, method.name)
+    return Callee(send, send.__signature__, hints, returns)
 
 
 def _callees_of(machine: ServiceMachine, client: Client[Any]) -> dict[str, Callable[[], Callee]]:

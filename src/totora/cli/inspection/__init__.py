@@ -9,6 +9,7 @@
 - `names`: checks the names that the user selects.
 - `objects_log`: the extension of `totora log` for replicated objects: it decodes their calls and effects.
 - `pairing`: finds the effects that belong to each call of a log.
+- `statements`: the statements and the outcome of a call of a SQLite method.
 - `typed_calls`: decodes the arguments of calls with the types of the user's objects.
 - `values`: turns values into JSON for people.
 """

@@ -6,7 +6,7 @@ from typing import Any, Final
 
 import msgspec
 
-from ...raft.wire.object_entries import KEYS, RECORDS, TIMERS, name_of_call
+from ...raft.wire.object_entries import RECORDS, TIMERS, KeyedCall, name_of_call
 from ..support.text import escape, to_json
 from .values import WantedKey, decode_untyped
 
@@ -43,18 +43,12 @@ class Call(msgspec.Struct, omit_defaults=True):
         return any(map(wanted.matches, arguments)) or (self.key is not None and wanted.matches(self.key))
 
 
-class _Keyed(msgspec.Struct, array_like=True, tag=f"{KEYS}.once"):
-    key: str
-    fingerprint: bytes
-    call: bytes
-
-
 class _Fired(msgspec.Struct, array_like=True, tag=f"{TIMERS}.fire"):
     id: int
     name: str
 
 
-_DECODE_WRAPPER: Final = msgspec.msgpack.Decoder(_Keyed | _Fired).decode
+_DECODE_WRAPPER: Final = msgspec.msgpack.Decoder(KeyedCall | _Fired).decode
 
 
 class CallReader:

@@ -31,6 +31,8 @@ def effect_text(effect: Effect) -> str:
 
 
 _TEXTS: Final = {
+    "sql": "{sql} {value}",
+    "failed sql": "violated a constraint: {sql} {value}",
     "write": "{place} = {value}",
     "delete": "deleted {place}",
     "clear": "cleared {place}",

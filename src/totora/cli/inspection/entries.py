@@ -15,6 +15,7 @@ from ..support.text import count, escape, is_colorful, to_json
 from .calls import Call, CallReader
 from .effect_text import Effect, effect_text, outcome_text
 from .names import is_selected, require_known
+from .statements import record_in
 from .values import WantedKey, decode_untyped
 
 EFFECTS_SHOWN_MAX: Final = 20
@@ -96,15 +97,18 @@ class EntryPrinter:
 
     def print_encoded(self, index: LogIndex, term: Term, data: bytes) -> None:
         """Print an entry in MessagePack, if it is selected. Raises Failed if the options need calls, and the log has none."""
+        record = record_in(data)
+        if record is not None:
+            data = record.call
         call = self._calls.read(data)
-        if call is None and self.needs_calls and not self._has_read_call:
+        if call is None and record is None and self.needs_calls and not self._has_read_call:
             raise Failed(
                 "this log has no calls of objects: leave out --objects, --object, --command and --key"
             )
         self._has_read_call = True
         if call is not None and self._has_objects:
             self._objects[call.object] = self._names[call.object, call.command] = None
-        effects = None if self._decoder is None else self._decoder.effects_of(index)
+        effects: CallEffects | None = record if self._decoder is None else self._decoder.effects_of(index)
         if not self._is_selected(call, effects):
             return
         if self._as_json:
@@ -115,7 +119,7 @@ class EntryPrinter:
                 entry["outcome"] = effects.outcome(call)
                 entry["effects"] = list(effects.changes())
             line = to_json(entry)
-        elif call is not None and (self._has_objects or call.key is not None):
+        elif call is not None and (self._has_objects or record is not None or call.key is not None):
             line = self._line(index, term, str(call))
         else:
             value = _without_type(data)

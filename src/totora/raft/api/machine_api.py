@@ -28,6 +28,7 @@ from ...ports import Clock
 from ..core.version_numbers import includes, joined, library_version
 from ..machine.lines import warn_at_users_line
 from ..machine.signature import Described, Signature
+from ..methods.machines import calls_of
 from ..methods.wrapper import require_key
 from ..schema.copies import copied
 from ..schema.depth import CALL_DEPTH_MAX, TOO_DEEP, is_too_deep
@@ -39,6 +40,7 @@ from ..session.requests import LINEARIZABLE, Leased, Result, Stale, level_of
 from ..wire.client import QUERY_BYTES_MAX, VersionAnswer
 from ..wire.entries import AnyEntries, EntryCodec
 from ..wire.exceptions import decode_typed
+from ..wire.recorded import RecordedCalls
 from ..wire.results import KeptOutcome, RecordedFailure, TypedResult, decode_results
 from .backend import RENEWAL_RESULT_NS, Deliver, ResultQueue
 from .callers import Callers
@@ -48,7 +50,7 @@ from .local_queries import LocalQueries
 from .log_api import LogApi
 from .pending import CallFuture
 from .plugin import CallerObjects, caller_side
-from .value_decoder import ValueDecoder
+from .value_decoder import StoredDecoder, ValueDecoder
 
 if TYPE_CHECKING:
     # Of the checkers' own, for defaults, which `typing` has from 3.13 on: `Node[str]` is a node of any machine, or of none.
@@ -71,6 +73,7 @@ class MachineApi(LogApi[T], Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
 
     entry_type: None: the type of the commands of the state machine. signature: None: there is no state machine. objects: the
         replicated objects that it consists of. any_entries: without a type, accept entries of any type, and append none.
+    machine: the state machine. If it has methods, their calls are sent from here.
     """
 
     def __init__(
@@ -80,6 +83,7 @@ class MachineApi(LogApi[T], Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
         settings: Settings | None,
         objects: Described | None = None,
         *,
+        machine: object = None,
         any_entries: bool = False,
     ) -> None:
         entries: Any
@@ -91,18 +95,20 @@ class MachineApi(LogApi[T], Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
         if signature is not None and signature.declared is not None:
             signature.declared.warn_of_unusable(has_entry_type=entry_type is not None)
         self._signature = signature
-        self._has_objects = signature is not None and signature.has_objects
-        self._unwraps_errors = self._has_objects
+        self._has_calls = signature is not None and signature.has_calls
+        self._unwraps_errors = self._has_calls
         side = None if signature is None or signature.plugin is None else caller_side(signature.plugin)
         self._renewal: Final = None if side is None else side.renewal
-        self._objects: Final = None if side is None or objects is None else side.for_caller(objects)
+        self._objects: Final[CallerObjects | None] = (
+            calls_of(machine) if side is None or objects is None else side.for_caller(objects)
+        )
         self._has_begun = False
         if self._objects is not None:
             self._bind_objects(self._objects, is_starting=False)
         self._queries: EntryCodec[Any] | None = None
         """Encodes queries; None: the backend takes them as they are."""
         self._check_of: Final[Callable[[type], Callable[[Any], bytes] | None]] = cache(_check_of)
-        self._decoder: Final = ValueDecoder() if side is None else side.decoder()
+        self._decoder: Final = StoredDecoder() if self._has_calls else ValueDecoder()
         self._results: ResultQueue | None = None
         """None: results are decoded at once, because this is a client, or has no replicated objects."""
         self._calls: Callers[T] | None = None
@@ -208,7 +214,7 @@ class MachineApi(LogApi[T], Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
 
     def _check_depth(self, call: object, encoded: bytes) -> None:
         """Raises InvalidRequest if this is a call of a replicated object, and is nested too deeply."""
-        if self._has_objects and is_too_deep(encoded, CALL_DEPTH_MAX):
+        if self._has_calls and is_too_deep(encoded, CALL_DEPTH_MAX):
             raise InvalidRequest(f"an argument of {type(call).__name__} {TOO_DEEP}")
 
     def _check_query(self, query: object, encoded: bytes) -> None:
@@ -320,7 +326,7 @@ class MachineApi(LogApi[T], Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
     def _encode_with_key(self, command: T, call: bytes, key: str) -> bytes:
         if self._signature is None or self._signature.with_key is None:
             raise ConfigurationError(
-                "idempotency keys are for replicated objects, not for other state machines"
+                "idempotency keys are for replicated objects and SQLite methods, not for other state machines"
             )
         require_key(key)
         return self._encode(self._signature.with_key(key, command, call))
@@ -328,6 +334,8 @@ class MachineApi(LogApi[T], Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
     def _inner_outcome(self, command: object, outcome: object, index: int = 0) -> object:
         """The outcome of the call inside a call with an idempotency key. index: that of its entry; 0: unknown."""
         assert self._signature is not None, "it was asked for with a machine's command"
+        if self._signature.has_methods:  # Its record has the outcome itself.
+            return outcome
         if type(outcome) is msgspec.Raw:
             outcome = self._decoded(outcome, KeptOutcome)
         if not isinstance(outcome, KeptOutcome):
@@ -392,7 +400,7 @@ class MachineApi(LogApi[T], Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
                 raise EntryTooLarge(error.size_bytes, QUERY_BYTES_MAX, "a query with a beginning") from None
             if len(encoded) > CALL_DEPTH_MAX:
                 self._check_query(query, encoded)
-        elif not self._has_objects:
+        elif not self._has_calls:
             message = self._local_queries.fixed(query)
         elif (check := self._check_of(type(query))) is not None:
             self._check_depth(query, check(query))  # A node does not send it, but refuses the same arguments.
@@ -518,21 +526,22 @@ def _unwrapped(outcome: object) -> object:
 
 def codec_of(entry_type: Any, signature: Signature | None, *, is_client: bool = False) -> EntryCodec[Any]:
     """entry_type: None: the type of the commands of the state machine. Raises ConfigurationError."""
-    if signature is not None and signature.has_objects and entry_type not in (None, signature.command):
+    if signature is not None and signature.has_calls and entry_type not in (None, signature.command):
         raise ConfigurationError("the objects determine the entry type: leave entry_type= out")
     kind = _commands_of(signature) if entry_type is None else entry_type
     if signature is None:
         return EntryCodec(kind, warn=warn_at_users_line)
-    codec: EntryCodec[Any] = EntryCodec(
+    new_codec: type[EntryCodec[Any]] = RecordedCalls if signature.has_methods else EntryCodec
+    codec = new_codec(
         kind,
         signature.since,
         signature.version,
         removed=signature.removed,
         sent_since=signature.sent_since,
-        are_calls=signature.has_objects,
-        is_partial=is_client and signature.has_objects,
+        are_calls=signature.has_calls,
+        is_partial=is_client and signature.has_calls,
         name="the machine's command type" if entry_type is None else "entry_type",
-        warn=None if signature.has_objects else warn_at_users_line,
+        warn=None if signature.has_calls else warn_at_users_line,
     )
     removed = {kind.__name__: version for kind, version in signature.removed.items()}
     commands = {

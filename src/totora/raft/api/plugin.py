@@ -14,7 +14,6 @@ from ..machine.plugin import Plugin
 from ..machine.signature import Described, Signature
 from ..methods.binding import Caller, Relay
 from ..wire.results import KeptOutcome
-from .value_decoder import ValueDecoder
 
 
 class CallerObjects(Protocol):
@@ -54,10 +53,6 @@ class CallerSide(Protocol):
 
     def for_caller(self, machine: Described) -> CallerObjects:
         """The objects in a result of `combine`."""
-        ...
-
-    def decoder(self) -> ValueDecoder:
-        """A new decoder for their results."""
         ...
 
 

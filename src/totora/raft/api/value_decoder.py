@@ -7,7 +7,9 @@ from typing import Any, get_args, get_origin
 
 import msgspec
 
+from ..methods.results import result_schema
 from ..schema.decoding import reader_of
+from ..schema.translation import FromStored
 from ..wire.results import listed
 
 
@@ -40,4 +42,13 @@ class ValueDecoder:
 
     def _adapted(self, kind: Any, decode: Callable[[Any], Any]) -> Callable[[Any], Any]:
         """A subclass can convert the values before they are decoded."""
+        return decode
+
+
+class StoredDecoder(ValueDecoder):
+    """Decodes values in their stored form (`raft.schema.translation`)."""
+
+    def _adapted(self, kind: Any, decode: Callable[[Any], Any]) -> Callable[[Any], Any]:
+        if (translate := FromStored(result_schema(kind))).is_needed:
+            return lambda value: decode(translate(bytes(value)))
         return decode

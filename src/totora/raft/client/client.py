@@ -65,6 +65,7 @@ class Client(MachineApi[T, ResultT_co, QueryT_contra, AnswerT_co]):
     nodes: the addresses of all members, by ID, or as text: `1=host:port,2=...`.
     entry_type: the same as on the members. Not needed if the state machine annotates it, and for administration.
     machine: the class of the state machine of the members. It does not run here; it defines the types of commands and results.
+        For a `SqliteMachine` with methods, pass an object, and call its methods.
     objects: all or some of the replicated objects of the members, to call their methods. The state is on
         the members: reading it here gives a RuntimeWarning.
     tls: a client context, see `totora.tls_contexts`. The certificates of the members are for `node-<id>`.
@@ -84,6 +85,7 @@ class Client(MachineApi[T, ResultT_co, QueryT_contra, AnswerT_co]):
             StateMachine[T, ResultT_co, QueryT_contra, AnswerT_co]
             | StoredMachine[T, ResultT_co, QueryT_contra, AnswerT_co]
         ]
+        | StoredMachine[T, ResultT_co, QueryT_contra, AnswerT_co]
         | None = None,
         objects: Iterable[Listed] | Described | None = None,
         tls: ssl.SSLContext | None = None,
@@ -94,13 +96,13 @@ class Client(MachineApi[T, ResultT_co, QueryT_contra, AnswerT_co]):
         whole = together(objects, machine)
         described: object = machine if whole is None else whole
         signature = None if described is None else signature_of(described)
-        super().__init__(entry_type, signature, settings, whole, any_entries=True)
+        super().__init__(entry_type, signature, settings, whole, machine=machine, any_entries=True)
         if signature is not None:
             self._queries = EntryCodec(
                 signature.query,
-                are_calls=signature.has_objects,
+                are_calls=signature.has_calls,
                 name="the machine's query type",
-                warn=None if signature.has_objects else warn_at_users_line,
+                warn=None if signature.has_calls else warn_at_users_line,
             )
         self._nodes = checked_nodes(nodes)
         if ports is None:

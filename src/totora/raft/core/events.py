@@ -252,7 +252,7 @@ class UpgradeBegun(msgspec.Struct):
 class UpgradeEnded(msgspec.Struct):
     """The end of that preparation. With the defaults it is cancelled.
 
-    has_succeeded: append the prepared entry. note: append an entry with this content instead, which records a failure.
+    has_succeeded: append the prepared entry. note: its content, or else that of an entry which records a failure.
     """
 
     has_succeeded: bool = False

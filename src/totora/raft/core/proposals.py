@@ -46,11 +46,13 @@ def effects_proposed(state: State, event: EffectsProposed) -> None:
         rest.reverse()
         while rest:
             if (batch := _append_proposal(state, leader, rest.pop(), has_effects=True)) is None:
-                batches.append(append_piece(state, leader, b""))  # The remaining effects are void.
+                if event.pieces or event.after:  # Otherwise each entry contains its own effects.
+                    batches.append(append_piece(state, leader, b""))  # The remaining effects are void.
                 break
             batches.append(batch)
         rest.reverse()
-        replicate(state, leader, tuple(batches))
+        if batches:
+            replicate(state, leader, tuple(batches))
     for proposal in rest:
         state.emit(Refused(proposal.key, "transfer" if isinstance(leader, Leader) else "not_leader"))
 

@@ -53,6 +53,7 @@ def _end(state: State, leader: Leader, batch: Batch, event: UpgradeEnded) -> Non
     is_next = batch.first_index == state.log.last_index + 1
     has_pieces = leader.upgrade_index > batch.first_index
     if event.has_succeeded and is_next and _is_possible(state, leader, batch):
+        batch = batch.with_payloads([event.note]) if event.note else batch
         append(state, leader, batch)
         replicate(state, leader, (batch,))
     elif awaits_first_version(state):  # There is no previous version to serve.

@@ -45,6 +45,7 @@ class Signature(msgspec.Struct, frozen=True):
     interface: the calls of the replicated objects.
     is_stored: it keeps its own data on disk (`stored.StoredMachine`).
     declared: the annotations from which the types were read; None: the machine provides its own signature.
+    methods_side: the `NodeSide` of a `SqliteMachine` with methods, as `module:name`.
     """
 
     command: Any
@@ -70,6 +71,17 @@ class Signature(msgspec.Struct, frozen=True):
     interface: Interface | None = None
     is_stored: bool = False
     declared: MachineAnnotations | None = None
+    methods_side: str | None = None
+
+    @property
+    def has_methods(self) -> bool:
+        """Whether it is one machine with methods, whose log has records in place of its calls."""
+        return self.methods_side is not None
+
+    @property
+    def has_calls(self) -> bool:
+        """Whether its commands and queries are calls of methods, whose errors reach the callers unchanged."""
+        return self.has_objects or self.has_methods
 
     @property
     def has_objects(self) -> bool:
@@ -87,9 +99,12 @@ class Described(Protocol):
 
 def signature_of(machine: object) -> Signature:
     """The signature of a state machine or its class, from the annotations of `apply` and `query`."""
+    kind = machine if isinstance(machine, type) else type(machine)
+    methods: Described | None = getattr(kind, "__totora_methods__", None)
+    if methods is not None:
+        return methods.signature
     if isinstance(machine, Described) and not isinstance(machine, type):
         return machine.signature
-    kind = machine if isinstance(machine, type) else type(machine)
     index = index_parameter(machine) if callable(getattr(kind, "applied_index", None)) else None
     declared = MachineAnnotations(
         kind.__name__, *_annotated(kind, "apply", without=index), *_annotated(kind, "query")

@@ -131,6 +131,7 @@ class StoredRuntime(MachineRuntime):
     """A stored machine has a thread for all its work, and an engine that the members compare."""
 
     auditor_kind = StoredAuditor
+    stored_applier_kind: type[StoredApplier] = StoredApplier
 
     def __init__(self, local: LocalStored, around: Surroundings, node: NodeContext, links: NodeLinks) -> None:
         super().__init__(local, around, node, links)
@@ -144,7 +145,7 @@ class StoredRuntime(MachineRuntime):
         node = self._node
         self._engines = EngineCheck(node, local.data.engine, local.data.scripts)
         self._failures = FailureRecorder(node, local.stored_state)
-        self._applier = StoredApplier(local, around, node.settings, self._passed, self._admit)
+        self._applier = self.stored_applier_kind(local, around, node.settings, self._passed, self._admit)
         self._long_calls = StoredLongCalls(node, local, self._applier.progress, around.on_slow)
         return Context(node, self._applier, StoredSaver(node, self._applier, local))
 

@@ -118,11 +118,11 @@ class Node(MachineApi[T, ResultT_co, QueryT_contra, AnswerT_co]):
         described: object = machine if whole is None else whole
         signature = None if described is None else signature_of(described)
         settings = with_execute_on(settings, execute_on)
-        if signature is not None and signature.plugin is not None:
-            node_side(signature.plugin).check(described, whole, settings)
+        if signature is not None and (side := node_side(signature)) is not None:
+            side.check(described, whole, settings)
         elif signature is not None and not signature.is_stored:
             require_runnable_hooks(described)
-        super().__init__(entry_type, signature, settings, whole)
+        super().__init__(entry_type, signature, settings, whole, machine=machine)
         self._id = id
         self.is_encrypted: Final = tls is not None
         """Whether the traffic between nodes is encrypted."""

@@ -1,4 +1,4 @@
-"""Chooses the parts of a node for its kind of state machine. Those for replicated objects come from a `NodeSide`."""
+"""Chooses the parts of a node for its kind of state machine. Those for objects and methods come from a `NodeSide`."""
 
 from __future__ import annotations
 
@@ -8,7 +8,6 @@ from typing import Any, Protocol
 
 from ...config import Settings
 from ...errors import ConfigurationError
-from ..machine.plugin import Plugin
 from ..machine.signature import Signature, index_parameter
 from ..state.apply.local_machine import LocalMachine
 from ..state.apply.progress import Surroundings
@@ -40,9 +39,10 @@ class NodeSide(Protocol):
         ...
 
 
-def node_side(plugin: Plugin) -> NodeSide:
-    """Load this side of a plug-in. A client never needs it."""
-    side: NodeSide = resolve_name(plugin.node)
+def node_side(signature: Signature) -> NodeSide | None:
+    """Load that of a state machine; None: the library runs it alone. A client never needs it."""
+    name = signature.methods_side if signature.plugin is None else signature.plugin.node
+    side: NodeSide | None = None if name is None else resolve_name(name)
     return side
 
 
@@ -51,8 +51,8 @@ def local_machine_of(
 ) -> LocalMachine:
     """The implementation for this kind of state machine. Raises ConfigurationError."""
     kind = LocalMachine
-    if signature.plugin is not None:
-        kind = node_side(signature.plugin).local_kind
+    if (side := node_side(signature)) is not None:
+        kind = side.local_kind
     elif signature.is_stored:
         kind = LocalStored
     elif (index := _required_index(machine)) is not None:
@@ -73,8 +73,8 @@ def runtime_of(
     local: LocalMachine, around: Surroundings, node: NodeContext, links: NodeLinks
 ) -> MachineRuntime:
     """The runtime that belongs to this implementation of `LocalMachine`."""
-    if local.signature.plugin is not None:
-        return node_side(local.signature.plugin).runtime_kind(local, around, node, links)
+    if (side := node_side(local.signature)) is not None:
+        return side.runtime_kind(local, around, node, links)
     if isinstance(local, LocalStored):
         return StoredRuntime(local, around, node, links)
     return MachineRuntime(local, around, node, links)

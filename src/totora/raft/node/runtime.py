@@ -248,6 +248,7 @@ class Runtime:
             conversion_versions=conversion_versions,
             migrates_alone=migrates_alone,
             compares_replicas=local is not None,
+            records_calls=local is not None and local.signature.has_methods,
         )
 
     def _yields_to_release(self) -> bool:

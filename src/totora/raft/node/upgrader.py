@@ -481,6 +481,8 @@ class Upgrader(Observer):
             return False
         before = log.last_index
         failure, entry = (None, b"") if error is None else self._describe(error)
+        if error is None and self._replica is not None:
+            entry = self._replica.context.local.note_of_trial()
         self._engine.upgrade(UpgradeEnded(has_succeeded=error is None, note=entry))
         has_risen = (
             includes(log.summary.machine_version, batch.machine_version) and log.summary.rules == batch.rules

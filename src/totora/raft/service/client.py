@@ -40,7 +40,7 @@ class ServiceClient(Client[Any]):
         super().__init__(
             config.nodes or {},
             objects=objects,
-            machine=None if machine is None else machine.given,
+            machine=None if machine is None else machine.for_client,
             entry_type=None if machine is None else machine.entry_type,
             tls=None if files is None else tls_contexts(*files)[1],
             insecure_plaintext=bool(config.insecure_plaintext),

@@ -35,6 +35,11 @@ class ServiceMachine:
         """The machine for the only node of this process."""
         return self._create() if self._is_class else self.given
 
+    @property
+    def for_client(self) -> Any:
+        """Methods are called on an object. Otherwise a client needs only the class."""
+        return self.instance if self.signature.has_methods else self.given
+
     def for_trial(self) -> Any:
         """A machine for one of several temporary nodes, which run one after another. Raises ConfigurationError."""
         self.require_temporary_files()

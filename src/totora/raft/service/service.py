@@ -29,7 +29,8 @@ from ..api.plugin import caller_side
 from ..api.portal import Portal
 from ..core.version_numbers import program_of
 from ..machine.listing import Listed, plugin_of
-from ..machine.signature import Described
+from ..machine.signature import Described, signature_of
+from ..methods.machines import calls_of
 from ..session.requests import Leased, Stale
 from ..system.clock import awake_ns
 from ..system.contexts import background_context
@@ -88,6 +89,7 @@ class Service(Generic[CommandT, ResultT, QueryT, AnswerT]):
 
     objects: those of the cluster, or some of them.
     machine: instead of objects, a new state machine, for `apply` and `query`. Or its class, which only nodes then call.
+        The methods of a `SqliteMachine` are called on the object, which is also `service.machine`.
     entry_type: the type of the machine's commands, if its `apply` has no annotation.
     leader_task: a function, with or without `async`, that `totora run` calls with a `Leading` whenever its node leads.
     nodes: the members, as for `Client`. Default: TOTORA_NODES.
@@ -143,7 +145,11 @@ class Service(Generic[CommandT, ResultT, QueryT, AnswerT]):
             )
         if plugin is not None and (machine is not None or entry_type is not None):
             raise ConfigurationError("a service with objects takes neither machine= nor entry_type=")
-        if machine is not None and self.settings.execute_on == "leader":
+        if (
+            machine is not None
+            and self.settings.execute_on == "leader"
+            and not signature_of(machine).has_methods
+        ):
             raise ConfigurationError(
                 'execute_on="leader" is only for transactional classes: every node executes the commands of a '
                 "state machine, so they must be deterministic"
@@ -273,6 +279,8 @@ class Service(Generic[CommandT, ResultT, QueryT, AnswerT]):
     def _attach(self) -> None:
         if self._replicas is not None:
             self._replicas.attach(self._portal, self.settings.request_timeout_s, self._now_ns)
+        elif (calls := calls_of(self._required_machine().for_client)) is not None:
+            calls.binding.portal = self._portal
 
     def _use_beside(self, node: Node[Any], config: ClusterConfig) -> None:
         """Let other threads of a node's process make calls. config: that of the node, which its options may have changed."""

@@ -87,6 +87,7 @@ class Engine:
         conversion_versions: tuple[int, ...] = (),
         migrates_alone: bool = False,
         compares_replicas: bool = False,
+        records_calls: bool = False,
     ) -> None:
         self.raft = Raft(
             id,
@@ -121,7 +122,7 @@ class Engine:
         new_session = partial(
             Proposals, random, self._next_request_id, settings.batch_limit_bytes, retransmit_ns=retransmit_ns
         )
-        self.proposals = new_session(has_calls=migrates_alone)
+        self.proposals = new_session(has_calls=migrates_alone or records_calls)
         self.renewals = new_session(are_renewals=True)
         """A session keeps its order, so renewals of leases have their own. They must not wait for commands."""
         self.timers = new_session()

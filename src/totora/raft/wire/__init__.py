@@ -10,6 +10,7 @@
 - `json_datagrams`: encoding of messages as JSON datagrams.
 - `object_entries`: what a reader of any log needs to recognise the entries of replicated objects.
 - `presence`: the messages by which new nodes discover each other.
+- `recorded`: the entry that a leader appends in place of a call of a SQLite method.
 - `results`: encodes the results of a state machine.
 - `source_lines`: the source lines of a remote traceback.
 - `texts`: makes the texts of errors encodable.

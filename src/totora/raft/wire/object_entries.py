@@ -18,6 +18,14 @@ FIRST_PIECE: Final = 1
 """The flag in the first byte of an entry that begins a list of effects."""
 
 
+class KeyedCall(msgspec.Struct, array_like=True, frozen=True, tag=f"{KEYS}.once"):
+    """A call with an idempotency key."""
+
+    key: str
+    fingerprint: bytes
+    call: bytes
+
+
 class _Tagged(msgspec.Struct, array_like=True):
     tag: str
 

@@ -45,7 +45,14 @@ def adopted(file: Path, machine: SqliteMachine, on_progress: OnProgress) -> Gene
                 source.execute("BEGIN")  # All steps read the same version.
                 on_progress("checking the file", 0)
                 _require_intact(file, source)
-                _fill(source, target, scripts, report, on_progress)
+                _fill(
+                    source,
+                    target,
+                    scripts,
+                    report,
+                    on_progress,
+                    may_draw=machine.__totora_methods__ is not None,
+                )
         except sqlite3.Error as error:
             remedy = (
                 ": set TMPDIR to a directory with more room" if code_of(error) == sqlite3.SQLITE_FULL else ""
@@ -92,8 +99,10 @@ def _fill(
     scripts: Scripts,
     report: Report,
     on_progress: OnProgress,
+    *,
+    may_draw: bool,
 ) -> None:
-    trial = try_tables(scripts, report)
+    trial = try_tables(scripts, report, may_draw=may_draw)
     definitions = trial.definitions
     tables = [each for each in definitions if each.kind == "table"]
     # The checks continue after a statement has failed, so it must be undone. The copy need not survive a crash.

@@ -14,13 +14,16 @@ _CALLS_WITHOUT_PARENTHESES: Final = ("current_date", "current_time", "current_ti
 
 
 def later_failures(
-    connection: sqlite3.Connection, definitions: Sequence[Definition], failed: Set[str]
+    connection: sqlite3.Connection, definitions: Sequence[Definition], failed: Set[str], *, may_draw: bool
 ) -> Iterator[str]:
-    """A sentence for each. connection: has these definitions. failed: see `is_consequence`."""
+    """A sentence for each. connection: has these definitions. failed: see `is_consequence`.
+
+    may_draw: commands may use the clock and random numbers.
+    """
     virtual_tables = {each.name.lower() for each in definitions if each.is_virtual}
     for each in definitions:
         tokens = list(tokens_of(each.sql))
-        reasons = list(_refused_calls(tokens))
+        reasons = list(_refused_calls(tokens, may_draw=may_draw))
         reasons += [
             f"{error}: remove that from its definition and its triggers"
             for error in _compile_errors(connection, each)
@@ -39,12 +42,12 @@ def is_consequence(error: str, failed: Set[str]) -> bool:
     return error.lower().removeprefix("no such table: main.") in failed
 
 
-def _refused_calls(tokens: list[str]) -> Iterator[str]:
+def _refused_calls(tokens: list[str], *, may_draw: bool) -> Iterator[str]:
     for position, name in enumerate(tokens):
         if name in _CALLS_WITHOUT_PARENTHESES:
-            refusal = refusal_of_call(name, ())
+            refusal = refusal_of_call(name, (), may_draw=may_draw)
         elif tokens[position + 1 : position + 2] == ["("] and not _is_table(tokens, position):
-            refusal = refusal_of_call(name, _arguments(tokens, position + 2))
+            refusal = refusal_of_call(name, _arguments(tokens, position + 2), may_draw=may_draw)
         else:
             continue
         if refusal is not None:

@@ -38,7 +38,7 @@ def explicit_definitions(connection: sqlite3.Connection) -> list[Definition]:
     return [each for each in definitions if each.sql not in implicit]
 
 
-def try_tables(scripts: Scripts, report: Report) -> Trial:
+def try_tables(scripts: Scripts, report: Report, *, may_draw: bool) -> Trial:
     """Run `tables` as a node would, but continue after each refusal."""
     ((_, script),) = scripts.between(0, 1)
     try:
@@ -62,7 +62,7 @@ def try_tables(scripts: Scripts, report: Report) -> Trial:
                 for reason in refusals.reasons_for(statement, error):
                     report.problems.append(f"{place}: {advice_for(statement) or _with_remedy(reason)}")
         definitions = explicit_definitions(connection)
-        report.warnings += later_failures(connection, definitions, refusals.failed)
+        report.warnings += later_failures(connection, definitions, refusals.failed, may_draw=may_draw)
     if any(next(tokens_of(each), "") in ("insert", "replace") for each in statements):
         report.warnings.append("`tables` inserts rows, but the cluster gets only those of the file")
     return Trial(definitions, refusals.failed)

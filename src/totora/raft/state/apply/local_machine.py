@@ -162,6 +162,10 @@ class LocalMachine:
         yield from ()
         return False
 
+    def note_of_trial(self) -> bytes:
+        """What every node needs to repeat the migrations that this one has just tried. The entry of the version gets it."""
+        return b""
+
     def current_migration(self) -> str | None:
         return None
 

@@ -92,6 +92,8 @@ class StoredData:
     scripts_file: records those that have run; None: there are no scripts, or there is no data directory.
     """
 
+    command_kind: Kind = "stored command"
+
     def __init__(self, machine: Any) -> None:
         self._machine = machine
         self._transaction = self._new_transaction if isinstance(machine, stored.Transacting) else nullcontext
@@ -257,7 +259,7 @@ class StoredData:
                 if isinstance(command, RaftError):
                     outcome: object = command
                 else:
-                    self.running = "stored command", command
+                    self.running = self.command_kind, command
                     result = apply(command, index)
                     outcome = evaluated("apply", result) if type(result) in DEFERRED else result
                     self._succeeded_index = index

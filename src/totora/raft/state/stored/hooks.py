@@ -28,6 +28,8 @@ HOOKS: Final = {
 """The methods of `totora.stored` that the node finds by their names, and their parameters."""
 
 OF_SQLITE: Final = (
+    "__totora__",
+    "__totora_target__",
     "__totora_scripts__",
     "__totora_use_rules__",
     "__totora_try_version__",

@@ -23,7 +23,7 @@ class LocalStored(LocalMachine):
 
     def _set_up(self) -> tuple[MachineTime, MachineState]:
         require_usable(self.machine)
-        self.data = StoredData(self.machine)
+        self.data = self._new_data()
         scripts = self.data.scripts
         if scripts:  # A version does not come into force while the members declare it differently.
             self.declarations = Declarations.of(Fact(version, (each,)) for version, each in scripts.items())
@@ -33,6 +33,9 @@ class LocalStored(LocalMachine):
             self.machine, self.data, self.codec, self.signature, time, self.program
         )
         return time, self.stored_state
+
+    def _new_data(self) -> StoredData:
+        return StoredData(self.machine)
 
     @property
     def migration_versions(self) -> tuple[int, ...]:

@@ -43,7 +43,7 @@ class StoredLongCalls:
     def next_index(self) -> LogIndex:
         """The commands of a transaction count as applied only at its end, so the running one may be far ahead."""
         running = self._data.running
-        if running is not None and running[0] == "stored command":
+        if running is not None and running[0] == self._data.command_kind:
             return self._data.current_index
         return self._progress.applied_index + 1
 
@@ -52,15 +52,16 @@ class StoredLongCalls:
         if (call := self._call) is None:
             return None
         do_entries_wait = self._progress.applied_index < self._raft.commit_index
-        # During a trial, commands wait before they become entries.
-        return call.problem if do_entries_wait or call.activity.kind == "stored trial" else None
+        # During these, commands wait before they become entries.
+        is_ahead = call.activity.kind in ("stored trial", "command at the leader")
+        return call.problem if do_entries_wait or is_ahead else None
 
     def tick(self) -> None:
         running, call, now_ns = self._data.running, self._call, self._clock.awake_ns()
         if call is not None and call.running is running:
             self._review(call)
             return
-        if call is not None and call.checks and call.activity.kind in ("stored command", "stored query"):
+        if call is not None and call.checks and call.activity.kind not in ("stored hook", "stored trial"):
             self._on_slow(call.activity.name, now_ns - call.seen_ns)
         self._call = None
         if running is not None:
@@ -76,7 +77,9 @@ class StoredLongCalls:
     def _activity(self, kind: Kind, subject: object) -> Activity:
         if kind == "stored query":
             return Activity(kind, type(subject).__name__, self._progress.applied_index)
+        if kind == "command at the leader":
+            return Activity(kind, str(subject), self.next_index())
         if kind == "stored trial":
             return Activity(kind, f"a trial of the migrations to version {subject}", self.next_index())
-        name = self._local.name_of_command(subject) if kind == "stored command" else f"{subject}()"
+        name = self._local.name_of_command(subject) if kind == self._data.command_kind else f"{subject}()"
         return Activity(kind, name, self.next_index())

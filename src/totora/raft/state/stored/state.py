@@ -52,6 +52,7 @@ class StoredState(MachineState):
     ) -> None:
         super().__init__(machine, codec, signature, time, program)
         self._data: Final = data
+        self._has_methods: Final = signature.has_methods
         self.is_canonical = data.is_comparable
         self.thread: MachineThread
         self._saved_index: LogIndex = 0
@@ -86,7 +87,10 @@ class StoredState(MachineState):
         time = next(parts_of(pieces), None)
         if time is None:  # It is of a log without a state machine, which the restore reports.
             return True
-        _, saved_index = split_time(time)
+        saved_time, saved_index = split_time(time)
+        # Such a migration needs the entry of its version, which the node would not pass again.
+        if self._has_methods and self.thread.call(self._data.applied_version) < _version_in(saved_time):
+            return True
         # The index 0 says nothing about the data. A state that was in memory has it too, and so has a part of a restore.
         return self.is_empty or self._data.opened_index < (saved_index or 0)
 
@@ -191,6 +195,12 @@ class StoredState(MachineState):
         if (stored_version := self._data.applied_version()) > max(version, 1):
             raise SnapshotFailed(f"the stored data is newer: it has version {stored_version}")
         return stored_index
+
+
+def _version_in(saved_time: bytes) -> int:
+    time = MachineTime(None)
+    time.restore(saved_time)
+    return program_of(time.version)
 
 
 def _batch_at(store: LogStore, index: LogIndex) -> Batch:

@@ -28,6 +28,7 @@ Kind = Literal[
     "result",
     "value",
     "stored command",
+    "stored record",
     "stored query",
     "stored hook",
     "stored trial",
@@ -63,6 +64,7 @@ _REMEDIES: Final[dict[Kind, str]] = {
     "corrected code",
     "stored command": "Other calls wait meanwhile. If the command never ends, stop all nodes, if necessary with two "
     "signals, and start them with --skip-entry {index}, or Settings(skip_entries=({index},))",
+    "stored record": "Commands wait at this node meanwhile. It repeats statements that the leader has completed",
     "stored query": "Other calls wait at this node meanwhile. If that is not intended, let the query read less",
     "stored trial": "Calls wait meanwhile, and nothing has changed yet. To give up, stop this node, and start it with the "
     "former release",

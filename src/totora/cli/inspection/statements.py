@@ -1,0 +1,47 @@
+"""The statements and the outcome of a call of a SQLite method, as JSON."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Any, Final
+
+import msgspec
+
+from ...raft.wire.recorded import Recorded, decode_recorded, with_texts
+from ...raft.wire.source_lines import without_marks
+from .calls import Call
+from .effect_text import Effect
+from .values import decode_untyped
+
+
+class ShownRecord:
+    """The `CallEffects` of such a call."""
+
+    def __init__(self, entry: Recorded) -> None:
+        self._entry: Final = entry
+        self.call: Final = entry.call
+
+    def outcome(self, call: Call | None) -> dict[str, Any]:
+        entry = self._entry
+        if entry.is_repeated:
+            return {"repeated": True}
+        if entry.raised is not None:
+            return {
+                "error": entry.raised.kind.rpartition(":")[2],
+                "message": entry.raised.text,
+                "traceback": without_marks(entry.raised.frames),
+            }
+        return {"result": decode_untyped(entry.result)}
+
+    def changes(self) -> Iterator[Effect]:
+        for sql, step in with_texts(self._entry.steps):
+            kind = "failed sql" if step.rowcount is None else "sql"
+            yield {"kind": kind, "sql": sql, "value": decode_untyped(msgspec.msgpack.encode(step.parameters))}
+
+
+def record_in(data: bytes) -> ShownRecord | None:
+    """None: it is another kind of entry."""
+    try:
+        return ShownRecord(decode_recorded(data)) if data else None
+    except (ValueError, RecursionError):
+        return None

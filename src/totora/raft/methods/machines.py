@@ -1,0 +1,55 @@
+"""What nodes, clients and the simulator need of a state machine that has methods in place of `apply`."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from contextvars import ContextVar
+from typing import Any, Final, NoReturn
+
+from ...errors import ConfigurationError
+from .binding import Binding, Caller, Relay
+
+EXECUTING: Final[ContextVar[Any]] = ContextVar("totora_executing", default=None)
+"""The machine whose method runs here. No other node repeats that code."""
+
+
+class MachineCalls:
+    """The `__totora__` of such a machine, and its `CallerObjects`. kinds: returns `Binding.kinds`."""
+
+    def __init__(self, name: str, kinds: Callable[[], dict[str, Callable[..., Any]]]) -> None:
+        self.name = name
+        self.binding = Binding()
+        self._kinds: Final = kinds
+
+    def bind(self, caller: Caller, in_use: Callable[[], bool]) -> None:
+        if self.binding.is_in_use and self.binding.caller is not caller:
+            raise ConfigurationError(f"another node or client uses this {self.name}: give each its own")
+        self.attach(caller, in_use, None)
+
+    def attach(self, caller: Caller, in_use: Callable[[], bool], portal: Callable[[], Relay] | None) -> None:
+        self.binding.kinds = self._kinds()
+        self.binding.portal = portal
+        self.binding.in_use = in_use
+        self.binding.caller = caller
+
+    def share_portal(self, portal: Relay) -> None:
+        if self.binding.portal is None:
+            self.binding.portal = lambda: portal
+
+    def begin(self) -> None:
+        """The object has no state to reset."""
+
+    def guard_state(self, report: Callable[[str], None]) -> None:
+        """Its database refuses each use outside of a method."""
+
+    def unguard_state(self) -> None:
+        """See `guard_state`."""
+
+    def kept_result(self, command: str, outcome: object) -> NoReturn:
+        raise AssertionError("the leader converts a kept result")
+
+
+def calls_of(machine: object) -> MachineCalls | None:
+    """None: it is a class, or has no methods."""
+    found = getattr(machine, "__totora__", None)
+    return found if isinstance(found, MachineCalls) else None

@@ -1,0 +1,13 @@
+"""A `SqliteMachine` with `@command` and `@query`, whose commands only the leader executes (docs/design/sqlite-methods.md).
+
+- `calling`: what is special about the calls of these methods.
+- `data`: executes a group of calls in the machine's thread, and makes an entry of each.
+- `declared`: the types of the calls and results of a class.
+- `draws`: the clock and the random numbers of SQL.
+- `keys`: the outcomes of the calls with an idempotency key.
+- `proposer`: decides when the leader executes calls, and whether it may append their records.
+- `recording`: records the writing statements of a command, and repeats them.
+- `runtime`: connects these parts to a node.
+- `scratch`: the database of `.direct` in a unit test.
+- `store`: keeps the leader's transaction open until the log has decided about it.
+"""

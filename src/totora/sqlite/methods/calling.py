@@ -1,0 +1,71 @@
+"""What is special about the calls of SQLite methods. `raft.methods.call.Calling` describes the methods."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping, Sequence, Sized
+from functools import partial
+from typing import Any, NoReturn, TypeVar
+
+from ...errors import ConfigurationError
+from ...raft.methods.binding import Caller
+from ...raft.methods.call import Call, MethodOwner
+from ...raft.methods.machines import EXECUTING
+from ..database import Database
+
+R = TypeVar("R")
+
+
+class MachineCalling:
+    executions: Sized = (EXECUTING,)  # Never empty, because only `is_nested` can tell.
+    watchers: Sized = ()
+
+    def check_arguments(self, args: Sequence[object], kwargs: Mapping[str, object]) -> None:
+        """There are no `watchers`."""
+
+    def is_nested(self, call: Call[..., Any]) -> bool:
+        return EXECUTING.get() is not None
+
+    def refuse_nested(self, call: Call[..., Any]) -> None:
+        if self.is_nested(call):
+            raise ConfigurationError(
+                f"{call.__qualname__} is called within a command or a query, which cannot send a request to the "
+                f"cluster: call {call.__name__}.direct(...) there"
+            )
+
+    def ignore(self, call: Call[..., Any], args: Sequence[object], kwargs: Mapping[str, object]) -> NoReturn:
+        raise AssertionError("each nested call is refused")
+
+    def caller_of(self, owner: MethodOwner) -> Caller:
+        own = owner.__totora__
+        if own.binding.portal is not None:
+            own.binding.portal()
+        if own.binding.caller is None:
+            raise ConfigurationError(
+                f"this {own.name} is not attached to a node or client: pass the object as machine= to your Service, "
+                "Node or Client; a unit test without a cluster uses .direct()"
+            )
+        return own.binding.caller
+
+    def prepare_direct(
+        self, call: Call[..., R], args: Sequence[object], kwargs: Mapping[str, object]
+    ) -> Callable[[], R]:
+        owner, method, name = call._owner, call._method, call.__qualname__
+        if call._options:
+            raise ConfigurationError(f"{name}.direct sends no request, so it has no options: remove using()")
+        # A method may use the global object of its service, while a test executes a copy of that.
+        if type(running := EXECUTING.get()) is type(owner):
+            body = partial(method.function, running, *args, **kwargs)
+            return partial(_atomically, running.db, body) if method.changes else body
+        binding = owner.__totora__.binding
+        if running is not None or binding.caller is not None or binding.portal is not None:
+            raise ConfigurationError(
+                f"{name}.direct is for the other methods of its class, and for an object without a cluster: "
+                "await the call, or use .wait()"
+            )
+        body = partial(method.function, owner, *args, **kwargs)
+        return partial(owner.__totora_scratch__.run, owner, body, changes=method.changes)
+
+
+def _atomically(database: Database, body: Callable[[], R]) -> R:
+    with database:
+        return body()

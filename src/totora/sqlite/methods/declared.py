@@ -1,0 +1,157 @@
+"""`Declared`: the types of the calls and results of a class with methods."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Container
+from functools import cached_property, reduce
+from operator import or_
+from typing import Any, Final, TypeVar
+
+import msgspec
+
+from ...errors import ConfigurationError
+from ...raft.deferred import DEFERRED, evaluated
+from ...raft.machine.signature import Signature
+from ...raft.methods.digests import Digests, hashed
+from ...raft.methods.machines import EXECUTING
+from ...raft.methods.messages import hints_of, message_of
+from ...raft.methods.method import Method, methods_of
+from ...raft.methods.parameters import function_signature, require_parameters, require_runnable
+from ...raft.methods.results import result_decoder, result_schema, result_translation
+from ...raft.schema.depth import TOO_DEEP, is_too_deep
+from ...raft.schema.models import encode
+from ...raft.schema.schema_reader import schema_of
+from ...raft.schema.type_info import format_type
+from ...raft.wire.exceptions import ANY_EXCEPTION
+from ...raft.wire.object_entries import KeyedCall
+
+T = TypeVar("T")
+
+_SIMPLE: Final = (bool, int, float, str, bytes, type(None))
+"""Such a result need not fit such an annotation, as with objects. SQLite returns 1 for true, for example."""
+
+
+def executing(machine: object, function: Callable[[], T]) -> T:
+    token = EXECUTING.set(machine)
+    try:
+        return function()
+    finally:
+        EXECUTING.reset(token)
+
+
+class MethodType:
+    """One command or query. message: the struct type of its calls. Raises ConfigurationError."""
+
+    def __init__(self, kind: type, method: Method[..., Any]) -> None:
+        self.method: Final = method
+        self.name: Final = f"{kind.__name__}.{method.name}"
+        hints = hints_of(kind, method)
+        self.message: Any = message_of(kind, method, self.name, hints)
+        if not method.changes:  # Queries have no marks, and a node must not drop an argument that it lacks.
+            self.message = msgspec.defstruct(self.name, (), bases=(self.message,), forbid_unknown_fields=True)
+        self.returns: Final = hints.get("return", Any)
+        self._decode: Final = result_decoder(self.returns, self.name)
+        schema = result_schema(self.returns)
+        self.result_type: Final = b"" if schema.kind == "any" else msgspec.msgpack.encode(schema)
+        self._translate: Final = result_translation(schema)
+        _, *parameters = function_signature(method.function).parameters.values()
+        self._positional: Final = [each.name for each in parameters if each.kind != each.KEYWORD_ONLY]
+
+    @cached_property
+    def digests(self) -> Digests:
+        return Digests(schema_of(self.message), may_grow=True)
+
+    def run(self, machine: object, call: Any) -> bytes:
+        """Returns the encoded result. Raises the errors of the method, and ConfigurationError for an unusable result."""
+        named = msgspec.structs.asdict(call)
+        positional = [named.pop(name) for name in self._positional]
+        return executing(machine, lambda: self._encoded(self.method.function(machine, *positional, **named)))
+
+    def _encoded(self, result: object) -> bytes:
+        if type(result) in DEFERRED:
+            result = evaluated(self.name, result)
+        try:
+            encoded = encode(result)
+            if type(result) in _SIMPLE and self.returns in _SIMPLE:
+                return encoded
+            if is_too_deep(encoded):
+                raise ValueError(f"it {TOO_DEEP}")
+            self._decode(encoded)
+            return self._translate(encoded) if self._translate.is_needed else encoded
+        except Exception as error:  # The `__post_init__` of a user's type may raise anything.
+            raise ConfigurationError(
+                f"{self.name} had no effect, because its result cannot be sent as {format_type(self.returns)}: {error}"
+            ) from error
+
+
+class Declared:
+    """Annotations are read at their first use, because they may name later classes. Raises ConfigurationError.
+
+    reserved: the names that no method may have. version: that of the last migration.
+    """
+
+    def __init__(self, kind: type, reserved: Container[str], version: int) -> None:
+        self._kind: Final = kind
+        self._version: Final = version
+        for name in ("apply", "query"):
+            if hasattr(kind, name):
+                raise ConfigurationError(
+                    f"{kind.__name__} has marked methods and {name}(): a class has either @command and @query, "
+                    "or apply() and query()"
+                )
+        for method in methods_of(kind):
+            name = f"{kind.__name__}.{method.name}"
+            if method.name in reserved:
+                raise ConfigurationError(
+                    f"{name} would replace a part of SqliteMachine: give it another name"
+                )
+            require_runnable(name, method.function, changes=method.changes, is_own=True)
+            require_parameters(name, method.function)
+
+    @cached_property
+    def by_message(self) -> dict[type, MethodType]:
+        types = (MethodType(self._kind, method) for method in methods_of(self._kind))
+        return {each.message: each for each in types}
+
+    def kinds(self) -> dict[str, Callable[..., Any]]:
+        return {each.method.name: message for message, each in self.by_message.items()}
+
+    def answer(self, machine: object, query: object) -> msgspec.Raw:
+        found = self.by_message.get(type(query))
+        if found is None or found.method.changes:
+            raise ConfigurationError(
+                f"{self._kind.__name__} has methods: call one of them instead of query()"
+            )
+        return msgspec.Raw(found.run(machine, query))
+
+    @cached_property
+    def signature(self) -> Signature:
+        """It has no `classes` and `result_types`, because no replay depends on the user's code."""
+        commands = {message: each.method for message, each in self.by_message.items() if each.method.changes}
+        queries: list[Any] = [message for message in self.by_message if message not in commands]
+        command: Any = reduce(or_, commands, KeyedCall)
+        versions = [
+            *schema_of(command, "the command").versions,
+            *(each.version for each in commands.values()),
+        ]
+        return Signature(
+            command,
+            reduce(or_, queries) if queries else None,
+            self._result_of,
+            self._result_of,
+            frozenset((ANY_EXCEPTION, self._kind.__module__.partition(".")[0])),
+            version=max(self._version, *versions),
+            since={message: each.since for message, each in commands.items() if each.since > 1},
+            removed={message: each.removed for message, each in commands.items() if each.removed},
+            with_key=self._with_key,
+            is_stored=True,
+            methods_side="totora.sqlite.methods.runtime:NODE_SIDE",
+        )
+
+    def _result_of(self, call: object) -> Any:
+        found = self.by_message.get(type(call))
+        return Any if found is None else found.returns
+
+    def _with_key(self, key: str, command: object, call: bytes) -> KeyedCall:
+        forms = self.by_message[type(command)].digests.canonical(command)
+        return KeyedCall(str.__str__(key), b"".join(map(hashed, dict.fromkeys(forms))), call)

@@ -1,0 +1,91 @@
+"""`KeyTables`: the outcomes of the calls with an idempotency key. Only records change them, so all replicas have the same."""
+
+from __future__ import annotations
+
+from typing import Final, NamedTuple
+
+import msgspec
+
+from ...errors import KeyReused, OutcomeUnknown
+from ...raft.methods.digests import overlap
+from ...raft.methods.results import EXPIRED_MAX, KEYS_MAX, OUTCOMES_BYTES_MAX, RETENTION_NS, read_result
+from ...raft.schema.matching import Mismatch
+from ...raft.wire.exceptions import Raised
+from ...raft.wire.object_entries import KeyedCall
+from ...raft.wire.recorded import NewKey
+from ...raft.wire.results import listed
+from ..own_tables import KEY_TABLES, OwnTables
+from ..sql_text import quoted
+
+_KEYS, _OUTCOMES, _TYPES = map(quoted, KEY_TABLES)
+
+# `start` and `stop` count the bytes of all outcomes so far, so the limit of their size needs no sum.
+_DEFINITIONS: Final = (
+    f"{_KEYS} (number INTEGER PRIMARY KEY, key UNIQUE, fingerprint, age_ns, start, stop)",
+    f"{_OUTCOMES} (start INTEGER PRIMARY KEY, type, data)",
+    f"{_TYPES} (type INTEGER PRIMARY KEY, schema UNIQUE)",
+)
+
+
+class Outcome(NamedTuple):
+    result: bytes
+    raised: Raised | None
+
+
+class KeyTables:
+    """Creates its tables if they are missing. Raises sqlite3.Error."""
+
+    def __init__(self, tables: OwnTables) -> None:
+        self._execute: Final = tables.execute
+        for definition in _DEFINITIONS:
+            self._execute(f"CREATE TABLE IF NOT EXISTS {definition}")
+
+    def find(self, call: KeyedCall, result_type: bytes) -> Outcome | KeyReused | OutcomeUnknown | None:
+        """The outcome for a retry, in the form of this type. None: the key is new."""
+        tables = f"{_KEYS} LEFT JOIN {_OUTCOMES} USING (start) LEFT JOIN {_TYPES} USING (type)"
+        row = self._execute(
+            f"SELECT fingerprint, data, schema FROM {tables} WHERE key = ?", (call.key,)
+        ).fetchone()
+        if row is None:
+            return None
+        fingerprint, data, schema = row
+        if not overlap(fingerprint, call.fingerprint):
+            return KeyReused(
+                f"the idempotency key {call.key!r} was used with another command or other arguments: use a new key"
+            )
+        executed = f"the call with the key {call.key!r} was executed"
+        if data is None:
+            return OutcomeUnknown(f"{executed}, but its outcome is no longer kept")
+        outcome = msgspec.msgpack.decode(data, type=Outcome)
+        if outcome.raised is not None:
+            return outcome
+        try:
+            return Outcome(read_result(listed([outcome.result]), schema, result_type)[1:], None)
+        except Mismatch as mismatch:
+            return OutcomeUnknown(f"{executed}, but the type of its result has changed since: {mismatch}")
+
+    def new(self, call: KeyedCall, result_type: bytes, age_ns: int) -> NewKey:
+        row = self._execute(f"SELECT type FROM {_TYPES} WHERE schema = ?", (result_type,)).fetchone()
+        return NewKey(call.key, call.fingerprint, age_ns, result_type if row is None else row[0])
+
+    def add(self, new: NewKey, outcome: Outcome) -> None:
+        type_number: object = new.result_type
+        if isinstance(new.result_type, bytes):
+            type_number = self._execute(
+                f"INSERT INTO {_TYPES} (schema) VALUES (?)", (new.result_type,)
+            ).lastrowid
+        last = self._execute(f"SELECT number + 1, stop FROM {_KEYS} ORDER BY number DESC LIMIT 1").fetchone()
+        number, start = last or (1, 0)
+        data = msgspec.msgpack.encode(outcome)
+        stop = start + len(data)
+        row = number, new.key, new.fingerprint, new.age_ns, start, stop
+        self._execute(f"INSERT INTO {_KEYS} VALUES (?, ?, ?, ?, ?, ?)", row)
+        self._execute(f"INSERT INTO {_OUTCOMES} VALUES (?, ?, ?)", (start, type_number, data))
+        self._execute(
+            f"DELETE FROM {_KEYS} WHERE number < (SELECT min(number) FROM {_KEYS}) + ? AND (number <= ? OR age_ns <= ?)",
+            (EXPIRED_MAX, number - KEYS_MAX, new.age_ns - RETENTION_NS),
+        )
+        self._execute(
+            f"DELETE FROM {_OUTCOMES} WHERE start < max(?, (SELECT start FROM {_KEYS} ORDER BY number LIMIT 1))",
+            (stop - OUTCOMES_BYTES_MAX,),
+        )

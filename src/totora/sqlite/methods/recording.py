@@ -1,0 +1,285 @@
+"""`RecordingConnection`: records the writing statements of a command at the leader, and repeats them on any node.
+
+Only the leader checks SQL. A record has no statement that was refused, so repeating it needs no check, and a check of a later
+release cannot refuse it.
+"""
+
+from __future__ import annotations
+
+import sqlite3
+import weakref
+from collections.abc import Callable, Sequence, Set
+from functools import lru_cache
+from pathlib import Path
+from typing import Any, Final, NoReturn, TypeVar
+
+import msgspec
+
+from ...class_names import encoded_as
+from ...raft.state.stored.failures import UnrepeatableRecord
+from ...raft.wire.recorded import Stamp, Step, with_texts
+from ..authorizer import COMMAND_SAVEPOINT
+from ..commands import CommandConnection
+from ..failures import code_of, is_local_to_command
+from ..hidden_tables import schema_of
+from ..own_tables import OWN, OwnTables
+from ..sql_text import CHECKED_CHARACTERS_MAX, CHECKED_STATEMENTS_MAX, Statement, statement_of, tokens_of
+from ..watchdog import Watchdog
+from .draws import Draws, timeless_functions
+
+T = TypeVar("T")
+
+_PLAIN: Final = frozenset((int, float, str, bytes, type(None)))
+_ENCODE: Final = msgspec.msgpack.Encoder().encode
+_LAST_ROWID: Final = f"{OWN}SELECT last_insert_rowid()"
+_TOO_LONG: Final = "did not end within command_timeout_s"
+
+
+@encoded_as("totora.sqlite.methods.recording:TransactionLost")
+class TransactionLost(BaseException):
+    """SQLite cannot undo this command alone. The text says what the command did. `except Exception` lets it pass."""
+
+
+@encoded_as("totora.sqlite.methods.recording:NoRoom")
+class NoRoom(BaseException):
+    """A record has exceeded its limit. The argument is its size so far."""
+
+
+class _Record:
+    def __init__(self, limit_bytes: int) -> None:
+        self.steps: Final[list[Step]] = []
+        self._numbers: Final[dict[str | int, int]] = {}
+        self._size_bytes = 0
+        self._limit_bytes: Final = limit_bytes
+
+    def add(self, step: Step) -> None:
+        if step.sql in self._numbers:
+            step.sql = self._numbers[step.sql]
+        else:
+            self._numbers[step.sql] = len(self._numbers)
+        self.steps.append(step)
+        self._size_bytes += len(_ENCODE(step))
+
+    def require_room(self) -> None:
+        if self._size_bytes > self._limit_bytes:
+            raise NoRoom(self._size_bytes)
+
+
+class RecordingConnection(CommandConnection):
+    """Outside of `record`, it executes scripts. stamp: see `use_stamp`."""
+
+    def __init__(self, connection: sqlite3.Connection, path: Path, stamp: Stamp | None = None) -> None:
+        super().__init__(connection, path)
+        self._watchdog: Final = Watchdog(connection)
+        self._record: _Record | None = None
+        self._loss: str | None = None
+        """The text for TransactionLost, until `rolled_back`."""
+        self.use_stamp(stamp)
+
+    def _new_functions(self) -> Draws:
+        self._draws = Draws(self._connection, self._refuse_in_function)
+        return self._draws
+
+    def close(self) -> None:
+        self._watchdog.close()
+        super().close()
+
+    def use_stamp(self, stamp: Stamp | None) -> None:
+        """That of the next scripts. None: they cannot use the clock or random numbers."""
+        self._stamp = stamp
+        self._statement_count = 0
+
+    def rolled_back(self) -> None:
+        """The whole transaction was undone."""
+        self._loss = None
+        self._rowids.begin_counting()
+        with self._own_statements():
+            self._follow_schema()
+
+    # -- at the leader
+
+    def record(
+        self, method: Callable[[], T], is_over: Callable[[], bool], limit_bytes: int
+    ) -> tuple[T, list[Step]]:
+        """Call this within `call`. Another thread calls `is_over`. Raises TransactionLost, NoRoom and the method's errors."""
+        self._watchdog.begin_query(is_over)
+        record = self._record = _Record(limit_bytes)
+        try:
+            return method(), record.steps
+        finally:
+            self._record = None
+            if self._watchdog.end_query():
+                self._loss = _TOO_LONG
+            self._require_transaction()
+
+    def execute(self, sql: str, parameters: Any) -> sqlite3.Cursor:
+        self._require_transaction()
+        statement = statement_of(sql)
+        if self._record is None:
+            self._begin_in_script(statement, sql)
+        elif _may_write(statement):
+            return self._write(self._record, statement, sql, self._plain_parameters(sql, parameters))
+        else:
+            self._draws.begin()
+        return super().execute(sql, parameters)
+
+    def _begin_in_script(self, statement: Statement, sql: str) -> None:
+        if self._stamp is None:
+            self._draws.may_draw = False
+            return
+        self._statement_count += 1
+        seed = self._stamp.seed + self._statement_count.to_bytes(8)
+        self._draws.begin(self._stamp.now_ms, seed, self._timeless_in(statement, sql))
+
+    def _write(self, record: _Record, statement: Statement, sql: str, parameters: Any) -> sqlite3.Cursor:
+        record.require_room()
+        self._finish_statements()  # They must not use the random numbers of this one.
+        draws, last_rowid = self._draws, self._last_rowid()
+        draws.begin(timeless=self._timeless_in(statement, sql))
+        try:
+            cursor = super().execute(sql, parameters)
+            if cursor.description is not None:
+                self._finish_returning(cursor)
+        except Exception as error:
+            self._require_transaction()
+            if code_of(error) == sqlite3.SQLITE_CONSTRAINT:
+                record.add(Step(sql, parameters, last_rowid, None, draws.now_ms, draws.seed))
+            elif self.failure is None and self._late_refusal is None:  # Otherwise the command must fail.
+                self._return_to(record)
+            raise
+        record.add(Step(sql, parameters, last_rowid, cursor.rowcount, draws.now_ms, draws.seed))
+        return cursor
+
+    def _finish_returning(self, cursor: sqlite3.Cursor) -> None:
+        self._finish_statements()
+        kept = self._cursors[weakref.ref(cursor)]
+        if kept is not None and kept.error is not None:
+            raise kept.error
+
+    def _return_to(self, record: _Record) -> None:
+        """Remove whatever a failed statement has left. It is not recorded, because another SQLite may accept it."""
+        with self._own_statements():
+            self._execute_own(f"{OWN}ROLLBACK TO {COMMAND_SAVEPOINT}")
+        self.rolled_back()
+        try:
+            self.repeat(record.steps, sqlite3.sqlite_version)
+        except Exception as error:
+            self._loss = f"could not continue after a failed statement ({error})"
+            self._require_transaction()
+
+    def _plain_parameters(self, sql: str, parameters: Any) -> list[Any] | dict[str, Any]:
+        names = _remembered_names(sql) if len(sql) <= CHECKED_CHARACTERS_MAX else _parameter_names(sql)
+        if isinstance(parameters, dict):
+            used = (key for key in parameters if isinstance(key, str) and key.lower() in names)
+            return {str.__str__(key): self._plain_value(parameters[key]) for key in used}
+        # A member with Python 3.14 could not repeat names with a sequence.
+        if names or not isinstance(parameters, Sequence):
+            raise sqlite3.ProgrammingError(
+                "pass a dict for named parameters, and a sequence for question marks"
+            )
+        return list(map(self._plain_value, parameters))
+
+    def _plain_value(self, value: object) -> object:
+        return value if type(value) in _PLAIN else self._draws.adapted(value)
+
+    def _timeless_in(self, statement: Statement, sql: str) -> Set[str]:
+        if statement.first_word in ("create", "alter"):
+            return self._timeless | timeless_functions([sql])
+        return self._timeless
+
+    def _require_transaction(self) -> None:
+        if self._loss is not None or self._watchdog.has_interrupted:
+            raise TransactionLost(self._loss or _TOO_LONG)
+
+    # -- on any node
+
+    def repeat(self, steps: Sequence[Step], engine: str) -> None:
+        """engine: the leader's version of SQLite. Raises UnrepeatableRecord and LocalFailure."""
+        self._draws.is_checked = False
+        try:
+            with self._own_statements():
+                for sql, step in with_texts(steps):
+                    if (difference := self._repeat_step(sql, step)) is not None:
+                        raise UnrepeatableRecord(
+                            f"{sql!r:.200} {_describe(step.rowcount)} at the leader, with SQLite {engine}, but "
+                            f"{difference} here, with SQLite {sqlite3.sqlite_version}"
+                        )
+        finally:
+            self._draws.is_checked = True
+
+    def _repeat_step(self, sql: str, step: Step) -> str | None:
+        """Returns its outcome if that differs from the recorded one."""
+        first_word = statement_of(sql).first_word
+        if step.last_rowid != self._last_rowid():
+            OwnTables(self._connection).set_last_rowid(step.last_rowid)
+        if first_word == "alter":
+            self._rowids.remove_triggers()
+        self._draws.begin(step.now_ms, step.seed)
+        rowcount = None
+        try:
+            for _ in self._own_cursor.execute(sql, step.parameters):
+                pass
+            rowcount = self._own_cursor.rowcount
+        except sqlite3.Error as error:
+            if code_of(error) != sqlite3.SQLITE_ERROR and is_local_to_command(error):
+                raise
+            if code_of(error) != sqlite3.SQLITE_CONSTRAINT:
+                return f"failed ({error})"
+        if (self._draws.now_ms, self._draws.seed) != (step.now_ms, step.seed):
+            return "needed the clock or random numbers only"
+        if first_word in ("create", "alter", "drop", "rollback"):
+            self._follow_schema()
+        return None if rowcount == step.rowcount else _describe(rowcount)
+
+    def _last_rowid(self) -> int:
+        try:
+            return int(self._own_cursor.execute(_LAST_ROWID).fetchall()[0][0])
+        except (sqlite3.Error, MemoryError) as error:
+            self._fail(error)
+
+    # -- what differs from the base class
+
+    def _execute(self, sql: str, parameters: Any, refusal: str | None) -> sqlite3.Cursor:
+        self._draws.rewind()  # An insert may get a second attempt (`rowids`).
+        return super()._execute(sql, parameters, refusal)
+
+    def _follow_schema(self) -> None:
+        super()._follow_schema()
+        self._timeless = timeless_functions(schema_of(self._connection))
+
+    def _inspect_effect(self, statement: Statement) -> None:
+        self._require_transaction()
+        super()._inspect_effect(statement)
+
+    def _undo(self) -> None:
+        if self._loss is None:
+            super()._undo()
+
+    def _fail(self, error: Exception) -> NoReturn:
+        # An endless INSERT may fill the disk before its time is over, and must not stop one leader after another.
+        is_shortage = isinstance(error, MemoryError) or code_of(error) == sqlite3.SQLITE_FULL
+        if self._record is not None and is_shortage:
+            self._loss = "needed more memory or disk space than the leader has"
+        self._require_transaction()
+        super()._fail(error)
+
+
+def _may_write(statement: Statement) -> bool:
+    """`may_change` is also true for a SELECT with the function replace()."""
+    if statement.first_word == "with":
+        return statement.may_change and not statement.names.isdisjoint(("into", "update", "delete"))
+    return statement.first_word not in ("select", "values")
+
+
+def _parameter_names(sql: str) -> frozenset[str]:
+    """In lower case."""
+    return frozenset(token[1:] for token in tokens_of(sql) if token[0] in ":@$")
+
+
+_remembered_names: Final = lru_cache(CHECKED_STATEMENTS_MAX)(_parameter_names)
+
+
+def _describe(rowcount: int | None) -> str:
+    if rowcount is None:
+        return "violated a constraint"
+    return "succeeded" if rowcount < 0 else f"had the row count {rowcount:,}"

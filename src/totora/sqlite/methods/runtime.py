@@ -1,0 +1,122 @@
+"""The `NodeSide` of a class with methods. A client never loads it."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from typing import Final
+
+import msgspec
+
+from ...config import Settings
+from ...errors import ConfigurationError
+from ...raft.core.batch import Batch
+from ...raft.core.version_numbers import program_of
+from ...raft.node.machine_runtime import StoredRuntime
+from ...raft.node.node_links import NodeLinks
+from ...raft.node.requests.requests import Requests
+from ...raft.state.apply.batches import payloads_of
+from ...raft.state.apply.progress import Surroundings
+from ...raft.state.observers import Observer
+from ...raft.state.replica.node_context import NodeContext
+from ...raft.state.stored.applier import StoredApplier
+from ...raft.state.stored.call_watch import CallWatch
+from ...raft.state.stored.data import Commands
+from ...raft.state.stored.executors import Executors
+from ...raft.state.stored.jobs import Jobs
+from ...raft.state.stored.local import LocalStored
+from ...raft.wire.object_entries import name_of_call
+from ...raft.wire.recorded import Stamp, decode_recorded
+from ..builds import version_number
+from .data import RecordedData
+from .proposer import Proposer
+
+
+class LocalRecorded(LocalStored):
+    """recorded: the same object as `data`."""
+
+    def _new_data(self) -> RecordedData:
+        self.recorded = RecordedData(self.machine)
+        return self.recorded
+
+    def name_of(self, payload: bytes | memoryview) -> str:
+        try:
+            return name_of_call(decode_recorded(payload).call)
+        except (ValueError, RecursionError):
+            return "unknown command"
+
+    def name_of_command(self, command: object) -> str:
+        return self.name_of(command) if isinstance(command, bytes) else super().name_of_command(command)
+
+    def note_of_trial(self) -> bytes:
+        stamp, self.recorded.tried_stamp = self.recorded.tried_stamp, None
+        return b"" if stamp is None else msgspec.msgpack.encode(stamp)
+
+
+class RecordedApplier(StoredApplier):
+    def _decode(self, batch: Batch) -> Commands:
+        """Records need no type of the user. A transaction has whole batches, so the data has none of this one."""
+        return Commands(batch.first_index, list(map(bytes, payloads_of(batch))))
+
+    def _begin_upgrade(self, batch: Batch) -> None:
+        assert isinstance(self._data, RecordedData), "it belongs to `LocalRecorded`"
+        if (version := program_of(batch.machine_version)) > program_of(self.local.time.version):
+            self._data.stamps[version] = _stamp_in(batch)
+        super()._begin_upgrade(batch)
+
+
+def _stamp_in(batch: Batch) -> Stamp:
+    try:
+        return msgspec.msgpack.decode(next(batch.each_payload()), type=Stamp)
+    except ValueError:  # There was no trial, because the version has no script, or this only tests a program.
+        return Stamp(max(1, batch.utc_ns // 1_000_000), batch.first_index.to_bytes(8))
+
+
+class RecordedRuntime(StoredRuntime):
+    stored_applier_kind = RecordedApplier
+
+    def __init__(
+        self, local: LocalRecorded, around: Surroundings, node: NodeContext, links: NodeLinks
+    ) -> None:
+        super().__init__(local, around, node, links)
+        self.peer_executors = executors = Executors(node, version_number())
+        self._watch = CallWatch(self.context, local, executors)
+        self._proposer = Proposer(
+            self.context, local.recorded, Jobs(local, node.guard), self._watch, executors
+        )
+        self.executor = self._proposer
+        local.recorded.new_trial_limit = self._new_trial_limit
+
+    def _new_trial_limit(self) -> Callable[[], bool]:
+        now_ns = self.context.clock.awake_ns
+        until_ns = now_ns() + self.context.settings.migration_timeout_ns
+        return lambda: now_ns() >= until_ns
+
+    def _admit(self, batch: Batch) -> bool:
+        """An old record runs no code of the user, so it is no replay that the auditor would have to doubt."""
+        self._auditor.reached(batch)
+        return True
+
+    def new_observers(self, requests: Requests) -> Iterable[Observer]:
+        yield from super().new_observers(requests)
+        yield self._proposer
+
+    def tick(self) -> None:
+        super().tick()
+        self._watch.tick()
+
+
+class _NodeSide:
+    local_kind: Final = LocalRecorded
+    runtime_kind: Final = RecordedRuntime
+
+    def check(self, machine: object, objects: object | None, settings: Settings) -> None:
+        if settings.skip_entries:
+            raise ConfigurationError(
+                "a SQLite class with methods cannot skip entries, because later records rely on them: "
+                "remove skip_entries or --skip-entry, and use `totora repair` or `totora restore --at`"
+            )
+        if settings.execute_on == "all":
+            raise ConfigurationError('only the leader executes SQLite methods: remove execute_on="all"')
+
+
+NODE_SIDE: Final = _NodeSide()

@@ -1,0 +1,61 @@
+"""`Scratch`: the database of `.direct` in a unit test. It is open only during a call, because nobody would close it."""
+
+from __future__ import annotations
+
+import sqlite3
+import sys
+from collections.abc import Callable
+from contextlib import closing
+from functools import partial
+from pathlib import Path
+from typing import Any, Final, TypeVar
+
+from ..checked import QueryConnection
+from ..database import Database
+from ..files import connect_to_memory
+from ..migrations import ScriptRunner
+from ..own_tables import OwnTables, Position
+from ..scripts import Scripts
+from .declared import executing
+from .draws import new_stamp
+from .recording import RecordingConnection
+
+T = TypeVar("T")
+
+_PATH: Final = Path(":memory:")
+
+
+class Scratch:
+    def __init__(self, database: Database, scripts: Callable[[], Scripts]) -> None:
+        self._database: Final = database
+        self._scripts: Final = scripts
+        self._image = b""
+
+    def run(self, machine: Any, body: Callable[[], T], *, changes: bool) -> T:
+        method = partial(executing, machine, body)
+        self._image = self._image or self._first_image()
+        with closing(connect_to_memory()) as connection:
+            connection.deserialize(self._image)
+            if changes:
+                return self._run_command(connection, method)
+            connection.execute("PRAGMA query_only = ON")
+            return self._database._call(QueryConnection(connection, _PATH), method)
+
+    def _run_command(self, connection: sqlite3.Connection, method: Callable[[], T]) -> T:
+        connection.execute("PRAGMA foreign_keys = ON")
+        with closing(RecordingConnection(connection, _PATH)) as commands:
+            result, _ = self._database._call(
+                commands, lambda: commands.record(method, lambda: False, sys.maxsize)
+            )
+            self._image = connection.serialize()
+        return result
+
+    def _first_image(self) -> bytes:
+        connection, scripts = connect_to_memory(), self._scripts()
+        with closing(RecordingConnection(connection, _PATH)) as commands:
+            OwnTables(connection).create(Position(), owner=None)
+            runner = ScriptRunner(commands, scripts)
+            runner.run(0, 1)
+            commands.use_stamp(new_stamp())
+            runner.run(1, scripts.latest_version)
+            return connection.serialize()

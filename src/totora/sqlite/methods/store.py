@@ -1,0 +1,173 @@
+"""`RecordedStore`: the leader runs commands ahead of the log, in a transaction that stays open.
+
+That transaction only saves work. It is committed if the next committed entries are exactly those that it has produced.
+Every other write rolls it back, and the leader then repeats the records as a follower does.
+"""
+
+from __future__ import annotations
+
+import sqlite3
+from collections.abc import Callable, Generator, Sequence
+from contextlib import contextmanager, suppress
+from pathlib import Path
+from typing import Final, TypeVar
+
+import msgspec
+
+from ...errors import LocalFailure
+from ...raft.state.stored.failures import UnrepeatableRecord
+from ...raft.wire.recorded import Recorded, Stamp, decode_recorded
+from ...raft.wire.results import RecordedFailure
+from ..database import Database
+from ..failures import stopping_at_errors
+from ..files import DatabaseFile
+from ..own_tables import Position
+from ..query_pool import QueryPool
+from ..scripts import Scripts
+from ..store import Store
+from .keys import KeyTables, Outcome
+from .recording import RecordingConnection, TransactionLost
+
+T = TypeVar("T")
+
+_ANY_STAMP: Final = Stamp(1_700_000_000_000, b"")
+"""For the trial on an empty database, whose rows nobody keeps."""
+
+
+class RecordedStore(Store):
+    """stamp: that of the next migration or trial."""
+
+    def __init__(self, file: DatabaseFile, scripts: Scripts, database: Database, pool: QueryPool) -> None:
+        self.stamp: Stamp | None = None
+        self._group: list[bytes] = []
+        """The entries that this node has made last."""
+        self._is_ahead = False
+        """Whether a transaction is open that has exactly the effect of `_group`."""
+        self._is_confirmed = False
+        super().__init__(file, scripts, database, pool)
+
+    def _new_commands(self, connection: sqlite3.Connection, path: Path) -> RecordingConnection:
+        return RecordingConnection(connection, path, self.stamp or _ANY_STAMP)
+
+    @property
+    def _recording(self) -> RecordingConnection:
+        assert isinstance(self._commands, RecordingConnection), "`_new_commands` has made it"
+        return self._commands
+
+    def _load(self) -> Position:
+        position = super()._load()
+        self.keys = KeyTables(self.own_tables)
+        return position
+
+    # -- ahead of the log
+
+    def begin_group(self) -> None:
+        self._discard()
+        self._group = []
+
+    def begin_call(self) -> None:
+        """Let the data have the effect of the earlier calls of the group."""
+        if not self._is_ahead:
+            self._begin()
+            self._is_ahead = True
+            for payload in self._group:
+                self._repeat(decode_recorded(payload))
+
+    def run(self, command: Callable[[RecordingConnection], T]) -> T:
+        """If it raises an error, it has had no effect."""
+        try:
+            return self._database._call(self._commands, command, self._recording)
+        except TransactionLost:
+            try:
+                self._discard()
+                with suppress(sqlite3.Error):  # It may get no further connection.
+                    self._shorten_wal()
+            except LocalFailure as failure:
+                self._commands.failure = failure
+            raise
+
+    def end_call(self, entry: Recorded, payload: bytes) -> None:
+        """The call has this entry. Raises LocalFailure if the storage has failed meanwhile."""
+        if self._commands.failure is not None:
+            raise self._commands.failure
+        if self._is_ahead:
+            self._keep_key(entry)
+        self._group.append(payload)
+
+    def _discard(self) -> None:
+        if self._is_ahead:
+            self._is_ahead = False
+            if self._writer.in_transaction:
+                self._execute("ROLLBACK")
+            self._recording.rolled_back()
+
+    # -- committed entries
+
+    def confirm(self, payloads: Sequence[object]) -> bool:
+        """These come next. True: the open transaction has their effect, so the next `transaction` must apply all of them."""
+        self._is_confirmed = self._is_ahead and payloads == self._group
+        return self._is_confirmed
+
+    def apply_entry(self, payload: bytes, index: int) -> object:
+        """Returns the recorded outcome. Raises only LocalFailure, because another error would become the outcome."""
+        self._last_index = index
+        try:
+            entry = decode_recorded(payload)
+            if not self._is_confirmed:
+                self._repeat(entry)
+        except (LocalFailure, MemoryError):
+            raise
+        except Exception as error:
+            raise UnrepeatableRecord(str(error)) from error
+        return msgspec.Raw(entry.result) if entry.raised is None else RecordedFailure(entry.raised)
+
+    def _repeat(self, entry: Recorded) -> None:
+        if entry.steps:
+            self._commands.call(self._recording.repeat, entry.steps, entry.engine)
+        self._keep_key(entry)
+
+    def _keep_key(self, entry: Recorded) -> None:
+        if entry.key is not None:
+            with stopping_at_errors(self.file.path):
+                self.keys.add(entry.key, Outcome(entry.result, entry.raised))
+
+    @contextmanager
+    def transaction(self) -> Generator[None]:
+        try:
+            with super().transaction():
+                yield
+        except UnrepeatableRecord:
+            self._recording.rolled_back()
+            raise
+        finally:
+            self._is_confirmed = False
+
+    def _begin(self) -> None:
+        if self._is_confirmed:
+            self._is_ahead = False
+        else:
+            self._discard()
+            super()._begin()
+
+    def _store_index(self, index: int) -> None:
+        # The last rowid differs between the nodes, and must not make their snapshots differ.
+        self.own_tables.execute("UPDATE totora_state SET applied_index = ?, last_rowid = 0", (index,))
+
+    # -- other writes
+
+    def _copy_wal(self) -> None:
+        self._discard()
+        super()._copy_wal()
+
+    def try_version(self, version: int, rules: int, is_abandoned: Callable[[], bool]) -> str | None:
+        self._discard()
+        return super().try_version(version, rules, is_abandoned)
+
+    def migrate(self, version: int) -> None:
+        if version <= self.version:
+            return
+        self._discard()
+        with stopping_at_errors(self.file.path):
+            self.own_tables.set_last_rowid(self.own_tables.position().last_rowid)  # As in the trial.
+        self._recording.use_stamp(self.stamp)
+        super().migrate(version)

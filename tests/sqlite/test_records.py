@@ -1,0 +1,115 @@
+"""A follower that repeats the records of a leader gets its rows. These tests need no Raft."""
+
+import random
+import sqlite3
+from contextlib import ExitStack, suppress
+
+import msgspec
+import pytest
+
+from totora import SqliteMachine, command
+from totora.raft.core.batch import join_payloads, split_payloads
+from totora.raft.core.events import Proposed
+from totora.raft.core.rules import RULES
+from totora.raft.state.stored.data import Commands, Run
+from totora.raft.state.stored.failures import UnrepeatableRecord
+from totora.raft.wire.recorded import decode_recorded
+from totora.sqlite.methods.data import Conditions, RecordedData
+
+VALUES = """random() % 9; last_insert_rowid(); julianday(); current_timestamp; randomblob(2); NULL; 'now'; 1; 2; 3; changes();
+    (SELECT n FROM a ORDER BY random()); abs(-9223372036854775807 - (random() % 2 = 0)) % 5; :v; :v; :v"""
+STATEMENTS = """INSERT OR {o} INTO a (n) VALUES ({v}), ({w}), (:v);
+    INSERT OR {o} INTO a (id, n) VALUES (:v, {v}), ({w}, 5) RETURNING *;
+    UPDATE OR {o} a SET n = {v} WHERE id % 3 = :v % 3 RETURNING random(); DELETE FROM a WHERE random() % 3 = 0 RETURNING id;
+    INSERT OR {o} INTO b SELECT id, {v} FROM a LIMIT 3; INSERT INTO b VALUES (:v, {v}) RETURNING *;
+    INSERT INTO b VALUES (random() % 9, {v}); INSERT INTO w VALUES (:v, {v}) ON CONFLICT DO UPDATE SET v = {w};
+    INSERT OR {o} INTO f (rowid, t) VALUES (:v, hex({v})), (NULL, 'x'); DELETE FROM f WHERE rowid % 2 = :v % 2;
+    SELECT * FROM f('x'); SELECT replace(random(), 1, 2), * FROM a; WITH c AS (SELECT {v}) REPLACE INTO p SELECT 1, * FROM c;
+    INSERT OR {o} INTO p VALUES (NULL, {v}), ({w}, 1); INSERT INTO p (v) VALUES (last_insert_rowid());
+    SAVEPOINT s; ROLLBACK TO s; RELEASE s; CREATE TABLE x (v); DROP TABLE x; INSERT INTO x (v) VALUES ({v});
+    CREATE INDEX i ON x (date(v)); ALTER TABLE x ADD COLUMN y; DELETE FROM p; COMMIT; nonsense"""
+
+
+class Anything(SqliteMachine):
+    tables = """
+        CREATE TABLE a (id INTEGER PRIMARY KEY AUTOINCREMENT, n UNIQUE NOT NULL, at DEFAULT (strftime('%f', 'now')));
+        CREATE TABLE b (a REFERENCES a ON DELETE CASCADE, v); CREATE TABLE p (id INTEGER PRIMARY KEY, v);
+        CREATE TABLE w (k PRIMARY KEY, v) WITHOUT ROWID; CREATE VIRTUAL TABLE f USING fts5(t);
+        CREATE TRIGGER t BEFORE UPDATE ON a
+        BEGIN INSERT INTO f VALUES (random()); SELECT raise(FAIL, 'no') WHERE random() % 4 = 0; END;
+    """
+
+    @command
+    def run(self, seed: int) -> None:
+        rng, cursors = random.Random(seed), []
+        for _ in range(rng.randrange(8)):
+            v, w = rng.choices(VALUES.split(";"), k=2)
+            sql = rng.choice(STATEMENTS.split(";")).format(
+                o=rng.choice(("FAIL", "ABORT", "IGNORE", "REPLACE")), v=v, w=w
+            )
+            value = rng.choice(
+                [*range(20), True, 0.5, float("nan"), 1 << 63, 1 << 70, "\ud800", bytearray(2), self]
+            )
+            with suppress(sqlite3.Error, OverflowError, UnicodeError):
+                cursors.append(self.db.execute(sql, {"v": value}))
+                rng.choice(cursors).fetchone()
+        if rng.random() < 0.2:
+            raise ValueError
+
+
+@pytest.fixture
+def nodes(tmp_path):
+    with ExitStack() as stack:
+        nodes = RecordedData(Anything()), RecordedData(Anything())
+        for name, node in zip(("leader", "follower"), nodes, strict=True):
+            (tmp_path / name).mkdir()
+            node.open(tmp_path / name)
+            stack.callback(node.close)
+        yield nodes
+
+
+def run_group(leader, seeds):
+    read = msgspec.msgpack.Decoder(Anything.__totora_methods__.signature.command).decode
+    conditions = Conditions(read, 1 << 20, 1, 0, int, int, lambda *_: None, lambda: None, bool)
+    body = join_payloads([msgspec.msgpack.encode(["Anything.run", seed]) for seed in seeds])
+    (done,) = leader.run_group([Proposed((1, 1), 1, 1, len(seeds), 0, body)], conditions)
+    return list(map(bytes, split_payloads(memoryview(done.body), done.count)))
+
+
+@pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.ci) for seed in range(1, 8))])
+def test_leader_and_follower_are_equal_after_random_sql(nodes, tmp_path, monkeypatch, seed):
+    """Groups are committed whole, in part or not at all. The follower restarts and restores."""
+    (leader, follower), rng, index = nodes, random.Random(seed), 1
+    monkeypatch.setattr("os.urandom", rng.randbytes)
+    for _ in range(40):
+        entries = run_group(leader, rng.sample(range(1 << 30), rng.randint(1, 8)))
+        assert {each.raised.kind for each in map(decode_recorded, entries) if each.raised} <= {
+            "builtins:ValueError"
+        }
+        if not (entries := entries[: rng.choice((8, 8, rng.randrange(8)))]):
+            continue
+        leader.execute(Run([Commands(index, entries)], RULES))
+        for entry in entries:
+            follower.execute(Run([Commands(index, [entry])], RULES))
+            index += 1
+        assert list(leader.content()) == list(follower.content())
+        if rng.random() < 0.1:
+            follower.close()
+            follower.open(tmp_path / "follower")
+        elif rng.random() < 0.05:
+            follower.restore(leader.snapshot(), index - 1)
+
+
+def test_record_of_format_1_keeps_its_effect_whatever_is_refused_now(nodes):
+    sql = (
+        "INSERT OR ROLLBACK INTO p SELECT 1, current_timestamp || typeof(sqlite_version()) FROM totora_state"
+    )
+    record = ["(recorded)", 1, "3.40.1", b"", b"\xc0", None, [[sql, [], 0, 1, 86_400_000, b""]]]
+    nodes[0].execute(Run([Commands(1, [msgspec.msgpack.encode(record)])], RULES))
+    assert msgspec.msgpack.decode(dict(nodes[0].content())["p"]) == [[1, "1970-01-02 00:00:00text"]]
+
+
+def test_later_format_is_not_applied(nodes):
+    with pytest.raises(UnrepeatableRecord, match="format 2"):
+        nodes[0].execute(Run([Commands(1, [msgspec.msgpack.encode(["(recorded)", 2])])], RULES))
+    assert nodes[0].applied_index() == 0
