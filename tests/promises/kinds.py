@@ -123,6 +123,29 @@ class Account(SqliteMachine):
         return checked(self.read(), minimum)
 """
 
+METHODS = """
+class Account(SqliteMachine):
+    tables = "CREATE TABLE payments (cents INTEGER NOT NULL)"
+
+    def read(self):
+        return self.db.execute("SELECT coalesce(sum(cents), 0) FROM payments").fetchone()[0]
+
+    @command
+    def add(self, amount: int) -> int:
+        self.db.execute("INSERT INTO payments VALUES (?)", (price(amount),))
+        return self.read() if amount else 0
+
+    @query
+    def total(self, minimum: int) -> int:
+        return checked(self.read(), minimum)
+"""
+
+NAMED_FILE = """
+    def open(self, directory):
+        super().open(directory)
+        self.file = directory / "state.sqlite"
+"""
+
 SQLITE_MIGRATION = """
     migrations = {2: "UPDATE payments SET cents = 0; UPDATE payments SET cents = NULL"}
 """
@@ -153,5 +176,6 @@ KINDS = {
     "memory": Kind(MEMORY),
     "stored": Kind(STORED),
     "sqlite": Kind(SQLITE, bad_migration=SQLITE_MIGRATION),
+    "methods": Kind(METHODS, has_methods=True, runs_at_leader=True, bad_migration=SQLITE_MIGRATION),
     "classes": Kind(CLASSES, has_methods=True, runs_at_leader=True, bad_migration=CLASSES_MIGRATION),
 }

@@ -13,7 +13,7 @@ import pytest
 
 from support.waiting import HANG_S
 from tests.promises.kinds import HEAD, KINDS
-from totora import Client, Settings
+from totora import Client, Settings, Transactional
 from totora.machines import Objects
 from totora.monitoring import Monitor
 from totora.raft.client.backup import back_up
@@ -169,19 +169,23 @@ class Site:
     async def connect(self):
         ports = self.world.client_ports(self.world.fork())
         account = self._program() if self.kind.has_methods else None
-        program = {"machine": self._program} if account is None else {"objects": [account]}
+        program = (
+            {"objects": [account]}
+            if isinstance(account, Transactional)
+            else {"machine": account or self._program}
+        )
         client = Client(self.world.nodes, ports=lambda: ports, **program)
         return Caller(await self._clients.enter_async_context(client), account)
 
     async def start(self, *ids):
         for id in ids:
-            account = self._program() if self.kind.has_methods else None
-            machine = self._program() if account is None else Objects([account])
+            account = self._program()
+            machine = Objects([account]) if isinstance(account, Transactional) else account
             self.world.machine = partial(lambda made: made, machine)
             node = await self.hosts[id].start()
-            if account is not None:
+            if machine is not account:
                 machine.bind(node)
-            self.at[id] = Caller(node, account)
+            self.at[id] = Caller(node, account if self.kind.has_methods else None)
 
     async def deploy(self):
         for id in self.running:

@@ -1,12 +1,14 @@
 """The promises of the pages on guarantees, monitoring, backups and repairs. Each runs for every kind of state."""
 
 import asyncio
+import sqlite3
+from contextlib import closing
 from dataclasses import replace
 
 import pytest
 
 from tests.machinery import probe
-from tests.promises.kinds import KINDS, MEMORY, SKIP_NUMBERS, VARYING_SNAPSHOTS, Kind
+from tests.promises.kinds import KINDS, MEMORY, NAMED_FILE, SKIP_NUMBERS, VARYING_SNAPSHOTS, Kind
 from tests.promises.site import SEGMENT_BYTES, Site, on_call, promise
 from totora import (
     CommandFailed,
@@ -171,7 +173,9 @@ async def test_watch_gets_each_entry_once_across_the_loss_of_the_leader(site):
         await site.caller.add(amount)
         if amount == 2:
             site.hosts[1].kill()
-        assert [(await anext(watch)).value for watch in watches] == [amount] * 2
+        for watch in watches:
+            call = (await anext(watch)).value
+            assert (call.amount if site.kind.has_methods else call) == amount
 
 
 @promise()
@@ -393,7 +397,7 @@ async def test_command_that_does_not_end_fails_the_check(site):
     await site.until(lambda: not site.problems())
 
 
-@promise(classes=AT_LEADER)
+@promise(classes=AT_LEADER, methods=AT_LEADER)
 async def test_log_names_the_entry_to_skip(site):
     site.durations_s[2] = 4
     entries = await asyncio.gather(*(site.node(1).propose(amount, timeout_s=60) for amount in (1, 1, 2, 1)))
@@ -402,7 +406,7 @@ async def test_log_names_the_entry_to_skip(site):
     assert f"--skip-entry {entries[2].index}," in named[0]["remedy"]
 
 
-@promise(classes=AT_LEADER)
+@promise(classes=AT_LEADER, methods=AT_LEADER)
 async def test_skipped_command_has_no_effect(site):
     for id in 1, 2, 3:
         probe.applier(site.node(id)).pause()
@@ -478,7 +482,7 @@ async def test_one_node_can_continue_after_the_loss_of_a_majority(site):
     assert await site.at[4].add(1) == 12
 
 
-@promise(stored=ON_DISK, sqlite=ON_DISK)
+@promise(stored=ON_DISK, sqlite=ON_DISK, methods=ON_DISK)
 async def test_skip_numbers_prevents_repeated_numbers_after_a_restore(site):
     site.edit(more=SKIP_NUMBERS)
     await site.deploy()
@@ -526,7 +530,7 @@ async def test_compare_finds_no_difference_between_equal_states(site):
         await site.caller.client.compare(timeout_s=60)
 
 
-@promise(classes=AT_LEADER, memory=ONLY_RESULTS)
+@promise(classes=AT_LEADER, methods=AT_LEADER, memory=ONLY_RESULTS)
 async def test_compare_finds_a_difference_that_no_result_shows(site):
     site.errors[3] = 100
     await site.at[1].add(0)
@@ -534,7 +538,7 @@ async def test_compare_finds_a_difference_that_no_result_shows(site):
     assert await site.probe(3) == 503
 
 
-@promise(classes=AT_LEADER)
+@promise(classes=AT_LEADER, methods=AT_LEADER)
 async def test_difference_of_a_release_is_reported_until_it_is_acknowledged(site):
     await site.hosts[3].stop()
     await site.at[1].add(1)
@@ -552,7 +556,7 @@ async def test_difference_of_a_release_is_reported_until_it_is_acknowledged(site
     assert await site.probe(3) == 200
 
 
-@promise(classes=AT_LEADER)
+@promise(classes=AT_LEADER, methods=AT_LEADER)
 async def test_node_with_other_results_is_quarantined_until_its_repair(site):
     site.errors[3] = 100
     await site.at[1].add(1)
@@ -569,7 +573,7 @@ async def test_node_with_other_results_is_quarantined_until_its_repair(site):
     await site.until(lambda: not site.problems())
 
 
-@promise(classes=AT_LEADER)
+@promise(classes=AT_LEADER, methods=AT_LEADER)
 async def test_other_result_directly_after_a_restart_is_reported(site):
     await site.hosts[3].stop()
     site.edit(rate=2)
@@ -583,7 +587,7 @@ async def test_other_result_directly_after_a_restart_is_reported(site):
     await site.until(lambda: not site.problems())
 
 
-@promise(classes=AT_LEADER)
+@promise(classes=AT_LEADER, methods=AT_LEADER)
 async def test_quarantined_leader_hands_over(site):
     site.errors[1] = 100
     await site.at[2].add(1)
@@ -591,7 +595,7 @@ async def test_quarantined_leader_hands_over(site):
     assert await site.caller.total() == 11
 
 
-@promise(classes=AT_LEADER)
+@promise(classes=AT_LEADER, methods=AT_LEADER)
 async def test_without_a_majority_the_operator_chooses_a_state(site):
     site.errors.update({2: 100, 3: 200})
     await site.at[1].add(1)
@@ -664,7 +668,7 @@ def test_long_migration_of_sqlite_is_reported_and_succeeds(tmp_path, monkeypatch
 # -- edited programs
 
 
-@promise(classes=AT_LEADER)
+@promise(classes=AT_LEADER, methods=AT_LEADER)
 async def test_replay_with_other_results_is_refused_until_it_is_accepted(site):
     for id in 2, 3:
         await site.node(1).members.remove(id)
@@ -722,8 +726,29 @@ async def test_clean_stop_leaves_no_command_to_the_next_release(site):
     await site.expect_total(15)
 
 
-@promise(classes=AT_LEADER, memory=ONLY_RESULTS)
+@promise(classes=AT_LEADER, methods=AT_LEADER, memory=ONLY_RESULTS)
 async def test_state_that_differs_is_found_without_a_request(site):
     site.errors[3] = 100
     await site.at[1].add(0)
     await site.until(lambda: site.node(3).status().quarantined, 120)
+
+
+@pytest.mark.parametrize("kind", ["sqlite", "methods"])
+@pytest.mark.parametrize("id", [1, 3], ids=["leader", "follower"])
+def test_edited_file_is_found_without_a_request_and_repaired(kind, id, tmp_path, monkeypatch):
+    """Wrong code cannot make the replicas of methods differ, but another SQLite or a person can."""
+
+    async def scenario(site):
+        with closing(sqlite3.connect(site.hosts[id].machine.file)) as db, db:
+            db.execute("UPDATE payments SET cents = 99")
+        await site.at[2].add(0)
+        await site.until(lambda: site.node(id).status().quarantined, 120)
+        assert f"totora repair --id {id}" in site.problems()
+        await site.until(lambda: site.world.leader() not in (None, site.hosts[id]))
+        await site.caller.client.repair(id, source=2, timeout_s=60)
+        await site.expect_total(10)
+        await site.until(lambda: not site.problems())
+
+    site = Site(KINDS[kind], tmp_path, monkeypatch)
+    site.edit(more=NAMED_FILE)
+    site.run(scenario)

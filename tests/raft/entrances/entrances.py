@@ -14,6 +14,7 @@ from support.settling import agreed_leader
 from support.waiting import HANG_S, eventually_in_thread, run
 from tests.machinery.nodes import QUICK
 from tests.raft.channels.pairs import blocked
+from tests.raft.entrances.states import has_methods
 from totora import Client, Node, RaftNode, Service, Settings, append_request, index_range
 from totora.sim import Cluster
 
@@ -25,6 +26,28 @@ class Entrance(NamedTuple):
     call: Callable
     is_local: bool = True
     methods: tuple[str, ...] | None = None
+
+
+class Methods:
+    """Gives the methods of a machine the names that the entrances call. api: its node, client or service."""
+
+    def __init__(self, api, machine):
+        self._api, self.apply, self.query = api, machine.write, machine.read
+
+    def run(self, method, argument):
+        return self._api.run(method, argument)
+
+    def wait(self, method, argument):
+        return method.wait(argument)
+
+
+def target(api, machine):
+    return Methods(api, machine) if has_methods(machine) else api
+
+
+def for_caller(machine):
+    """A caller of methods needs an instance. Others need only the class."""
+    return machine() if has_methods(machine) else machine
 
 
 async def awaited(api, method, argument, after):
@@ -79,44 +102,51 @@ def simulated(stack: ExitStack, hint, machine, transport, folder):
     settings = Settings(transport=transport, segment_bytes=1 << 16)
     cluster = stack.enter_context(Cluster(3, entry_type=hint, machine=machine, settings=settings))
     world = cluster.world
+    attached = cluster.attach(machine()) if has_methods(machine) else None
 
     def call(way, id, client, *arguments):
-        return cluster.call(lambda node: way(client or node, *arguments), at=id)
+        return cluster.call(lambda node: way(client or target(node, attached), *arguments), at=id)
 
     for role, id in roles(cluster.start().leader()):
         yield Entrance(f"node at the {role}", partial(call, awaited, id, None))
         yield Entrance(f"run at the {role}", partial(call, as_coroutine, id, None))
         if transport == "tcp":  # Clients have no other transport.
             ports = partial(world.client_ports, world.fork())
-            client = Client({id: world.addresses[id]}, entry_type=hint, machine=machine, ports=ports)
+            own = for_caller(machine)
+            client = Client({id: world.addresses[id]}, entry_type=hint, machine=own, ports=ports)
             cluster.call(lambda _, client=client: client.start(), at=id)
-            yield Entrance(f"client at the {role}", partial(call, awaited, id, client), is_local=False)
+            yield Entrance(
+                f"client at the {role}", partial(call, awaited, id, target(client, own)), is_local=False
+            )
             cluster.call(lambda _, client=client: client.stop(), at=id)
 
 
 def real(stack: ExitStack, hint, machine, transport, folder):
     addresses = free_addresses(3)
     options = {"entry_type": hint, "settings": real_settings(transport)}
+    machines = {id: machine and machine() for id in addresses}
     nodes = {
         id: stack.enter_context(
-            Node(id, addresses, machine=machine and machine(), data_dir=folder / str(id), **options)
+            Node(id, addresses, machine=machines[id], data_dir=folder / str(id), **options)
         )
         for id in addresses
     }
     for role, id in roles(elected(lambda: {each: node.wait(node.status) for each, node in nodes.items()})):
-        apis = {"node": nodes[id]}
+        apis = {"node": (nodes[id], machines[id])}
         if transport == "tcp":
-            apis["client"] = stack.enter_context(Client({id: addresses[id]}, machine=machine, **options))
-        for name, api in apis.items():
-            yield Entrance(f"{name} at the {role}", partial(api.wait, awaited, api), name == "node")
-            yield Entrance(f"thread of a {name} at the {role}", partial(from_thread, api), name == "node")
+            own = for_caller(machine)
+            apis["client"] = stack.enter_context(Client({id: addresses[id]}, machine=own, **options)), own
+        for name, (api, own) in apis.items():
+            called = target(api, own)
+            yield Entrance(f"{name} at the {role}", partial(api.wait, awaited, called), name == "node")
+            yield Entrance(f"thread of a {name} at the {role}", partial(from_thread, called), name == "node")
         if transport == "tcp" and machine is not None:
-            service = Service(machine=machine, nodes={id: addresses[id]}, **options)
+            own = for_caller(machine)
+            service = Service(machine=own, nodes={id: addresses[id]}, **options)
             stack.callback(service.close)
-            yield Entrance(f"service at the {role}", partial(on_new_loop, service), is_local=False)
-            yield Entrance(
-                f"thread of a service at the {role}", partial(from_thread, service), is_local=False
-            )
+            called = target(service, own)
+            yield Entrance(f"service at the {role}", partial(on_new_loop, called), is_local=False)
+            yield Entrance(f"thread of a service at the {role}", partial(from_thread, called), is_local=False)
 
 
 def channels(stack: ExitStack, hint, machine, transport, folder):

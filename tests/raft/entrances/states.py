@@ -3,7 +3,7 @@
 A machine returns a description of what has arrived, and the value itself for the way back.
 """
 
-from totora import SqliteMachine
+from totora import SqliteMachine, command, query
 
 
 def in_memory(hint):
@@ -24,4 +24,21 @@ def stored(hint):
     return StoredEcho
 
 
-STATES = {"log": lambda hint: None, "memory": in_memory, "stored": stored}
+def with_methods(hint):
+    class MethodEcho(SqliteMachine):
+        @command
+        def write(self, value: hint) -> tuple[str, hint]:
+            return repr(value), value
+
+        @query
+        def read(self, value: hint) -> tuple[str, hint]:
+            return repr(value), value
+
+    return MethodEcho
+
+
+def has_methods(machine):
+    return hasattr(machine, "write")
+
+
+STATES = {"log": lambda hint: None, "memory": in_memory, "stored": stored, "methods": with_methods}

@@ -12,7 +12,7 @@ import pytest
 
 from tests.raft.entrances.entrances import CLUSTERS
 from tests.raft.entrances.states import STATES
-from tests.raft.entrances.values import VALUES, Case, change
+from tests.raft.entrances.values import VALUES, Case, change, nested
 from totora import InvalidRequest
 
 SAMPLE = {
@@ -27,13 +27,18 @@ def rows():
         cluster, transport, state, annotation = row
         if cluster != "simulated" and transport == "udp" and annotation not in ("bytes", "dict"):
             continue  # Each real election takes seconds, and a transport sees only bytes.
+        if cluster != "simulated" and state == "methods" and annotation not in ("dict", "struct"):
+            continue  # Real entrances add only the copies between threads, which mutable values show.
         if cluster != "channels" or state == "log":  # `RaftNode.start` takes no machine.
             yield pytest.param(*row, marks=() if row in SAMPLE else pytest.mark.ci)
 
 
-def with_exceptions(case, entrance, method):
+def with_exceptions(case, state, entrance, method):
     """The differences that "Values and annotations" in the manual names."""
-    if entrance.is_local and method == "query":  # A node does not encode its own queries.
+    if state == "methods":
+        if case.value == nested(200):  # The call is one level itself.
+            return Case(case.value, refusal="200 levels")
+    elif entrance.is_local and method == "query":  # A node does not encode its own queries.
         return Case(case.value, case.value, case.warning)
     if case.plain is not None:  # In place of `Any`, only a record is reported.
         return Case(case.value, case.plain)
@@ -69,12 +74,13 @@ def fault_of(entrance, method, case):
 def test_value_is_kept_refused_or_reported(cluster, transport, state, annotation, tmp_path):
     hint, cases = VALUES[annotation]
     machine = STATES[state](hint)
+    entry_type = None if state == "methods" else hint
     methods = ("propose", "append") if machine is None else ("apply", "query")
     with ExitStack() as stack:
         faults = [
             f"{entrance.name}, {method}({case.value!r:.60}): {fault:.200}"
-            for entrance in CLUSTERS[cluster](stack, hint, machine, transport, tmp_path)
+            for entrance in CLUSTERS[cluster](stack, entry_type, machine, transport, tmp_path)
             for method, case in product(entrance.methods or methods, cases)
-            if (fault := fault_of(entrance, method, with_exceptions(case, entrance, method)))
+            if (fault := fault_of(entrance, method, with_exceptions(case, state, entrance, method)))
         ]
     assert not faults, "\n".join(faults)
