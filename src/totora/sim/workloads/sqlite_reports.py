@@ -34,10 +34,10 @@ CURRENT: Final = "a parallel query sees all acknowledged rows"
 COMMITTED: Final = "a parallel query sees only committed rows"
 ONE_STATE: Final = "a parallel query sees one state"
 
-_FAILURES: Final = (NodeStopped, NotAppended, NotYet, OutcomeUnknown, Unavailable)
+FAILURES: Final = (NodeStopped, NotAppended, NotYet, OutcomeUnknown, Unavailable)
 
 
-class _Lines(SqliteMachine):
+class Lines(SqliteMachine):
     """Each version has another name for the table. pause: lets simulated time pass."""
 
     tables = "CREATE TABLE lines_1 (number)"
@@ -49,7 +49,7 @@ class _Lines(SqliteMachine):
         self.db.execute(f"INSERT INTO lines_{self.version} VALUES (?)", (number,))
 
     def _numbers(self) -> list[int]:
-        return [number for (number,) in self.db.execute(f"SELECT * FROM lines_{self.version} ORDER BY rowid")]
+        return [row[0] for row in self.db.execute(f"SELECT * FROM lines_{self.version} ORDER BY rowid")]
 
     def _report(self, pause_ms: int, count_min: int) -> list[int]:
         before = self.version, self._numbers()
@@ -62,7 +62,7 @@ class _Lines(SqliteMachine):
         return numbers
 
 
-class AppliedLines(_Lines):
+class AppliedLines(Lines):
     query_threads = 3
 
     def apply(self, number: int) -> None:
@@ -72,7 +72,7 @@ class AppliedLines(_Lines):
         return self._report(*request)
 
 
-def release_of(kind: type[_Lines], version: int) -> type[_Lines]:
+def release_of(kind: type[Lines], version: int) -> type[Lines]:
     scripts = {each: f"ALTER TABLE lines_{each - 1} RENAME TO lines_{each}" for each in range(2, version + 1)}
     return type(kind.__name__, (kind,), {"migrations": scripts})
 
@@ -86,7 +86,6 @@ class ReportedCluster:
         self.counts: Final = Counter[str]()
         self._sleepers = world.sleepers = Sleepers(world.loop)
         self._rng = world.fork()
-        self._kind: type[_Lines] = AppliedLines
         self._version = 1
         self._last_number = 0
         self._acknowledged: set[int] = set()
@@ -100,25 +99,31 @@ class ReportedCluster:
         self.world.run(self._play)
 
     def _new_machine(self) -> Any:
-        return release_of(self._kind, self._version)(self._sleepers.sleep)
+        return release_of(AppliedLines, self._version)(self._sleepers.sleep)
 
     async def _play(self, world: World) -> None:
         await world.start_all()
         await world.elected()
         clients = [world.task(self._client(world.fork())) for _ in range(CLIENTS)]
-        events = [self._migrate, self._repair, self._depose, self._crash]
+        events = self._events()
         while events:
             await world.sleep(self._rng.random())
             await events.pop(pick(self._rng, range(len(events))))()
         self._is_over = True
         await asyncio.gather(*clients)
-        for host in world.hosts.values():
+        await self._check()
+
+    async def _check(self) -> None:
+        for host in self.world.hosts.values():
             numbers = await self._report(host, 0, 0, timeout_s=SETTLES_S)
             assert self._acknowledged.issubset(numbers), f"{CURRENT}: node {host.id} has {numbers}"
             for answer in self._answers:
                 assert answer == numbers[: len(answer)], f"{COMMITTED}: {answer} instead of {numbers}"
 
     # -- events
+
+    def _events(self) -> list[Callable[[], Awaitable[None]]]:
+        return [self._migrate, self._repair, self._depose, self._crash]
 
     async def _migrate(self) -> None:
         self._version += 1
@@ -127,7 +132,7 @@ class ReportedCluster:
             await host.stop()
             await host.start()
             await self.world.elected()
-        machines = [cast(_Lines, host.machine) for host in hosts]
+        machines = [cast(Lines, host.machine) for host in hosts]
         await self.world.until(lambda: all(each.applied_version() == self._version for each in machines))
 
     async def _repair(self) -> None:
@@ -144,7 +149,7 @@ class ReportedCluster:
         last_number = self._last_number
         write = self.world.task(run_inside(leader, partial(self._write, leader), POLL_S))
         await self.world.sleep(0.3)
-        with suppress(*_FAILURES):
+        with suppress(*FAILURES):
             numbers = await self._report(leader, 0, 0, read=Stale(SETTLES_S), timeout_s=TIMEOUT_S)
             assert max(numbers, default=0) <= last_number, f"{COMMITTED}: {numbers} after {last_number}"
         await write
@@ -175,7 +180,7 @@ class ReportedCluster:
 
     async def _write(self, host: Host) -> None:
         self._last_number = number = self._last_number + 1
-        with suppress(*_FAILURES):
+        with suppress(*FAILURES):
             await self._add(host, number)
             self._acknowledged.add(number)
             self.counts["written"] += 1
@@ -185,7 +190,7 @@ class ReportedCluster:
         before = self._acknowledged.copy()
         count_min = len(before) + 1 if rng.random() < 0.1 else 0
         read = Stale(SETTLES_S) if is_stale else None
-        with suppress(*_FAILURES):
+        with suppress(*FAILURES):
             numbers = await self._report(
                 host, pick(rng, PAUSES_MS), count_min, read=read, timeout_s=TIMEOUT_S
             )
