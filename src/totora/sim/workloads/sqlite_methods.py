@@ -14,14 +14,17 @@ from typing import Any, Final, NamedTuple, cast
 
 from ...errors import TransferFailed
 from ...raft.methods.method import command, query
-from ..env.clock import MS
+from ..env.clock import MS, S
 from ..env.sampling import pick
 from ..world import Host
 from .load import run_inside
-from .sqlite_reports import FAILURES, POLL_S, SETTLES_S, TIMEOUT_S, Lines, ReportedCluster, release_of
+from .sqlite_reports import FAILURES, POLL_S, SETTLES_S, Lines, ReportedCluster, release_of
 
 REFUSED: Final = 0.2
 """The share of the commands that raise an error after their insert."""
+
+TIMEOUT_S: Final = 3.0
+"""A call of an isolated leader can outlast the election, and run again at the next leader."""
 
 SLOW_NS: Final = 800 * MS
 """A job of this length outlasts two transfers of the leadership."""
@@ -90,6 +93,7 @@ class RecordedCluster(ReportedCluster):
 
     def __init__(self, seed: int) -> None:
         self._edition = 0
+        self._is_quiet = False
         self._results: set[Line] = set()
         self._refusals: dict[int, int] = {}
         """The argument of each `Refused`, by the number of its command."""
@@ -116,24 +120,34 @@ class RecordedCluster(ReportedCluster):
 
     async def _lead_again(self) -> None:
         """While the leader runs a group, another node leads, commits a command, and hands the leadership back."""
+        self._is_quiet = True  # So the slow job is the group of this caller.
+        await self.world.sleep(0.5)
         leader = await self.world.elected()
-        other = pick(self._rng, [host for host in self.world.hosts.values() if host is not leader])
+        other, caller = (host for host in self.world.hosts.values() if host is not leader)
         thread = leader._machine_thread
         assert thread is not None, "the node has started"
         thread.delay_ns = (SLOW_NS, SLOW_NS)
-        write = self.world.task(run_inside(leader, partial(self._write, leader), POLL_S))
+        write = self.world.task(run_inside(caller, partial(self._call, caller), POLL_S))
         await self.world.sleep(POLL_S)
         thread.delay_ns = leader.machine_delay_ns
+        self.world.isolate(caller.id)  # Its retry would make the group a harmless duplicate.
         with suppress(TransferFailed, *FAILURES):
             await leader.running.transfer(other.id)
-            await self._write(other)
+            await run_inside(other, partial(self._call, other), POLL_S)
             await other.running.transfer(leader.id)
             self.counts["led again"] += 1
+        await self.world.sleep(SLOW_NS / S)
+        self.world.heal()
+        self._is_quiet = False
         await write
 
     # -- clients
 
     async def _write(self, host: Host) -> None:
+        if not self._is_quiet:
+            await self._call(host)
+
+    async def _call(self, host: Host) -> None:
         with suppress(Refused):
             await super()._write(host)
 

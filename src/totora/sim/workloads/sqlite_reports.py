@@ -152,9 +152,9 @@ class ReportedCluster:
         with suppress(*FAILURES):
             numbers = await self._report(leader, 0, 0, read=Stale(SETTLES_S), timeout_s=TIMEOUT_S)
             assert max(numbers, default=0) <= last_number, f"{COMMITTED}: {numbers} after {last_number}"
-        await write
         await self.world.until(lambda: self.world.leader() not in (None, leader))
         self.world.heal()
+        await write
 
     async def _crash(self) -> None:
         host = pick(self._rng, list(self.world.hosts.values()))
