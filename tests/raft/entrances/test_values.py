@@ -38,6 +38,8 @@ def with_exceptions(case, state, entrance, method):
     if state == "methods":
         if case.value == nested(200):  # The call is one level itself.
             return Case(case.value, refusal="200 levels")
+        if case.refusal == "not str":  # The error names the parameter.
+            return case._replace(refusal="`value`: Expected `str`")
     elif entrance.is_local and method == "query":  # A node does not encode its own queries.
         return Case(case.value, case.value, case.warning)
     if case.plain is not None:  # In place of `Any`, only a record is reported.

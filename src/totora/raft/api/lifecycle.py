@@ -10,7 +10,8 @@ from typing import Any, Final, ParamSpec, Self, TypeVar, overload
 
 from ...errors import ConfigurationError, InvalidRequest
 from ..methods.binding import NOT_SENT
-from ..schema.copies import copied_if_mutable
+from ..methods.call import Call
+from ..schema.copies import copied_if_mutable, with_copies
 from .appends import copied_entries, copied_entry
 from .cleanups import finish_cleanups
 from .futures import failed
@@ -124,6 +125,8 @@ class Lifecycle(ABC):
 
     def _fixed_arguments(self, ask: Callable[..., object], /, *args: Any, **kwargs: Any) -> Arguments:
         """Only those of requests are copied, because a function of the user may want to change its arguments."""
+        if issubclass(type(ask), Call):
+            return (with_copies(ask, args, kwargs),), {}
         if getattr(ask, "__self__", None) is self and (found := _COPIERS.get(getattr(ask, "__name__", ""))):
             name, copy = found
             try:

@@ -107,7 +107,9 @@ class MachineApi(LogApi[T], Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
             self._bind_objects(self._objects, is_starting=False)
         self._queries: EntryCodec[Any] | None = None
         """Encodes queries; None: the backend takes them as they are."""
-        self._check_of: Final[Callable[[type], Callable[[Any], bytes] | None]] = cache(_check_of)
+        self._check_of: Final[Callable[[type], EntryCodec[Any] | None]] = cache(
+            partial(_check_of, warns=signature is not None and signature.has_methods)
+        )
         self._decoder: Final = StoredDecoder() if self._has_calls else ValueDecoder()
         self._results: ResultQueue | None = None
         """None: results are decoded at once, because this is a client, or has no replicated objects."""
@@ -402,9 +404,11 @@ class MachineApi(LogApi[T], Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
                 self._check_query(query, encoded)
         elif not self._has_calls:
             message = self._local_queries.fixed(query)
-        elif (check := self._check_of(type(query))) is not None:
-            self._check_depth(query, check(query))  # A node does not send it, but refuses the same arguments.
-            message = copied(query)  # It may be executed later, and several times.
+        elif (codec := self._check_of(type(query))) is not None:
+            encoded = codec.encode(query)  # A node does not send it, but refuses the same arguments.
+            self._check_depth(query, encoded)
+            # It needs a copy, because it may be executed later, and several times.
+            message = codec.read_back(encoded) if codec.must_read_back else copied(query)
         level = LINEARIZABLE if read is None else level_of(read)
         backend.ask_machine(message, timeout_s, partial(self._answered, query, respond), level)
 
@@ -506,14 +510,14 @@ _NAMING_CLASSES: Final = frozenset((RecordedFailure, TypedResult))
 _PLAIN: Final = frozenset((type(None), bool, int, float, str, bytes))
 
 
-def _check_of(query: type) -> Callable[[Any], bytes] | None:
-    """A function that raises InvalidRequest if an argument has another type than the method declares.
+def _check_of(query: type, *, warns: bool) -> EntryCodec[Any] | None:
+    """A codec that raises InvalidRequest if an argument has another type than the method declares.
 
     None: the query has no arguments, or some that cannot be encoded, which only a node may use.
     """
     if getattr(query, "__struct_fields__", ()):
         with suppress(ConfigurationError):
-            return EntryCodec(query, are_calls=True).encode
+            return EntryCodec(query, are_calls=True, warn=warn_at_users_line if warns else None)
     return None
 
 
@@ -541,7 +545,7 @@ def codec_of(entry_type: Any, signature: Signature | None, *, is_client: bool = 
         are_calls=signature.has_calls,
         is_partial=is_client and signature.has_calls,
         name="the machine's command type" if entry_type is None else "entry_type",
-        warn=None if signature.has_calls else warn_at_users_line,
+        warn=None if signature.has_objects else warn_at_users_line,
     )
     removed = {kind.__name__: version for kind, version in signature.removed.items()}
     commands = {

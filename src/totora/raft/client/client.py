@@ -102,7 +102,7 @@ class Client(MachineApi[T, ResultT_co, QueryT_contra, AnswerT_co]):
                 signature.query,
                 are_calls=signature.has_calls,
                 name="the machine's query type",
-                warn=None if signature.has_calls else warn_at_users_line,
+                warn=None if signature.has_objects else warn_at_users_line,
             )
         self._nodes = checked_nodes(nodes)
         if ports is None:
