@@ -5,6 +5,8 @@ from __future__ import annotations
 from totora import SqliteMachine
 
 TABLES = "CREATE TABLE items (id INTEGER PRIMARY KEY, name UNIQUE)"
+UP_TO = "WITH RECURSIVE up(n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM up LIMIT {})"
+ENDLESS = f"{UP_TO.format(-1)} SELECT count(*) FROM up"
 
 
 class Anything(SqliteMachine):

@@ -9,11 +9,8 @@ from contextlib import suppress
 import pytest
 
 from support.waiting import HANG_S
-from tests.sqlite.machines import run
+from tests.sqlite.machines import ENDLESS, UP_TO, run
 from totora.raft.state.stored.data import StoredData
-
-UP_TO = "WITH RECURSIVE up(n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM up LIMIT {})"
-ENDLESS = f"{UP_TO.format(-1)} SELECT count(*) FROM up"
 
 
 def test_query_with_few_slow_steps_is_interrupted(start):

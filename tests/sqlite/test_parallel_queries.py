@@ -12,9 +12,8 @@ import pytest
 
 from support.ports import free_addresses
 from support.waiting import HANG_S
-from tests.sqlite.machines import Anything, add, machine_with, names, run_all
+from tests.sqlite.machines import ENDLESS, Anything, add, machine_with, names, run_all
 from tests.sqlite.shop import Ledger
-from tests.sqlite.test_long_queries import ENDLESS
 from totora import ConfigurationError, LocalFailure, Node, NodeStopped, Unavailable
 from totora.ports import CallInterrupted
 
