@@ -1,8 +1,9 @@
 """A follower that repeats the records of a leader gets its rows. These tests need no Raft."""
 
+import errno
 import random
 import sqlite3
-from contextlib import ExitStack, suppress
+from contextlib import ExitStack, closing, suppress
 
 import msgspec
 import pytest
@@ -13,7 +14,7 @@ from totora.raft.core.events import Proposed
 from totora.raft.core.rules import RULES
 from totora.raft.state.stored.data import Commands, Run
 from totora.raft.state.stored.failures import UnrepeatableRecord
-from totora.raft.wire.recorded import decode_recorded
+from totora.raft.wire.recorded import Stamp, decode_recorded
 from totora.sqlite.methods.data import Conditions, RecordedData
 
 VALUES = """random() % 9; last_insert_rowid(); julianday(); current_timestamp; randomblob(2); NULL; 'now'; 1; 2; 3; changes();
@@ -68,10 +69,10 @@ def nodes(tmp_path):
         yield nodes
 
 
-def run_group(leader, seeds):
-    read = msgspec.msgpack.Decoder(Anything.__totora_methods__.signature.command).decode
+def run_group(leader, seeds, cls=Anything):
+    read = msgspec.msgpack.Decoder(cls.__totora_methods__.signature.command).decode
     conditions = Conditions(read, 1 << 20, 1, 0, int, int, lambda *_: None, lambda: None, bool)
-    body = join_payloads([msgspec.msgpack.encode(["Anything.run", seed]) for seed in seeds])
+    body = join_payloads([msgspec.msgpack.encode([f"{cls.__name__}.run", seed]) for seed in seeds])
     (done,) = leader.run_group([Proposed((1, 1), 1, 1, len(seeds), 0, body)], conditions)
     return list(map(bytes, split_payloads(memoryview(done.body), done.count)))
 
@@ -113,3 +114,38 @@ def test_later_format_is_not_applied(nodes):
     with pytest.raises(UnrepeatableRecord, match="format 2"):
         nodes[0].execute(Run([Commands(1, [msgspec.msgpack.encode(["(recorded)", 2])])], RULES))
     assert nodes[0].applied_index() == 0
+
+
+def test_comments_in_migrations_change_no_random_value(tmp_path):
+    """The checksum of the scripts ignores comments, so they may differ between nodes."""
+    contents = []
+    for number, comment in enumerate(("", "\n", " -- a note", " /* a; note */ ")):
+        scripts = {2: f"INSERT INTO p VALUES (1, 1);{comment}", 3: "UPDATE p SET v = random()"}
+        (folder := tmp_path / str(number)).mkdir()
+        with closing(RecordedData(type("Anything", (Anything,), {"migrations": scripts})())) as node:
+            node.open(folder)
+            node.stamps[3] = Stamp(5, b"seed")
+            node.use_version(3)
+            contents.append(dict(node.content())["p"])
+    assert len(set(contents)) == 1
+
+
+class Copier(SqliteMachine):
+    tables = "CREATE TABLE t (v)"
+
+    @command
+    def run(self, count: int) -> None:
+        for row in self.db.execute("SELECT 1 UNION SELECT 2 UNION SELECT 3 LIMIT ?", (count,)):
+            self.db.execute("INSERT INTO t VALUES (?)", row)
+
+
+@pytest.mark.parametrize("code", [errno.ENOSPC, errno.EMFILE])
+def test_command_without_room_for_its_unread_rows_does_not_stop_the_leader(tmp_path, monkeypatch, code):
+    def fail(*_):
+        raise OSError(code, "no room")
+
+    monkeypatch.setattr("totora.sqlite.kept_rows.KeptRows.fill", fail)
+    with closing(RecordedData(Copier())) as leader:
+        leader.open(tmp_path)
+        (entry,) = run_group(leader, [3], Copier)
+        assert "disk space" in str(decode_recorded(entry).raised)

@@ -16,6 +16,7 @@ from typing import Any, Final, NoReturn, TypeVar
 import msgspec
 
 from ...class_names import encoded_as
+from ...raft.machine.local_failures import is_shortage
 from ...raft.state.stored.failures import UnrepeatableRecord
 from ...raft.wire.recorded import Stamp, Step, with_texts
 from ..authorizer import COMMAND_SAVEPOINT
@@ -127,7 +128,8 @@ class RecordingConnection(CommandConnection):
         if self._stamp is None:
             self._draws.may_draw = False
             return
-        self._statement_count += 1
+        if statement.first_word:  # A mere comment must not count, because nodes may have different ones.
+            self._statement_count += 1
         seed = self._stamp.seed + self._statement_count.to_bytes(8)
         self._draws.begin(self._stamp.now_ms, seed, self._timeless_in(statement, sql))
 
@@ -257,8 +259,7 @@ class RecordingConnection(CommandConnection):
 
     def _fail(self, error: Exception) -> NoReturn:
         # An endless INSERT may fill the disk before its time is over, and must not stop one leader after another.
-        is_shortage = isinstance(error, MemoryError) or code_of(error) == sqlite3.SQLITE_FULL
-        if self._record is not None and is_shortage:
+        if self._record is not None and (isinstance(error, MemoryError) or is_shortage(error)):
             self._loss = "needed more memory or disk space than the leader has"
         self._require_transaction()
         super()._fail(error)
