@@ -74,4 +74,7 @@ def test_only_a_program_with_a_plain_class_runs_functions_of_every_node(tmp_path
 def test_only_classes_read_the_metadata_of_objects():
     readers = [path for path in SOURCE.rglob("*.py") if ".__totora__" in path.read_text("utf-8")]
     readers.remove(SOURCE / "raft/methods/call.py")  # It knows only the part that `OwnerData` describes.
+    # These use the `OwnerData` of a SQLite class, which is no object.
+    readers.remove(SOURCE / "sqlite/machine.py")
+    readers.remove(SOURCE / "sqlite/methods/calling.py")
     assert {path.relative_to(SOURCE).parts[:2] for path in readers} == {("classes", "declaring")}

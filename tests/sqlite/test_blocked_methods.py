@@ -12,6 +12,7 @@ import pytest
 
 from support.ports import free_addresses
 from support.waiting import HANG_S, eventually, run
+from tests.machinery import probe
 from totora import Client, Node, RaftError, Settings, SqliteMachine, command
 from totora.raft.state.stored import call_watch
 from totora.raft.storage.file_names import ATTEMPTS
@@ -97,7 +98,7 @@ def test_call_that_has_ended_its_process_twice_fails(tmp_path):
         try:
             await eventually("the call runs", lambda: begun)
             shutil.copy(data / ATTEMPTS, note)
-            node._runtime.fail(RuntimeError("a crash"))
+            probe.runtime(node).fail(RuntimeError("a crash"))
         finally:
             released.set()
             await node.stop()
