@@ -12,6 +12,9 @@ continues without its trigger for INSERT. That changes no outcome:
 * With a trigger, SQLite checks foreign keys after the write, which shows in `last_insert_rowid()`. So an insert that violates
   one is repeated with the trigger.
 * The trigger is back before any other statement that may insert into the table, and before each savepoint and definition.
+
+Equal outcomes are not proven for RETURNING, for DO UPDATE, or in a database whose virtual tables have rowids. These keep the
+trigger, and so do the repeated records of a class with methods.
 """
 
 from __future__ import annotations
