@@ -2,7 +2,7 @@
 
     python -m bench.sqlite_shop [--rounds 5] [--seconds 1] [--workers 12] [--customers 1000] [--round-trip-ms 20]
         [--calls mix row transfer mix+report]
-        [--systems threads apply apply@0e73440 psycopg dqlite]
+        [--systems methods threads apply apply@0e73440 psycopg dqlite]
 
 `threads` is `apply` with `query_threads`. `SYSTEM@SOURCE` imports totora from a folder or from a released commit.
 Afterwards, methods and apply repeat the transfers with --round-trip-ms between their nodes.
@@ -19,7 +19,7 @@ from bench.systems.shop.workload import BESIDE_REPORT, CALLS
 
 __all__ = ["main"]
 
-SYSTEMS: Final = ("threads", "apply", "apply@0e73440", "psycopg", "dqlite")
+SYSTEMS: Final = ("methods", "threads", "apply", "apply@0e73440", "psycopg", "dqlite")
 DISTANT: Final = ("methods", "apply")
 
 

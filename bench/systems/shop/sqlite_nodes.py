@@ -17,6 +17,7 @@ from totora import Node
 MACHINES: Final = {
     "apply": "sqlite_apply:Shop",
     "threads": "sqlite_apply:ThreadedShop",
+    "methods": "sqlite_methods:Shop",
 }
 
 

@@ -37,6 +37,10 @@ def _client(setup: dict[str, Any]) -> Client:
         return Dqlite(ports[0], Path(setup["folder"]))
     nodes = setup.get("nodes") or ",".join(f"{id}={HOST}:{port}" for id, port in enumerate(ports, 1))
     os.environ["TOTORA_NODES"] = nodes
+    if system == "methods":
+        from bench.systems.shop.sqlite_methods import Methods
+
+        return Methods()
     if system in MACHINES:
         return Apply(nodes, machine_of(system))
     from bench.systems.shop.state import Totora
