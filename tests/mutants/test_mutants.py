@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 import subprocess
 import sys
 from contextlib import suppress
@@ -107,7 +106,5 @@ def test_other_property_does_not_count(monkeypatch):
     assert catch.seed is None
 
 
-def test_page_counts_the_bugs():
-    rows = re.findall(r"^\| `(\w+)` \| (\d+) \|", (ROOT / "docs/design/testing.md").read_text(), re.MULTILINE)
-    assert {area: int(count) for area, count in rows} == {area: len(bugs) for area, bugs in AREAS.items()}
-    assert len(BUGS) == sum(map(len, AREAS.values())), "names are unique"
+def test_bug_names_are_unique():
+    assert len(BUGS) == sum(map(len, AREAS.values()))

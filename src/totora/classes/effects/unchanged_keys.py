@@ -1,6 +1,7 @@
-"""Notes the keys that a command has assigned, deleted or fetched without a change (docs/design/rules.md#unchanged-keys).
+"""Notes the keys that a command has assigned, deleted or fetched without a change (docs/design/transactions.md#undo).
 
 An undo must not reverse such a write only because a mistake had the same effect before.
+The note is the last field of the effects, and nodes skip it, so release 0.6.0 can still read them.
 """
 
 from __future__ import annotations

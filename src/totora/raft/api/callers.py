@@ -89,6 +89,7 @@ def wake_futures(
 
     If there are very many, the rest get theirs in the next iteration of the event loop, while the
     requests that the first ones make next are already on their way.
+    Otherwise the leader and the followers would wait for each other.
     """
     if isinstance(outcomes, RaftError):
         outcomes = [outcomes] * len(futures)
