@@ -111,13 +111,13 @@ def test_release_is_held_taken_back_and_finalized_and_a_record_corrected(termina
     terminal.run(block(guide("changing-types"), "sh", "finalize"))
     terminal.run(f"{call}annotate ann new")
 
-    export, dry_run, write = block(page, "sh", "totora export").splitlines()
-    terminal.run(export)
+    write = "totora import --objects bank:service records.jsonl --only-edited"
+    terminal.run("totora export --objects bank:service records.jsonl")
     ann, bob, *_ = map(json.loads, (tmp_path / "records.jsonl").read_text().splitlines())
     assert ann["value"] == {"cents": 800, "note": "new"}
     bob["value"]["cents"] = 250
     (tmp_path / "records.jsonl").write_text(f"{json.dumps(ann)}\n{json.dumps(bob)}\n")
-    assert "200 -> 250" in terminal.run(dry_run)
+    assert "200 -> 250" in terminal.run(f"{write} --dry-run")
     terminal.run(write)
     assert terminal.run(f"{call}balance bob") == "250\n"
 
