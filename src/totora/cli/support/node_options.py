@@ -168,7 +168,7 @@ def node_options(command: Callable[..., None]) -> Callable[..., None]:
                 envvar=variable_of("--migration-timeout"),
                 show_envvar=True,
                 help="Time for the migrations of a version, after which the previous one stays in force. "
-                "Default: 50. It does not apply to a SqliteMachine.",
+                "Default: 50. A SqliteMachine with apply() has no limit.",
             ),
             click.option(
                 "--join",

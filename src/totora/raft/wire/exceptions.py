@@ -234,7 +234,7 @@ def place_in(stack: Iterable[tuple[FrameType, int]]) -> str:
         if not is_standard(frame) and not module.startswith("totora."):
             found.append((frame, line))
     own = [each for each in found if "-packages" not in each[0].f_code.co_filename]
-    return _describe(*(own or found)[0]) if found else "totora"
+    return _describe(*(own or found)[0]) if found else "a line of totora itself"
 
 
 def is_standard(frame: FrameType) -> bool:
