@@ -13,6 +13,11 @@ import pytest
 from tests.machinery.levels import by_level
 from totora import Client, ReplayMismatch, Settings, SqliteMachine
 from totora.raft.client.backup import back_up
+from totora.raft.state.replica.comparing import Comparer
+from totora.raft.state.replica.divergence import Auditor
+from totora.raft.state.stored.auditor import StoredAuditor
+from totora.raft.state.stored.comparing import StoredComparer
+from totora.raft.state.stored.state import NAMES
 from totora.raft.storage import restoring
 from totora.raft.storage.backup import BackupWriter, open_backup
 from totora.sim import World
@@ -456,25 +461,82 @@ def test_rolling_deploy_under_load_waits_for_no_whole_state(is_edited):
         assert not events(world, "repaired", "diverged", "replay_unverified")
 
 
+class Renamed(CopiedStamps):
+    def content(self):
+        return iter([("rows", self.encoded())])
+
+    def encoded(self):
+        return next(self.snapshot())
+
+
+class Recoded(Renamed):
+    def encoded(self):
+        return repr(self.stamps).encode()
+
+
+class Empty(CopiedStamps):
+    def content(self):
+        return iter(())
+
+
+async def start_replay(world, leader, follower, machine, *, leads):
+    await miss_command(world, leader, follower, has_result=False, is_logged=False)
+    world.machine = machine
+    await (await follower.start()).query(None)
+    if leads:
+        await leader.running.transfer(follower.id)
+
+
 @pytest.mark.ci
-def test_member_without_content_confirms_no_replay():
-    @play(release_of(1, CopiedStamps))
+@pytest.mark.parametrize("leads", [False, True])
+@pytest.mark.parametrize(
+    ("before", "after"), [(CopiedStamps, Stamps), (CopiedStamps, Empty), (Renamed, Recoded)]
+)
+def test_replay_is_replaced_if_members_have_another_content_method(before, after, leads):
+    @play(release_of(1, before))
     async def _(world, leader, follower, other):
-        await miss_command(world, leader, follower, has_result=False)
-        await follower.start()
-        await world.sleep(8)
-        assert "no vote" in str(follower.running.status().why)
-        for host in (other, leader):
-            await host.stop()
-            await (await host.start()).query(None)
+        await start_replay(world, leader, follower, release_of(2, after), leads=leads)
         await world.until(lambda: follower.machine.query(None) == [1, 1], within_s=20)
 
 
 @pytest.mark.ci
+@pytest.mark.parametrize("leads", [False, True])
+def test_release_0_7_without_content_neither_confirms_nor_contradicts(leads, monkeypatch):
+    """It logs the checksums of empty content, and agrees with all others."""
+    compare, report = StoredComparer._compare_states, StoredAuditor._report
+
+    def compare_as_released(self):
+        if self._has_content:
+            return compare(self)
+        self.checksums = self.checksums and {NAMES: 0}
+        return Comparer._compare_states(self)
+
+    monkeypatch.setattr(StoredComparer, "_compare_states", compare_as_released)
+    monkeypatch.setattr(
+        StoredAuditor, "_report", lambda self: (report if self._data.is_comparable else Auditor._report)(self)
+    )
+
+    @play(release_of(1, CopiedStamps))
+    async def _(world, leader, follower, other):
+        await start_replay(world, leader, follower, release_of(2, Renamed), leads=leads)
+        await world.sleep(10)
+        status = follower.running.status()
+        assert not status.code_disagrees
+        assert "no vote" in str(status.why) if leads else follower.machine.query(None) == [1, 1]
+
+
+@pytest.mark.ci
 @pytest.mark.parametrize(
-    ("before", "after"), [(CopiedStamps, CopiedStamps), (CopiedStamps, Stamps), (Stamps, CopiedStamps)]
+    ("before", "after"),
+    [
+        (CopiedStamps, CopiedStamps),
+        (CopiedStamps, Stamps),
+        (Stamps, CopiedStamps),
+        (Stamps, Renamed),
+        (Renamed, Recoded),
+    ],
 )
-def test_harmless_deploy_without_content_returns_all_votes(before, after):
+def test_harmless_deploy_without_common_content_returns_all_votes(before, after):
     @play(before)
     async def _(world, *hosts):
         await hosts[0].running.apply(True)
@@ -501,6 +563,16 @@ def test_regular_comparison_quarantines_other_data():
         await world.until(lambda: follower.running.status().quarantined)
         await world.sleep(5)
         assert not events(world, "repaired")
+
+
+def test_edit_that_leaves_content_alone_is_compared():
+    @play(release_of(1, Renamed))
+    async def _(world, leader, follower, other):
+        await follower.stop()
+        world.machine = release_of(2, Renamed)
+        await (await follower.start()).query(None)
+        await leader.running.apply(False)
+        await world.until(lambda: follower.running.status().quarantined)
 
 
 def test_content_that_blocks_commands_is_read_only_on_request():

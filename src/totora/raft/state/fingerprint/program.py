@@ -39,7 +39,30 @@ _IGNORED: Final = re.compile(r"#.*|\\\r?\n| as \w+")
 
 def fingerprint_of(classes: Iterable[type]) -> int:
     """The fingerprint of a state machine that consists of these classes. Never 0."""
-    facts = Walk(list(classes)).facts
+    return _checksum_of(Walk(list(classes)).facts)
+
+
+def fingerprint_of_method(kind: type, name: str) -> int:
+    """The fingerprint of one method, and of the methods, functions and constants that it names. Never 0.
+
+    It depends on the version of Python, so it only shows where two programs differ that are known to do so.
+    """
+    members = [vars(base) for base in kind.__mro__]
+    waiting: list[object] = [each.get(name) for each in members]
+    facts: set[str] = set()
+    for value in each_once(waiting):
+        if type(value) is not FunctionType:
+            facts.add("" if value is None else describe(value))
+            waiting += wrapped_by(value)
+        elif not is_library(module_of(value)):
+            code, scopes = value.__code__, (*members, value.__globals__)
+            facts.add(describe(code))
+            waiting += (scope.get(used) for scope in scopes for used in names_in(code))
+            waiting.append(vars(value).get("__wrapped__"))
+    return _checksum_of(facts - {""})
+
+
+def _checksum_of(facts: set[str]) -> int:
     return zlib.crc32(ascii(sorted(facts)).encode()) | 1 << 31 if facts else LIBRARY_ONLY
 
 

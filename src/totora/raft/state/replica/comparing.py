@@ -46,7 +46,7 @@ class Comparer:
     is_changed: the node has started with a state of another program, or has replayed its commands.
     point_index: the last comparison point. checksums: of the state there, until the leader's have arrived.
     has_loss: that state allows no checkpoints.
-    failed_point_index: the last comparison point at which the state could not be encoded.
+    failed_point_index: the last comparison point at which the state could not be encoded, or not in the leader's way.
     confirmed_index: the last entry at which the state was equal to the leader's.
     duration_ns: the time that the last checksums of the state have taken.
     """

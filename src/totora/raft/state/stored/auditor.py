@@ -17,6 +17,7 @@ from ....types import FAR_NS, LogIndex, NodeId, RepairStatus
 from ...core.batch import Batch
 from ...core.messages import DataReport, Message, StateReport
 from ...storage.audit import Contradiction, Found
+from ..fingerprint.program import LIBRARY_ONLY
 from ..replica.checkpoints import INTERVAL_NS, Checkpoints
 from ..replica.checksum_writer import QUIET_NS
 from ..replica.comparing import Finding
@@ -145,7 +146,7 @@ class StoredAuditor(Auditor):
             return True
         if not self._local.takes_snapshots:  # The backup has only the log.
             return True
-        if self._sees_original and self._comparer.can_compare:
+        if self._sees_original and self._can_compare:
             self._ask_for_comparison()
         return self._knows_members and not self._better_members()
 
@@ -445,11 +446,18 @@ class StoredAuditor(Auditor):
         elif better and self._local.takes_snapshots:
             self._seek_evidence()
 
+    @property
+    def _can_compare(self) -> bool:
+        """False if a comparison of the replay has failed here, or at all members that could confirm it."""
+        comparer = self._comparer
+        at_members = min((each.failed_mark_index for each in self._better_members().values()), default=0)
+        return comparer.can_compare and not comparer.can_confirm(max(comparer.failed_point_index, at_members))
+
     def _seek_evidence(self) -> None:
         self._evidence_ns = min(self._evidence_ns, self._after(1))  # The calls that have waited come first.
         if self._context.clock.now_ns() < self._evidence_ns:
             return
-        if not self._comparer.can_compare:
+        if not self._can_compare:
             if not self.repair.was_undone:  # Each further restore would make calls wait, and fail again.
                 self._take_state(was_served=True)
         elif self._comparer.can_compare_beside_commands and self._sees_original:
@@ -466,6 +474,10 @@ class StoredAuditor(Auditor):
     def _has_same_state(self, peer: NodeId) -> bool:
         view, (point_index, _) = self._state_view, self.last_comparison
         if view is None or not self._comparer.can_confirm(point_index):
+            return False
+        report = self._reports.latest[peer]
+        may_lack_content = report.program != self._context.program and self._data.content_code != LIBRARY_ONLY
+        if report.data is None and may_lack_content:  # Release 0.7.0 then agrees with every state.
             return False
         return self._reports.view_of(peer, view.index) == replace(view, is_replayed=False)
 

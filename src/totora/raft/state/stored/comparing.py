@@ -11,13 +11,13 @@ from ....types import LogIndex
 from ...core.messages import StateView
 from ...core.rules import Rule
 from ...machine.checksums import DERIVED, hides_fields
-from ..apply.checksum_entries import ChecksumEntry, differing_names, has_name
+from ..apply.checksum_entries import ChecksumEntry, differing_names, has_name, pack
 from ..replica.checkpoints import Checkpoints
 from ..replica.comparing import Comparer, Finding
 from ..replica.context import Context
 from .data import StoredData
 from .history import History
-from .state import NO_CONTENT
+from .state import CONTENT_CODE, NAMES, NO_CONTENT
 
 PAUSE_FACTOR: Final = 50
 """Regular comparisons are this many times their duration apart. That is 2 % of the time, which leaves room for slower members."""
@@ -132,14 +132,26 @@ class StoredComparer(Comparer):
         else:
             super()._reach_point(index)
 
+    def _has_other_method(self, entry: ChecksumEntry) -> bool:
+        """Whether a deploy has added, removed or edited `content`, so that these checksums say nothing about the data."""
+        names = differing_names(self.checksums, entry.checksums)
+        if not self._has_content:
+            return bool(names)
+        if has_name(entry.checksums, NO_CONTENT):
+            return True
+        may_lack_method = entry.checksums == pack({NAMES: 0})  # Release 0.7.0 does not say so.
+        may_explain_difference = CONTENT_CODE in names and len(names) > 1
+        return self.is_foreign(entry) and (may_lack_method or may_explain_difference)
+
     def _compare_states(self) -> None:
         if self._recorded is not None and self.checksums:
             _, entry = self._recorded
-            names = differing_names(self.checksums, entry.checksums)
-            only_one_has_content = has_name(entry.checksums, NO_CONTENT) if self._has_content else bool(names)
-            if only_one_has_content:  # A deploy adds or removes it, which says nothing about the data.
+            if self._has_other_method(entry):
+                self.failed_point_index = entry.point_index
                 self._recorded, self.checksums = None, {}
                 return
+            self.checksums = {name: each for name, each in self.checksums.items() if name != CONTENT_CODE}
+            names = differing_names(self.checksums, entry.checksums)
             derived = [name.removeprefix(DERIVED) for name in names if name.startswith(DERIVED)]
             self.derived_difference = next(iter(derived), "")
             equals_original = len(derived) == len(names) and not entry.is_replayed

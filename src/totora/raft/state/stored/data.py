@@ -22,6 +22,7 @@ from ...storage.audit import FailedCommands
 from ...storage.scripts import ScriptsFile
 from ...system.call_threads import this_thread
 from ...wire.results import RecordedFailure, Results, decode_results
+from ..fingerprint.program import fingerprint_of_method
 from ..supervision.naming import Kind
 from .failures import may_be_of_storage
 from .outcomes import KEPT_BYTES_MAX, BatchOutcomes, Executed
@@ -127,6 +128,9 @@ class StoredData:
         self.takes_directory: Final = isinstance(machine, stored.Openable)
         self.recalls_results: Final = isinstance(machine, stored.KeepsResults | stored.RecallsResults)
         self.is_comparable: Final = isinstance(machine, stored.Comparable)
+        self.content_code: Final = (
+            fingerprint_of_method(type(machine), "content") if self.is_comparable else 0
+        )
 
     def _call(self, name: str, *arguments: object) -> Any:
         self.running = "stored hook", name

@@ -37,6 +37,9 @@ NAMES: Final = "the names in its content"
 NO_CONTENT: Final = "the lack of a method content"
 """This name distinguishes a machine without that method from one whose content is empty."""
 
+CONTENT_CODE: Final = "the code of its method content"
+"""The checksum that differs after an edit of that method. It says nothing about the data."""
+
 
 class StoredState(MachineState):
     """It is also the `restoring.OwnData` of a start. thread: runs the methods of `data`, once that is open."""
@@ -180,6 +183,7 @@ class StoredState(MachineState):
                 name for name in checksums if not name.startswith(DERIVED)
             )  # Release 0.7.0 has none.
             checksums[NAMES] = crc32("\0".join(names).encode())
+            checksums[CONTENT_CODE] = data.content_code
             if not data.is_comparable:
                 checksums[NO_CONTENT] = 0
 
