@@ -14,7 +14,7 @@ from support.ports import free_addresses
 from support.waiting import HANG_S
 from tests.sqlite.machines import ENDLESS, Anything, add, machine_with, names, run_all
 from tests.sqlite.shop import Ledger
-from totora import ConfigurationError, LocalFailure, Node, NodeStopped, Unavailable
+from totora import ConfigurationError, LocalFailure, Node, NodeStopped, QueryFailed, Unavailable
 from totora.ports import CallInterrupted
 
 COUNT = "SELECT count(*) FROM items"
@@ -128,6 +128,7 @@ def test_close_leaves_no_wal_in_spite_of_queries(start, tmp_path):
 @pytest.mark.parametrize("times_out", [False, True])
 def test_commands_wait_at_the_limit_of_the_wal(start, tmp_path, monkeypatch, times_out):
     monkeypatch.setattr("totora.sqlite.store.WAL_BYTES_MAX", 1 << 20)
+    monkeypatch.setattr("totora.sqlite.query_pool.WAIT_MAX_S", HANG_S)
     machine, answers = start(), []
     pool = pool_of(machine)
     with paused_query(machine, count, lambda: times_out and pool.do_commands_wait) as finish:
@@ -158,6 +159,41 @@ class Parallel(Ledger):
             raise LocalFailure("damaged")
         self.begun.set()
         return super().query(sql)
+
+
+class Reporting(Parallel):
+    def apply(self, size_bytes: int) -> None:
+        self.db.execute("INSERT INTO rows (name) VALUES (zeroblob(?))", (size_bytes,))
+
+    def query(self, sql: str) -> list[tuple]:
+        self.db.execute("SELECT count(*) FROM rows").fetchall()
+        self.begun.set()
+        assert sql == ENDLESS or self.resumed.wait(HANG_S)
+        return super().query(sql)
+
+
+@pytest.mark.parametrize("sql", [ENDLESS, "SELECT 1"], ids=["in SQL", "in Python"])
+def test_long_query_fails_at_the_limit_of_the_wal(tmp_path, monkeypatch, caplog, sql):
+    monkeypatch.setattr("totora.sqlite.store.WAL_BYTES_MAX", 1 << 20)
+    monkeypatch.setattr("totora.sqlite.query_pool.WAIT_MAX_S", 0.01)
+
+    async def main():
+        machine = Reporting()
+        machine.resumed = threading.Event()
+        async with Node(1, free_addresses(1), machine=machine, data_dir=tmp_path) as node:
+            report = asyncio.ensure_future(node.query(sql, timeout_s=10 * HANG_S))
+            assert await asyncio.to_thread(machine.begun.wait, HANG_S)
+            await node.apply(1 << 20, timeout_s=HANG_S)
+            assert next(tmp_path.rglob("*.sqlite-wal")).stat().st_size < 1 << 20
+            async with asyncio.timeout(HANG_S):
+                while "interrupted the query str, because" not in caplog.text:  # noqa: ASYNC110
+                    await asyncio.sleep(0.01)
+            machine.resumed.set()
+            with pytest.raises(QueryFailed, match="the WAL has reached its limit"):
+                await report
+            assert await node.query("SELECT count(*) FROM rows", timeout_s=HANG_S) == [(1,)]
+
+    asyncio.run(main())
 
 
 @pytest.mark.ci

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import sqlite3
 import time
+from collections import deque
 from collections.abc import Callable, Generator
 from contextlib import contextmanager
 from typing import Final, TypeVar
@@ -19,6 +20,12 @@ T = TypeVar("T")
 
 QUERY_THREADS_MAX: Final = 64
 POLL_INTERVAL_S: Final = 0.002
+WAIT_MAX_S: Final = 1.0
+"""How long `without_queries` waits. The node answers no call meanwhile, so this is well below the usual timeout."""
+_OVERDUE: Final = (
+    "this query was interrupted, because the WAL has reached its limit, and cannot be reused while a query runs: "
+    "try again, or divide it into shorter queries"
+)
 _SERIALIZED: Final = 3
 """The value of `sqlite3.threadsafety` with which threads may share a connection."""
 
@@ -39,23 +46,23 @@ class QueryPool:
         self._database: Final = database
         self._file: DatabaseFile | None = None
         self._idle: Final[list[ParallelConnection]] = []
-        self._running: Final[dict[ParallelConnection, Callable[[], bool]]] = {}
-        """Each with the test of whether its query is abandoned."""
+        self._running: Final[dict[ParallelConnection, _Group]] = {}
         self._entrance: Final = new_lock()
         """No query begins while another thread holds it."""
         self._lock: Final = new_lock()
         """For `_idle` and `_running`. The event loop takes it too, so nobody holds it while SQLite works."""
         self.was_used = False
         self.do_commands_wait = False
+        self.overdue: deque[str] = deque()
 
     def new_group(self, is_abandoned: Callable[[], bool]) -> _Group:
         return _Group(self, self._database, is_abandoned)
 
     # -- in the thread of a query
 
-    def take(self, is_abandoned: Callable[[], bool]) -> ParallelConnection:
+    def take(self, group: _Group) -> ParallelConnection:
         with self._entrance:
-            if self._file is None or is_abandoned():
+            if self._file is None or group.is_abandoned():
                 raise CallInterrupted
             if not self._idle:
                 self.was_used = True
@@ -63,7 +70,7 @@ class QueryPool:
                 self._idle.append(ParallelConnection(opened, self._file.path))
             with self._lock:
                 connection = self._idle.pop()
-                self._running[connection] = is_abandoned
+                self._running[connection] = group
         return connection
 
     def give_back(self, connection: ParallelConnection) -> None:
@@ -79,8 +86,8 @@ class QueryPool:
 
     def interrupt_abandoned(self) -> None:
         with self._lock:
-            for connection, is_abandoned in self._running.items():
-                if is_abandoned():
+            for connection, group in self._running.items():
+                if group.is_abandoned():
                     connection.interrupt()
 
     def _discard(self, connection: ParallelConnection) -> None:
@@ -106,15 +113,26 @@ class QueryPool:
 
     @contextmanager
     def without_queries(self) -> Generator[None]:
-        """Wait until each query has ended or is abandoned. No other begins before the end of the block."""
+        """Wait briefly for the running queries, and interrupt the rest. No other begins before the end of the block."""
         with self._entrance:
             self.do_commands_wait = True
+            until_s = time.monotonic() + WAIT_MAX_S
             while self._running:
                 time.sleep(POLL_INTERVAL_S)
                 self.interrupt_abandoned()
+                if time.monotonic() >= until_s:
+                    self._interrupt_overdue()
                 self._discard_interrupted()
             self.do_commands_wait = False
             yield
+
+    def _interrupt_overdue(self) -> None:
+        with self._lock:
+            for connection, group in self._running.items():
+                if not connection.is_interrupted:
+                    group.is_overdue = True
+                    connection.interrupt()
+                    self.overdue.append(group.query_name)
 
     def _discard_interrupted(self) -> None:
         with self._lock:
@@ -129,13 +147,21 @@ class _Group:
     def __init__(self, pool: QueryPool, database: Database, is_abandoned: Callable[[], bool]) -> None:
         self._pool: Final = pool
         self._database: Final = database
-        self._is_abandoned: Final = is_abandoned
+        self.is_abandoned: Final = is_abandoned
+        self.query_name = ""
+        self.is_overdue = False
         self._connection: ParallelConnection | None = None
 
     def run(self, method: Callable[[object], T], query: object) -> T:
+        self.query_name = type(query).__name__
         if self._connection is None:
-            self._connection = self._pool.take(self._is_abandoned)
-        return self._database._call(self._connection, method, query)
+            self._connection = self._pool.take(self)
+        try:
+            return self._database._call(self._connection, method, query)
+        except CallInterrupted:
+            if self.is_overdue:  # Its caller still waits, and needs the reason.
+                raise sqlite3.OperationalError(_OVERDUE) from None
+            raise
 
     def close(self) -> None:
         if self._connection is not None:

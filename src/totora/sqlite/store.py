@@ -29,7 +29,7 @@ from .watchdog import Watchdog
 T = TypeVar("T")
 
 WAL_BYTES_MAX: Final = 256 << 20
-"""SQLite reuses its WAL only at a moment when nobody reads it. At this size, commands wait for such a moment."""
+"""SQLite reuses its WAL only at a moment when nobody reads it. At this size, running queries must end."""
 
 
 class UnusedTables(Exception):

@@ -169,7 +169,13 @@ class StoredRuntime(MachineRuntime):
         self._engines.tick()
         self._failures.tick()
         self._long_calls.tick()
+        self._log_overdue_queries()
         self.replica.checkpoints.remove_overtaken()
+
+    def _log_overdue_queries(self) -> None:
+        threads = self._data.query_threads
+        while threads is not None and threads.readers.overdue:
+            self._node.log("warning", "wal_limit_reached", call=threads.readers.overdue.popleft())
 
     def next_index(self) -> LogIndex:
         return self._long_calls.next_index()

@@ -61,6 +61,7 @@ EVENTS: Final[Mapping[str, str]] = {
     "no_progress": "makes no progress in {work} at entry {index}: {remedy}",
     "still_running": "has been executing {call} at entry {index} for {duration_s:.0f} s, now at {place}. {remedy}",
     "query_interrupted": "interrupted {call} after {duration_s:.1f} s, because its caller's timeout has passed: {place}",
+    "wal_limit_reached": "interrupted the query {call}, because SQLite's WAL has reached its limit: make that query shorter",
     "command_interrupted": "interrupted {call} after {duration_s:g} s, the limit of --command-timeout, so it has failed: {place}",
     "ended_in_command": "ended its last run while it executed {call}. If that happens twice with one call, the call fails",
     "release_needed": "transfers its leadership to node {peer}, because a call needs the release of that node",

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Callable
 from typing import NamedTuple, Protocol, TypeVar
 
@@ -19,9 +20,14 @@ class QueryGroup(Protocol):
 
 
 class Readers(Protocol):
-    """Any thread may use it. do_commands_wait: the thread of the machine waits for the running queries."""
+    """Any thread may use it.
+
+    do_commands_wait: the thread of the machine waits for the running queries.
+    overdue: the names of those that it has interrupted after that wait. The node removes and logs them.
+    """
 
     do_commands_wait: bool
+    overdue: deque[str]
 
     def new_group(self, is_abandoned: Callable[[], bool]) -> QueryGroup: ...
 
