@@ -15,6 +15,7 @@ from typing import Final
 
 import pytest
 
+from docs.tables import markdown_of
 from tests.machinery.levels import by_level
 from tests.machinery.pages import ROOT, script_arguments, shape, with_free_ports
 from tests.machinery.programs import Program
@@ -161,7 +162,7 @@ def test_reference_explains_every_error() -> None:
         if isinstance(getattr(totora, n), type) and issubclass(getattr(totora, n), RaftError)
     ]
     guide = (ROOT / "docs" / "reference" / "errors.md").read_text()
-    missing = [name for name in errors if f"`{name}" not in guide and name != "RaftError"]
+    missing = [name for name in errors if f"autoexception:: totora.{name}\n" not in guide]
     assert missing == []
 
 
@@ -193,25 +194,36 @@ def test_pages_agree_on_the_version() -> None:
         assert __version__ in (ROOT / page).read_text(), page
 
 
+def with_tables(page: str) -> str:
+    """A page of the reference, with the tables that the site generates."""
+    text = (ROOT / "docs" / "reference" / page).read_text()
+    return re.sub(r"```\{source-table\} (\S+)\n```", lambda found: markdown_of(found[1]), text)
+
+
 def test_reference_explains_every_setting() -> None:
     import totora
 
-    text = (ROOT / "docs" / "reference" / "settings.md").read_text()
+    text = with_tables("settings.md")
     assert [field.name for field in fields(totora.Settings) if f"`{field.name}`" not in text] == []
 
 
 def test_reference_explains_every_log_event_and_its_fields() -> None:
     from totora.raft.system.log_messages import EVENTS
 
-    rows = [
-        row
-        for row in (ROOT / "docs/reference/monitoring.md").read_text().splitlines()
-        if row.startswith("| `")
-    ]
+    rows = [row for row in with_tables("monitoring.md").splitlines() if row.startswith("| `")]
     missing = [
         f"{event}: {name}"
         for event, sentence in EVENTS.items()
         for name in (event, *(field for _, field, _, _ in Formatter().parse(sentence) if field))
-        if not any(f"`{event}`" in row and f"`{name}`" in row for row in rows)
+        if not any(f"`{event}`" in row and re.search(rf"`\{{?{name}\}}?`", row) for row in rows)
     ]
     assert missing == []
+
+
+def test_reference_explains_every_metric() -> None:
+    """The table finds metrics by the form of their definition, so it would miss one that has another form."""
+    sources = [*ROOT.glob("src/totora/*/node/health/*.py"), *ROOT.glob("src/totora/monitoring/*.py")]
+    defined = {name for path in sources for name in re.findall(r'"(totora_\w+)"', path.read_text())}
+    listed = re.findall(r"^\| `(totora_\w+?)(?:_total|_info)?`", with_tables("monitoring.md"), re.MULTILINE)
+    assert "totora_up" in defined
+    assert set(listed) == defined

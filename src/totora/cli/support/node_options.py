@@ -159,7 +159,8 @@ def node_options(command: Callable[..., None]) -> Callable[..., None]:
                 metavar="SECONDS",
                 envvar=variable_of("--command-timeout"),
                 show_envvar=True,
-                help="Time for one command of a transactional class, after which it fails without an effect. Default: 50.",
+                help="Time for one command of a transactional class or one SQLite method, "
+                "after which it fails without an effect. Default: 50.",
             ),
             click.option(
                 "--migration-timeout",

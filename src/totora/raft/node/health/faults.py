@@ -250,6 +250,12 @@ class Faults:
         if (program := self.program) is not None:
             is_up = self.program_problem is None
             yield gauge(
-                "totora_program_up", "Whether the command has stayed up, and answers its probe.", is_up
+                "totora_program_up",
+                "Whether the command of `totora run` has stayed up, and answers its probe.",
+                is_up,
             )
-            yield counter("totora_program_failures", "How often the command has ended.", program.failures)
+            yield counter(
+                "totora_program_failures",
+                "How often the command of `totora run` has ended.",
+                program.failures,
+            )

@@ -6,7 +6,7 @@ from collections.abc import Iterator, Mapping
 from itertools import accumulate
 from typing import Final, Literal, NamedTuple, TypeAlias
 
-from ....types import NodeStatus
+from ....types import NodeId, NodeStatus
 from ...core.batch import UNCOMMITTED_BYTES_MAX
 from ...core.roles import Leader
 from ...links.interface import PeerLinks
@@ -83,7 +83,7 @@ def collect(
     )
     yield histogram(
         "totora_commit_duration_seconds",
-        "Time until entries that the leader appended are committed. A sample is measured.",
+        "Time until entries that the leader appended are committed. At most 100 per second are measured.",
         measures.commits,
     )
     yield histogram("totora_event_loop_lag_seconds", "Delay of a timer of the event loop.", measures.lag)
@@ -277,17 +277,20 @@ def _peers(status: NodeStatus, links: PeerLinks) -> Iterator[Metric]:
         "Time since the last message of a member. Only the leader knows it.",
         tuple(Sample(peer.silent_s, labels) for labels, peer in peers if peer.silent_s is not None),
     )
-    for name, sentence, counts in (
-        ("totora_peer_received_bytes", "Bytes received from a member over TCP.", links.received_bytes()),
-        ("totora_peer_sent_bytes", "Bytes sent to a member over TCP.", links.counters.sent_bytes),
-        (
-            "totora_peer_dropped_messages",
-            "Messages to a member that was not connected.",
-            links.counters.unsent,
-        ),
-    ):
-        samples = tuple(Sample(count, {"peer": str(id)}, "_total") for id, count in sorted(counts.items()))
-        yield Metric(name, "counter", sentence, samples)
+    yield _peer_counter(
+        "totora_peer_received_bytes", "Bytes received from a member over TCP.", links.received_bytes()
+    )
+    yield _peer_counter(
+        "totora_peer_sent_bytes", "Bytes sent to a member over TCP.", links.counters.sent_bytes
+    )
+    yield _peer_counter(
+        "totora_peer_dropped_messages", "Messages to a member that was not connected.", links.counters.unsent
+    )
+
+
+def _peer_counter(name: str, sentence: str, counts: Mapping[NodeId, int]) -> Metric:
+    samples = tuple(Sample(count, {"peer": str(id)}, "_total") for id, count in sorted(counts.items()))
+    return Metric(name, "counter", sentence, samples)
 
 
 def gauge(name: str, sentence: str, value: float) -> Metric:
