@@ -1,4 +1,4 @@
-"""Reads the tables of outcomes in the reference."""
+"""Reads the tables and lists of outcomes in the reference."""
 
 from itertools import chain, takewhile
 from pathlib import Path
@@ -15,6 +15,13 @@ def rows(title):
     return [[cell.strip() for cell in line[1:-1].split("|")] for line in lines]
 
 
+def listed_edits():
+    """Each edit in the two lists of the first page, with its outcome."""
+    for outcome in "kept", "refused":
+        _, after = PAGES[0].read_text().split(f"These edits are **{outcome}**:\n\n")
+        yield from ((line.removeprefix("* "), outcome) for line in takewhile(bool, after.splitlines()))
+
+
 def documented(title="edit", execute_on="all"):
     """The outcomes by edit and situation. title: that of the first column.
 
@@ -22,7 +29,7 @@ def documented(title="edit", execute_on="all"):
     """
     situations = [name for name, _ in rows("situation")]
     outcomes = {}
-    tables = rows(title), rows(f"{title} on every node")
+    tables = listed_edits() if title == "edit" else rows(title), rows(f"{title} on every node")
     for edit, usual, *exceptions in chain(*(tables if execute_on == "all" else reversed(tables))):
         outcomes[edit] = dict.fromkeys(situations, usual)
         for exception in filter(None, "".join(exceptions).split("; ")):
