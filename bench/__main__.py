@@ -1,7 +1,7 @@
 """Run the benchmarks, write bench/results.json, and generate the figures of the documentation from it.
 
 Each benchmark is also a command of its own, for example `python -m bench.compare --help`.
-Exits with 1 if one of them failed or missed its limit. The results of the others are kept.
+Exits with 1 if one of them failed. The results of the others are kept.
 The run ends after --minutes; give a slow machine more.
 """
 
@@ -16,52 +16,59 @@ from bench.harness.folders import ROOT
 from bench.harness.options import argument_parser
 from bench.report import pages
 from bench.report.recording import new_results, run_case
-from bench.report.results import Results
+from bench.report.results import Case, Results
 
 RESULTS: Final = ROOT / "bench/results.json"
 MINUTES: Final = 29.5
 
 
 class Plan(NamedTuple):
-    """The arguments of a benchmark in a real run and in a trial run.
+    """How a benchmark is run.
 
-    usual_s: an estimate of its duration in a real run on two fast cores.
+    usual_s: its duration in a real run on two cores, from which its time limit follows.
+    real: its arguments. trial: further ones for a trial run, which override the sizes.
     """
 
     usual_s: int
     real: str
     trial: str
 
+    def arguments(self, is_trial: bool) -> list[str]:
+        return self.real.split() + (self.trial.split() if is_trial else [])
 
+
+TINY_SHOP: Final = "--rounds 1 --seconds 0.05 --workers 1 --customers 2"
 CASES: Final = {
-    "shop": Plan(250, "--seconds 0.6", "--rounds 1 --seconds 0.05 --workers 1 --customers 2"),
-    "sqlite_shop": Plan(160, "--seconds 0.6", "--rounds 1 --seconds 0.05 --workers 1 --customers 2"),
-    "web_workers": Plan(190, "--seconds 0.2", "--rounds 1 --seconds 0.1 --workers 1,2"),
-    "compare": Plan(115, "--seconds 0.6 --without raft-rs", "--rounds 1 --seconds 0.2"),
-    "failover": Plan(20, "--trials 3", "--trials 1"),
-    "etcd_api": Plan(55, "", "--rounds 1 --seconds 0.3"),
-    "etcd_move": Plan(25, "--store-mb 100", "--store-mb 10,20"),
-    "handover": Plan(20, "", "--trials 1"),
-    "connections": Plan(5, "", "--clients 100 --rounds 1"),
-    "restart": Plan(50, "--commands 0", "--commands 0 --writes 1000 --runs 1"),
-    "snapshot_cost": Plan(5, "--runs 3", "--records 5000 --runs 1"),
-    "startup": Plan(3, "--runs 5", "--runs 1"),
-    "simulation": Plan(4, "--seeds 0:3 --seconds 100", "--seeds 0:1 --seconds 10"),
-    "join": Plan(10, "--state-mb 100", "--state-mb 20"),
-    "operations": Plan(50, "--items 20000,200000", "--items 1000,2000 --waiters 10 --calls 2"),
-    "timers": Plan(
-        45,
-        "--pending 200000 --writes 300",
-        "--pending 2000 --listeners 10 --due 1000 --writes 300 --rounds 3",
+    "compare": Plan(130, "--seconds 0.6 --without raft-rs", "--rounds 1 --seconds 0.2"),
+    "failover": Plan(25, "--trials 3", "--trials 1"),
+    "sqlite_shop": Plan(215, "--seconds 0.6", TINY_SHOP),
+    "shop": Plan(235, "--seconds 0.6 --calls order transfer page row mix", TINY_SHOP),
+    "web_workers": Plan(
+        65,
+        "--seconds 0.3 --styles blocking --links plain",
+        "--rounds 1 --seconds 0.1 --workers 1,2",
     ),
-    "slow_queries": Plan(25, "--rounds 1", "--rows 2000 --queries 50 --rounds 1"),
-    "overload": Plan(40, "", "--seconds 0.5 --loads 10 --clients 1 --no-targets"),
-    "fairness": Plan(35, "", "--seconds 0.5 --queued 100 --no-targets"),
-    "sqlite": Plan(430, "", "--rounds 1 --seconds 0.2 --state-mib 4 --no-targets"),
-    "records": Plan(70, "", "--records 2000"),
-    "transactions": Plan(160, "", "--rows 2000 --transfers 400 --rounds 1"),
+    "etcd_api": Plan(70, "", "--rounds 1 --seconds 0.3"),
+    "transactions": Plan(
+        120, "--parts scans calls large migration", "--rows 2000 --transfers 400 --rounds 1"
+    ),
+    # Its targets hold for its default size, which takes too long here.
+    "sqlite": Plan(160, "--state-mib 512 --no-targets", "--rounds 1 --seconds 0.2 --state-mib 4"),
 }
 """The benchmarks whose duration varies most come last, where they get the time that the others have left."""
+
+TARGETS: Final = {
+    "startup": "--runs 5",
+    "snapshot_cost": "--runs 3",
+    "restart": "--commands 0",
+    "overload": "",
+    "fairness": "",
+    "timers": "--pending 200000 --writes 300",
+    "records": "",
+    "etcd_move": "--store-mb 100",
+    "sqlite": "",
+}
+"""The benchmarks that must meet their targets before a release, with their arguments."""
 
 
 def time_limit_s(names: Sequence[str], left_s: float) -> float:
@@ -82,14 +89,30 @@ def run(is_trial: bool, limit_s: float, only: Sequence[str] = ()) -> None:
     results = Results.load(RESULTS) if only else current
     names = [name for name in CASES if name in only or not only]
     for number, name in enumerate(names):
-        arguments = ["-m", f"bench.{name}", *(CASES[name].trial if is_trial else CASES[name].real).split()]
+        arguments = ["-m", f"bench.{name}", *CASES[name].arguments(is_trial)]
         left_s = deadline_s - time.monotonic()
         # In a trial, each benchmark takes about as long as its processes need to start.
         timeout_s = left_s / 2 if is_trial else time_limit_s(names[number:], left_s)
         results.cases[name] = case = run_case(arguments, timeout_s)
         case.commit = current.commit if only else ""
         results.save(RESULTS)
-        print(f"{name:<14}{case.seconds:>5} s  {'; '.join(case.errors) or 'done'}", flush=True)
+        _print_outcome(name, case)
+
+
+def check_targets(limit_s: float) -> bool:
+    """Return whether all are met. The figures of a miss are printed, because no file keeps them."""
+    deadline_s, are_met = time.monotonic() + limit_s, True
+    for name, arguments in TARGETS.items():
+        case = run_case(["-m", f"bench.{name}", *arguments.split()], deadline_s - time.monotonic())
+        _print_outcome(name, case)
+        if case.errors:
+            print(case.command, *case.lines, sep="\n", flush=True)
+            are_met = False
+    return are_met
+
+
+def _print_outcome(name: str, case: Case) -> None:
+    print(f"{name:<14}{case.seconds:>5} s  {'; '.join(case.errors) or 'done'}", flush=True)
 
 
 def main() -> int:
@@ -97,9 +120,12 @@ def main() -> int:
     sizes = parser.add_mutually_exclusive_group()
     sizes.add_argument("--only", nargs="+", choices=CASES, default=(), help="keep the results of the others")
     sizes.add_argument("--trial", action="store_true", help="use tiny sizes, to check that everything runs")
+    sizes.add_argument("--targets", action="store_true", help="check the targets instead, and write nothing")
     parser.add_argument("--minutes", type=float, default=MINUTES, help="stop measuring after this time")
     parser.add_argument("--pages", action="store_true", help="only generate the pages from the result file")
     options = parser.parse_args()
+    if options.targets:
+        return int(not check_targets(options.minutes * 60))
     if not options.pages:
         run(options.trial, options.minutes * 60, options.only)
     results = Results.load(RESULTS)

@@ -4,7 +4,8 @@
         [--calls order transfer page summaries row mix]
         [--systems dataclasses pydantic Django psycopg procedures]
 
-docs/performance.md describes the calls and the systems. `dataclasses@FOLDER` and `pydantic@FOLDER` import totora
+docs/performance.md describes the calls and the systems; `summaries` turns a page into other records.
+`dataclasses@FOLDER` and `pydantic@FOLDER` import totora
 from that folder or released commit. The systems take turns for each call of each round.
 Then dataclasses and psycopg repeat the mix with --growth times the rows.
 

@@ -3,6 +3,7 @@
     python -m bench.transactions [--rows 1000000] [--parts scans calls large backlogs migration]
 
 Prints one JSON line for each figure, class and round. docs/performance.md has the method.
+A backlog consists of timers, or of jobs of 300 bytes, which are added without the log.
 """
 
 from __future__ import annotations

@@ -8,10 +8,10 @@ from statistics import median
 from typing import Final
 
 from bench.report.markdown import NOT_MEASURED, TRIAL
-from bench.report.results import Results, format_number
+from bench.report.results import Results
 from bench.report.summary import Comparison, main_figures
 
-__all__ = ["chart", "overload_chart"]
+__all__ = ["chart"]
 
 WIDTH: Final = 380
 """About the width of a phone, so that the text keeps its size there."""
@@ -51,53 +51,26 @@ def _group(figure: Comparison, top: int) -> Iterator[str]:
         low, high = (BARS_LEFT + scale * value for value in (min(samples), max(samples)))
         yield (
             f"{_text(MARGIN, top, name)}"
-            f"{_bar(top, scale * median(samples), 'own' if name.startswith('totora') else 'other')}"
+            f"{_bar(top, scale * median(samples), 'own' if name == 'totora' else 'other')}"
             f'<path d="M{low:.1f} {top + 9.5}H{high:.1f}" class="range"/>'
             f"{_text(WIDTH - MARGIN, top, samples.median, 'end')}"
         )
-
-
-def _figures(results: Results) -> list[Comparison]:
-    """Lease reads are a bar beside the confirmed ones."""
-    main = main_figures(results)
-    leased = {"totora, lease": main.lease_reads.own} if main.lease_reads.own else {}
-    reads = main.reads._replace(others=leased | main.reads.others)
-    return [main.latency, main.writes, reads, main.log, main.failover]
 
 
 def chart(results: Results) -> str:
     """Figures that were not measured for totora are left out."""
     elements: list[str] = []
     top = MARGIN
-    for figure in _figures(results):
+    for figure in main_figures(results):
         if figure.own:
             elements += (rows := list(_group(figure, top)))
             top += len(rows) * ROW + MARGIN
-    note = "A bar is the median of the rounds, and a line their range."
-    return _image(results, "totora beside other systems", elements, top, note)
-
-
-def overload_chart(results: Results) -> str:
-    """A bar for the calls that were answered in time at each load, in front of one for the capacity."""
-    title, top = "Calls per second that are answered in time", MARGIN
-    lines = [line for line in results["overload"].lines if "load" in line]
-    elements = [_text(MARGIN, top, title, "title")] if lines else []
-    for line in lines:
-        top += ROW
-        share = line["answered"] * line["load"] / line["offered"]
-        elements.append(_text(MARGIN, top, f"{line['offered']:g} offered"))
-        elements += (_bar(top, BARS_WIDTH, "other"), _bar(top, BARS_WIDTH * share, "own"))
-        elements.append(_text(WIDTH - MARGIN, top, format_number(line["answered"]), "end"))
-    return _image(results, title, elements, top + ROW + MARGIN, "The grey bar is the capacity of the leader.")
-
-
-def _image(results: Results, title: str, elements: list[str], top: int, note: str) -> str:
-    note = note if elements else NOT_MEASURED
+    note = "A bar is the median of the rounds, and a line their range." if elements else NOT_MEASURED
     height = top + ROW + MARGIN
     size = f'width="{WIDTH}" height="{height}"'
     lines = [
         f'<svg xmlns="http://www.w3.org/2000/svg" {size} viewBox="0 0 {WIDTH} {height}" role="img">',
-        f"<title>{title}</title>",
+        "<title>totora beside other systems</title>",
         STYLE,
         f'<rect {size} rx="6" class="back"/>',
         *elements,

@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import Final
 
 from bench.harness.folders import ROOT
-from bench.report.chart import chart, overload_chart
+from bench.report.chart import chart
 from bench.report.results import Results
 from bench.report.tables import BLOCKS
 
@@ -25,4 +25,4 @@ def generate(results: Results) -> dict[Path, str]:
 
     texts = {path: path.read_text() for path in (*ROOT.glob("*.md"), *ROOT.glob("docs/**/*.md"))}
     filled = {path: MARKED.sub(block, text) for path, text in texts.items() if MARKED.search(text)}
-    return filled | {CHART: chart(results), CHART.with_stem("overload"): overload_chart(results)}
+    return filled | {CHART: chart(results)}

@@ -34,10 +34,6 @@ class Samples(tuple[float, ...]):
     def median(self) -> str:
         return format_number(median(self)) if self else MISSING
 
-    @property
-    def maximum(self) -> str:
-        return format_number(max(self)) if self else MISSING
-
     def __str__(self) -> str:
         if len(self) < 2:
             return self.median

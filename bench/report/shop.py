@@ -9,7 +9,7 @@ from bench.report.markdown import NOT_MEASURED, listed, paragraph, table
 from bench.report.results import Case, Results, Samples
 from bench.systems.shop.worker import RECORDS, RIVALS
 
-__all__ = ["shop", "shop_sentence"]
+__all__ = ["shop", "usual_size"]
 
 COLUMNS: Final = {
     "per_s": "calls/s",
@@ -20,7 +20,8 @@ COLUMNS: Final = {
 }
 
 
-def _usual_size(results: Results) -> Case:
+def usual_size(results: Results) -> Case:
+    """The lines without those of the run with more rows."""
     case = results["shop"]
     return Case(lines=case.select(rows=min(case.distinct("rows"), default=0)))
 
@@ -45,22 +46,9 @@ def _losses(case: Case, own: str) -> str:
     return f"With {own}, totora is slower {'; '.join(parts)}. " if parts else ""
 
 
-def shop_sentence(results: Results) -> str:
-    """The rates of the mix, for the README."""
-    case = _usual_size(results)
-    link = "[small shop](docs/performance.md#a-shop)"
-    rates = {system: case.samples("per_s", call="mix", system=system) for system in (*RECORDS, *RIVALS)}
-    own = rates[RECORDS[0]]
-    if not own:
-        return f"The {link} was not measured in this run."
-    sentence = f"A {link} with {RECORDS[0]} answers {own.median} mixed reads and writes per second."
-    rivals = [f"{rates[rival].median} with {rival}" for rival in RIVALS if rates[rival]]
-    return f"{sentence} On replicated PostgreSQL, it answers {listed(rivals)}." if rivals else sentence
-
-
 def shop(results: Results) -> str:
     """The ratios for each call, and the costs of the mix."""
-    case = _usual_size(results)
+    case = usual_size(results)
     if not case.lines:
         return NOT_MEASURED
     ratios = [

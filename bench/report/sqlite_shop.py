@@ -1,4 +1,4 @@
-"""The tables of `bench.sqlite_shop`."""
+"""The table of `bench.sqlite_shop`."""
 
 from __future__ import annotations
 
@@ -10,12 +10,10 @@ from bench.systems.shop.workload import BESIDE_REPORT
 
 __all__ = ["sqlite_shop"]
 
-RELEASED: Final = "apply@0e73440"
 SYSTEMS: Final = {
     "methods": "methods",
     "threads": "`apply` with `query_threads`",
     "apply": "`apply`",
-    RELEASED: "`apply` in 0.7.0",
     "psycopg": "PostgreSQL, psycopg",
     "dqlite": "dqlite",
 }
@@ -24,17 +22,6 @@ CALLS: Final = {"mix": "mix", "row": "row", "transfer": "transfer", BESIDE_REPOR
 
 def _rates(case: Case, system: str, call: str, round_trip_ms: int = 0) -> Samples:
     return case.samples("per_s", system=system, call=call, round_trip_ms=round_trip_ms)
-
-
-def _ratios(case: Case, system: str) -> dict[str, Samples]:
-    ratios = {
-        "mix beside a report, to the mix": _rates(case, system, BESIDE_REPORT).relative_to(
-            _rates(case, system, "mix")
-        )
-    }
-    for call in ("mix", "row"):
-        ratios[f"{call}, to 0.7.0"] = _rates(case, system, call).relative_to(_rates(case, RELEASED, call))
-    return ratios
 
 
 def _transfers(case: Case, round_trip_ms: int) -> str:
@@ -47,17 +34,11 @@ def sqlite_shop(results: Results) -> str:
     case = results["sqlite_shop"]
     if not case.distinct("system"):
         return NOT_MEASURED
-    rates = [
-        [title, *(_rates(case, system, call).median for call in CALLS)] for system, title in SYSTEMS.items()
-    ]
-    ratios = [
-        [SYSTEMS[system], *_ratios(case, system).values()] for system in ("methods", "threads", "apply")
-    ]
+    rates = [[title, *(_rates(case, system, call) for call in CALLS)] for system, title in SYSTEMS.items()]
     transfers = listed([_transfers(case, each) for each in case.distinct("round_trip_ms")])
     return "\n\n".join(
         [
             table(["calls/s", *CALLS.values()], rates),
-            table(["ratio", *_ratios(case, "apply")], ratios),
             paragraph(f"Relative to `apply`, the rate of transfers with methods is {transfers}."),
         ]
     )

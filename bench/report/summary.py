@@ -8,15 +8,14 @@ from typing import Final, NamedTuple
 
 from bench.harness.loads import Load
 from bench.report.markdown import listed, paragraph, with_trial_warning
-from bench.report.results import Results, Samples
-from bench.report.shop import shop_sentence
-from bench.report.web_workers import most_workers
-from bench.systems.web.servers import LEASED
+from bench.report.results import Case, Results, Samples
+from bench.report.shop import usual_size
+from bench.systems.shop.worker import RIVALS
 
 __all__ = ["BUSY", "LIBRARIES", "Comparison", "MainFigures", "headline", "main_figures", "opening"]
 
 BUSY: Final = str(Load("node", 16, 1024))
-DATABASES: Final = ("PostgreSQL", "Redis")
+MIX: Final = "answers {} mixed reads and writes per second"
 LIBRARIES: Final = ("etcd's raft", "hashicorp/raft", "PySyncObj")
 """raft-rs is left out, because its rate with concurrent requests varies too much between short rounds."""
 
@@ -44,112 +43,95 @@ class Comparison(NamedTuple):
 
 
 class MainFigures(NamedTuple):
-    latency: Comparison
-    writes: Comparison
-    reads: Comparison
-    lease_reads: Comparison
     log: Comparison
     failover: Comparison
+    sqlite_shop: Comparison
+    shop: Comparison
+
+
+def _compare(title: str, case: Case, field: str, systems: Sequence[str], **where: object) -> Comparison:
+    """systems: the first one is totora."""
+    own, *others = (case.samples(field, system=name, **where) for name in systems)
+    measured = {name: samples for name, samples in zip(systems[1:], others, strict=True) if samples}
+    return Comparison(title, field.endswith("_ms"), own, measured)
 
 
 def main_figures(results: Results) -> MainFigures:
-    def compare(title: str, case: str, field: str, systems: Sequence[str], **where: object) -> Comparison:
-        """systems: the first one is totora."""
-        own, *others = (results[case].samples(field, system=name, **where) for name in systems)
-        measured = {name: samples for name, samples in zip(systems[1:], others, strict=True) if samples}
-        return Comparison(title, field.endswith("_ms"), own, measured)
-
-    def web(title: str, field: str, call: str, workers: int, own: str = "totora") -> Comparison:
-        where = {"call": call, "workers": workers, "style": "blocking", "link": "plain"}
-        return compare(title, "web_workers", field, (own, *DATABASES), **where)
-
-    many = most_workers(results)
+    servers, on_sqlite = ("totora", "PySyncObj", "etcd"), ("methods", "psycopg", "dqlite")
     return MainFigures(
-        web("One write of a web worker, ms", "p50_ms", "write", 1),
-        web(f"Writes per second, {many} workers", "per_s", "write", many),
-        web(f"Reads per second, {many} workers", "per_s", "read", many),
-        web(f"Lease reads per second, {many} workers", "per_s", "read", many, LEASED),
-        compare("Log entries per second", "compare", "per_s", ("totora", *LIBRARIES), load=BUSY),
-        compare("Failover after kill -9, ms", "failover", "failover_ms", ("totora", "PySyncObj", "etcd")),
+        _compare("Log entries per second", results["compare"], "per_s", ("totora", *LIBRARIES), load=BUSY),
+        _compare("Failover after kill -9, ms", results["failover"], "failover_ms", servers),
+        _compare("Shop on SQLite, calls/s", results["sqlite_shop"], "per_s", on_sqlite, call="mix"),
+        _compare(
+            "Shop on classes, calls/s", usual_size(results), "per_s", ("dataclasses", *RIVALS), call="mix"
+        ),
     )
 
 
-def _sentence(figure: Comparison, text: str, subject: str, *, compares: bool = True) -> str:
-    """text: has `{}` for totora's figure. subject: what the figure is, for a run that lacks it."""
-    if not figure.own:
+def _sentence(samples: Samples, subject: str, text: str, end: str = ".") -> str:
+    """text: follows the subject, and has `{}` for the figure."""
+    if not samples:
         return f"{subject} was not measured in this run."
-    return text.format(figure.own.median) + (figure.verdict() if compares else ".")
+    return f"{subject} {text.format(samples.median)}{end}"
+
+
+def _log(results: Results, subject: str, end: str = ".") -> str:
+    """The rate depends on how the log is called, so both ways stand together."""
+    proposed, sent = (
+        results["compare"].samples("per_s", system=name, load=BUSY) for name in ("totora", "channels")
+    )
+    text = "commits {} small entries per second from 1,024 tasks that await `propose` at the leader"
+    channels = _sentence(sent, "Through the channels, it", "commits {}, with as many in flight")
+    return f"{_sentence(proposed, subject, text, end)} {channels}"
+
+
+def _on_postgresql(figure: Comparison) -> str:
+    """Return the end of a sentence about a shop."""
+    rates = [f"{samples.median} with {name}" for name, samples in figure.others.items() if name in RIVALS]
+    return f". Replicated PostgreSQL answers {listed(rates)}." if rates else "."
+
+
+def _items(*sentences: str) -> str:
+    return "\n".join(paragraph(f"* {sentence}", indent="  ") for sentence in sentences)
 
 
 def opening(results: Results) -> str:
     """The chart, and a sentence for each main figure."""
-    figures, many = main_figures(results), most_workers(results)
-    sentences = [
+    log, failover, sqlite, shop = main_figures(results)
+    items = _items(
+        _log(results, "[The log](#the-log)", log.verdict()),
+        _sentence(failover.own, "[Failover](#failover) after `kill -9`", "takes {} ms", failover.verdict()),
+        _sentence(sqlite.own, "[A shop on SQLite](#the-shop-on-sqlite)", MIX, sqlite.verdict()),
         _sentence(
-            figures.latency,
-            "A [write through `Service`](#web-workers) takes {} ms",
-            "The time of a [write through `Service`](#web-workers)",
+            shop.own,
+            "On [transactional classes](#the-shop-on-transactional-classes), it",
+            MIX,
+            shop.verdict(),
         ),
-        _sentence(
-            figures.writes,
-            f"With {many} web workers, totora answers {{}} writes per second",
-            "The rate of writes from web workers",
-        ),
-        _sentence(
-            figures.reads,
-            f"With {many} web workers, it answers {{}} reads per second, each confirmed by a majority",
-            "The rate of reads from web workers",
-        ),
-        _sentence(
-            figures.lease_reads,
-            "With [a lease](guide/guarantees.md#lease-reads), which keeps reads current unless a clock stops "
-            "or drifts by more than 10 %, it answers {} per second",
-            "The rate of [lease reads](guide/guarantees.md#lease-reads)",
-        ),
-        _sentence(
-            figures.log,
-            "[The log](#other-raft-libraries) commits {} small entries per second with 1,024 in flight",
-            "The rate of [the log](#other-raft-libraries)",
-        ),
-        _sentence(
-            figures.failover,
-            "[Failover](#failover) after `kill -9` of the leader takes {} ms",
-            "[Failover](#failover)",
-        ),
-    ]
-    image = "![A bar chart of the figures that the next six sentences give](performance.svg)"
+    )
+    image = "![A bar chart of the comparisons in the following list](performance.svg)"
     warning = [with_trial_warning(results, "")] if results.is_trial else []
-    items = "\n".join(paragraph(f"* {sentence}", indent="  ") for sentence in sentences)
     return "\n\n".join([image, *warning, items])
 
 
 def headline(results: Results) -> str:
-    """The four figures for the README."""
-    figures = main_figures(results)
-    sentences = [
+    """The main figures for the README."""
+    _, failover, sqlite, shop = main_figures(results)
+    items = _items(
+        _log(results, "The log"),
+        _sentence(sqlite.own, "A small shop with SQLite methods", MIX, _on_postgresql(sqlite)),
         _sentence(
-            figures.log,
-            "The log commits {} small entries per second, with 1,024 in flight",
-            "The rate of the log",
-            compares=False,
+            shop.own,
+            "In a separate run, the shop on transactional classes",
+            "answers {}",
+            _on_postgresql(shop),
         ),
         _sentence(
-            figures.latency,
-            "A command of a transactional class that changes one counter takes {} ms",
-            "The time of a command",
-            compares=False,
+            failover.own, "Failover", "takes {} ms after `kill -9`, and 1 to 2 s after a host loses power"
         ),
-        shop_sentence(results),
-        _sentence(
-            figures.failover,
-            "A new leader answers {} ms after `kill -9`, and 1 to 2 s after a host loses power",
-            "Failover",
-            compares=False,
-        ),
-    ]
+    )
     method = (
         "`make bench` measures [these figures](docs/performance.md). Three nodes sync every write to disk, "
         f"and share {results.hardware} with their callers."
     )
-    items = "\n".join(paragraph(f"* {sentence}", indent="  ") for sentence in sentences)
     return "\n\n".join([with_trial_warning(results, method), items])

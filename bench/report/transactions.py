@@ -16,7 +16,6 @@ class Figure(NamedTuple):
     title: str
     field: str
     has_ratio: bool = True
-    has_plain: bool = True
 
     def samples(self, case: Case) -> tuple[Samples, Samples]:
         """Those of the plain class, and of the transactional one."""
@@ -30,8 +29,6 @@ class Figure(NamedTuple):
     def cells(self, case: Case) -> list[object]:
         """The title, both classes, and their ratio."""
         ratio, samples = self.ratio(case), self.samples(case)
-        if not self.has_plain:
-            return [self.title, "", samples[1], ""]
         shown = format_number(ratio) if ratio is not None and self.has_ratio else ""
         return [self.title, *samples, shown if all(samples) else MISSING]
 
@@ -41,11 +38,7 @@ COSTS: Final = (
     Figure("a transfer through a node, 64 in flight, µs", "node_us"),
     Figure("large table: memory, MiB", "memory_mib"),
     Figure("large table: restart, s", "restart_s"),
-    Figure("the same with the start of Python and all imports, s", "process_s"),
     Figure("large table: longest command during a checkpoint, ms", "pause_ms", has_ratio=False),
-    Figure("the same with half as many jobs instead, ms", "jobs_pause_ms", has_plain=False),
-    Figure("the same with half as many timers instead, ms", "timers_pause_ms", has_plain=False),
-    Figure("large table: a checkpoint after 1,000 changed rows, s", "checkpoint_s"),
     Figure("large table: an upgrade with a migration on three nodes, s", "migration_s"),
     Figure("large table: elections during a migration on three nodes", "elections", has_ratio=False),
 )

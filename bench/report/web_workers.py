@@ -1,76 +1,34 @@
-"""The tables of `bench.web_workers`: its figures, and their ratios to other systems."""
+"""The table of `bench.web_workers`."""
 
 from __future__ import annotations
 
-from itertools import product
-from typing import Final, NamedTuple
+from typing import Final
 
-from bench.report.markdown import NOT_MEASURED, table
-from bench.report.results import Case, Results, Samples
+from bench.report.markdown import table
+from bench.report.results import Results, Samples
 from bench.systems.web.servers import LEASED
 
-__all__ = ["most_workers", "web_worker_ratios", "web_workers"]
+__all__ = ["web_workers"]
+
+DATABASES: Final = ("PostgreSQL", "Redis")
 
 
-def most_workers(results: Results) -> int:
-    return max(results["web_workers"].distinct("workers"), default=1)
-
-
-class _Ratio(NamedTuple):
-    """One row of a table of ratios."""
-
-    title: str
-    field: str
-    call: str
-    workers: int
-    is_leased: bool = False
-
-    def samples(self, case: Case, own: str, other: str, style: str, link: str) -> Samples:
-        where = {"call": self.call, "workers": self.workers, "style": style, "link": link}
-        return case.samples(self.field, system=f"{LEASED if self.is_leased else own} / {other}", **where)
-
-
-def _ratios(many: int) -> list[_Ratio]:
-    return [
-        _Ratio(f"writes per second, {many} workers", "per_s", "write", many),
-        _Ratio(f"confirmed reads per second, {many} workers", "per_s", "read", many),
-        _Ratio(f"lease reads per second, {many} workers", "per_s", "read", many, is_leased=True),
-        _Ratio("latency of a write, 1 worker", "p50_ms", "write", 1),
-        _Ratio("latency of a confirmed read, 1 worker", "p50_ms", "read", 1),
-        _Ratio("latency of a lease read, 1 worker", "p50_ms", "read", 1, is_leased=True),
-    ]
-
-
-COLUMNS: Final = {
-    "per_s": "calls/s",
-    "p50_ms": "p50, ms",
-    "worker_us": "worker, µs",
-    "servers_us": "servers, µs",
-}
+def _samples(results: Results, system: str, field: str, call: str, workers: int) -> Samples:
+    """Those of blocking workers without TLS."""
+    case = results["web_workers"]
+    return case.samples(field, system=system, call=call, workers=workers, style="blocking", link="plain")
 
 
 def web_workers(results: Results) -> str:
+    many = max(results["web_workers"].distinct("workers"), default=1)
     rows = [
-        [line["call"], line["workers"], line["system"], *(Samples(line[field]) for field in COLUMNS)]
-        for line in results["web_workers"].select(style="blocking", link="plain")
-        if "/" not in line["system"]
-    ]
-    return table(["call", "workers", "system", *COLUMNS.values()], rows)
-
-
-def web_worker_ratios(results: Results) -> str:
-    """A table for each pair of systems. Lease reads are rows in those of the transactional class."""
-    case = results["web_workers"]
-    variants = list(product(case.distinct("style"), case.distinct("link")))
-
-    def ratios(pair: str) -> str:
-        own, other = pair.split(" / ")
-        rows = [
-            [ratio.title, *(ratio.samples(case, own, other, *variant) for variant in variants)]
-            for ratio in _ratios(most_workers(results))
-            if own == "totora" or not ratio.is_leased
+        [
+            call,
+            system,
+            _samples(results, system, "p50_ms", call, 1),
+            _samples(results, system, "per_s", call, many),
         ]
-        return table([pair, *map(", ".join, variants)], rows)
-
-    pairs = [name for name in case.distinct("system") if "/" in name and not name.startswith(LEASED)]
-    return "\n\n".join(map(ratios, pairs)) or NOT_MEASURED
+        for call, own in (("write", ["totora"]), ("read", ["totora", LEASED]))
+        for system in (*own, *DATABASES)
+    ]
+    return table(["call", "system", "one worker: p50, ms", f"{many} workers: calls/s"], rows)

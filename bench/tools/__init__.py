@@ -1,1 +1,1 @@
-"""Profiles and long checks that are run on demand."""
+"""Profiles, checks of targets, and other benchmarks whose figures no page publishes."""

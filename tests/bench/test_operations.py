@@ -7,8 +7,8 @@ import time
 
 import pytest
 
-from bench.cases.operations import WORKLOADS, measure
 from bench.harness.steps import cost_of
+from bench.tools.operations import WORKLOADS, measure
 from support.waiting import run
 from totora import objects
 from totora.etcd import Etcd

@@ -4,16 +4,13 @@ import json
 
 import pytest
 
-from bench.cases.records import measure
-from bench.report.results import Case, Results
-from bench.report.tables import records
+from bench.report.results import Case
+from bench.tools.records import measure
 from support.waiting import run
 
 
 @pytest.mark.ci
-def test_small_run_fills_the_table(tmp_path, capsys):
+def test_small_run_imports_and_exports(tmp_path, capsys):
     run(measure(1_500, tmp_path))
     case = Case(lines=[json.loads(line) for line in capsys.readouterr().out.splitlines()])
-    table = records(Results(False, "commit", "date", "hardware", [], {"records": case}))
-    assert "| `totora import` | 1,500 |" in table
-    assert "| `totora export` | 1,500 |" in table
+    assert case.distinct("command", records=1_500) == ["import", "export"]

@@ -3,20 +3,19 @@
 import importlib
 import random
 import re
-from itertools import product
+from importlib.util import find_spec
 from xml.etree import ElementTree as ET
 
 import pytest
 
-from bench.__main__ import CASES, MINUTES, RESULTS, time_limit_s
+from bench.__main__ import CASES, MINUTES, RESULTS, TARGETS, check_targets, time_limit_s
 from bench.harness.folders import ROOT
 from bench.report import pages
 from bench.report.chart import chart
 from bench.report.recording import run_case
 from bench.report.results import Case, Results, Samples
-from bench.report.summary import headline, opening
+from bench.report.summary import BUSY, headline, opening
 from bench.report.tables import BLOCKS
-from bench.systems.web.servers import LEASED
 from support.waiting import HANG_S
 
 
@@ -57,58 +56,57 @@ def test_nine_rounds_are_compared_in_pairs(lost, differs):
     assert own.differs_from(other) == other.differs_from(own) == differs
 
 
-def with_web_workers(**factors):
+def with_systems(**factors):
     """The stored results, but each of these systems has this multiple of one rate, and the inverse time."""
     results = Results.load(RESULTS)
     results.is_trial = False
-    results.cases["web_workers"] = Case(
-        lines=[
-            {"system": name, "call": call, "workers": workers, "style": "blocking", "link": "plain"}
-            | {"per_s": [1_000 * factor] * 9}
-            | {field: [2 / factor] * 9 for field in ("p50_ms", "worker_us", "servers_us")}
-            for (name, factor), call, workers in product(factors.items(), ("write", "read"), (1, 12))
-        ]
-    )
+    lines = [
+        {
+            "system": name,
+            "load": BUSY,
+            "call": "mix",
+            "per_s": [1_000 * factor] * 9,
+            "failover_ms": [2 / factor] * 9,
+        }
+        for name, factor in factors.items()
+    ]
+    results.cases |= {name: Case(lines=lines) for name in ("compare", "failover", "sqlite_shop")}
     return results
+
+
+def items_of(text):
+    return [" ".join(each.split()) for each in text.split("\n* ")[1:]]
 
 
 @pytest.mark.parametrize(
     ("factor", "time", "rate"),
     [
-        (2, "slower than Redis (1.00 ms)", "fewer than Redis (2,000)"),
-        (0.5, "faster than Redis (4.00 ms)", "more than Redis (500)"),
-        (1, "no clear difference from Redis (2.00 ms)", "no clear difference from Redis (1,000)"),
+        (2, "slower than PySyncObj (1.00 ms)", "fewer than PySyncObj (2,000)"),
+        (0.5, "faster than PySyncObj (4.00 ms)", "more than PySyncObj (500)"),
+        (1, "no clear difference from PySyncObj (2.00 ms)", "no clear difference from PySyncObj (1,000)"),
     ],
 )
 def test_sentences_are_true_whichever_system_wins(factor, time, rate):
-    results = with_web_workers(totora=1, Redis=factor)
-    _, *sentences = (" ".join(each.split()) for each in opening(results).split("\n* "))
-    assert len(sentences) == 6
-    assert sentences[0].endswith(f"takes 2.00 ms: {time}.")
-    assert sentences[1].endswith(f"1,000 writes per second: {rate}.")
-    readme = " ".join(headline(results).split())
-    assert "changes one counter takes 2.00 ms." in readme
+    log, failover, *_ = items_of(opening(with_systems(totora=1, PySyncObj=factor)))
+    assert f": {rate}." in log
+    assert failover.endswith(f"takes 2.00 ms: {time}.")
 
 
-def test_lease_reads_are_shown_beside_confirmed_ones_with_their_guarantees():
-    results = with_web_workers(totora=1, Redis=2, **{LEASED: 3})
-    confirmed, leased = (" ".join(each.split()) for each in opening(results).split("\n* ")[3:5])
-    assert "1,000 reads per second, each confirmed by a majority: fewer than Redis" in confirmed
-    assert "more than 10 %, it answers 3,000 per second: more than Redis" in leased
-    texts = [each.text for each in ET.fromstring(chart(results)).findall("{*}text")]
-    first = texts.index("Reads per second, 12 workers") + 2
-    assert texts[first : first + 6] == ["totora", "1,000", "totora, lease", "3,000", "Redis", "2,000"]
+def test_readme_has_both_ways_to_call_the_log_and_sqlite():
+    log, sqlite, *_ = items_of(headline(with_systems(totora=5, channels=4, methods=1, apply=2, psycopg=3)))
+    assert re.search(r"5,000 .* `propose` .* channels, it commits 4,000", log)
+    assert re.search(r"SQLite methods answers 1,000 .* 3,000 with psycopg", sqlite)
 
 
 def test_bars_are_proportional_to_the_figures():
-    image = ET.fromstring(chart(with_web_workers(totora=1, PostgreSQL=2, Redis=4)))
+    image = ET.fromstring(chart(with_systems(totora=1, PySyncObj=2, etcd=4)))
     _, *widths = (float(each.attrib["width"]) for each in image.findall("{*}rect"))
-    assert [width / widths[0] for width in widths[:6]] == [1, 0.5, 0.25, 0.25, 0.5, 1]
+    assert [width / widths[1] for width in widths[:5]] == [0.5, 1, 1, 0.5, 0.25]
 
 
 @pytest.mark.parametrize("seed", range(5))
 def test_pages_show_what_failed_benchmarks_have_measured(seed):
-    results, chance = with_web_workers(totora=1, Redis=2), random.Random(seed)
+    results, chance = Results.load(RESULTS), random.Random(seed)
     for case in (results.cases.setdefault(name, Case()) for name in CASES):
         case.lines = [line for line in case.lines if chance.random() < seed / 5] + [{"error": "full"}]
         case.errors = [chance.choice(["timeout", "exit code 1"])]
@@ -141,6 +139,15 @@ def test_hanging_case_is_killed():
 
 def test_make_bench_runs_every_case():
     assert {path.stem for path in ROOT.glob("bench/cases/[a-z]*.py")} == set(CASES)
+
+
+def test_every_target_has_a_benchmark():
+    assert [name for name in TARGETS if not find_spec(f"bench.{name}")] == []
+
+
+def test_target_that_was_not_checked_in_time_is_missed(capsys):
+    assert not check_targets(limit_s=0)
+    assert capsys.readouterr().out.count("timeout") == len(TARGETS)
 
 
 @pytest.mark.ci

@@ -6,8 +6,9 @@ import pytest
 
 from bench.report.recording import run_case
 from bench.report.results import Case, Results
-from bench.report.shop import COLUMNS, shop, shop_sentence
+from bench.report.shop import COLUMNS, shop
 from bench.report.sqlite_shop import sqlite_shop
+from bench.report.summary import headline
 from bench.systems.shop.workload import CALLS, PER_CUSTOMER, broken_invariants, check_answer
 from support.waiting import HANG_S
 
@@ -30,8 +31,8 @@ def test_pages_name_the_calls_that_each_kind_of_record_loses():
     assert "With dataclasses, totora is slower than procedures for every call." in page
     assert "With pydantic, totora is slower than psycopg for mix; than procedures for every call." in page
     assert "| totora, dataclasses | 810 | 1.00 | 6.00 | 6.00 | 6.00 | 6.00 | 200 |" in page
-    readme = shop_sentence(results)
-    assert "with dataclasses answers 6.00 mixed reads and writes per second" in readme
+    readme = " ".join(headline(results).split())
+    assert "on transactional classes answers 6.00." in readme
     assert "1.00 with Django, 4.00 with psycopg and 9.00 with procedures." in readme
     assert "| mix | dataclasses | 6.00 | 6.00 | 1.50 | 0.67 |" in shop(results)
 
@@ -72,7 +73,6 @@ def test_sqlite_tables_compare_the_right_runs():
     lines = [dict(zip(("system", "call", "round_trip_ms", "per_s"), each, strict=True)) for each in rates]
     page = " ".join(sqlite_shop(results_of(Case(lines=lines))).split())
     assert "| methods | 12.0 | not measured | 9.00 | 9.00 |" in page
-    assert "| methods | 0.75 | 1.50 | not measured |" in page
     assert "0.90 on loopback and 0.50 with a round trip of 20 ms" in page
 
 

@@ -17,6 +17,7 @@ def results_of(lines):
 def test_small_run_fills_the_tables(tmp_path, capsys):
     main(["--rows=200", "--transfers=80", "--rounds=1", f"--folder={tmp_path}"])
     results = results_of([json.loads(line) for line in capsys.readouterr().out.splitlines()])
+    assert results["transactions"].distinct("error") == []
     assert "not measured" not in (transactions(results) + scans(results)).lower()
 
 

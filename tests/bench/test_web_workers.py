@@ -7,7 +7,7 @@ import pytest
 from bench.cases.web_workers import Figures, Load, report
 from bench.report.recording import run_case
 from bench.report.results import Case, Results
-from bench.report.web_workers import web_worker_ratios
+from bench.report.web_workers import web_workers
 from bench.systems.web.servers import LEASED, running
 from support.ports import HOST
 from support.waiting import HANG_S
@@ -23,33 +23,18 @@ def rounds(*values):
     return [Figures(*[value] * len(Figures._fields)) for value in values]
 
 
-def row(text, title):
-    return next(line for line in text.splitlines() if line.startswith(f"| {title}"))
+def test_ratios_are_taken_within_each_round(capsys):
+    report(Load("read", 12, "blocking", "plain"), {"totora": rounds(100, 3), "PostgreSQL": rounds(1, 2)})
+    assert printed(capsys)["web_workers"].samples("per_s", system="totora / PostgreSQL") == (100, 1.5)
 
 
-@pytest.mark.parametrize(
-    ("title", "system", "call", "workers"),
-    [
-        ("writes per second", "totora", "write", 12),
-        ("confirmed reads", "totora", "read", 12),
-        ("lease reads", LEASED, "read", 12),
-        ("latency of a write", "totora", "write", 1),
-    ],
-)
-def test_ratio_is_the_median_of_those_in_each_round(title, system, call, workers, capsys):
-    own = rounds(100, 3, 4.5, 6, 0.5)
-    figures = {"totora": rounds(1, 1, 1, 1, 1), system: own, "PostgreSQL": rounds(1, 2, 3, 4, 5)}
-    report(Load(call, workers, "blocking", "plain"), figures)
-    assert row(web_worker_ratios(printed(capsys)), title).endswith("| 1.50 (0.10 to 100) |")
-
-
-def test_lease_reads_are_rows_beside_the_confirmed_reads_of_the_transactional_class(capsys):
-    rates = {"totora": 1, LEASED: 3, "totora (Replicated)": 5, "PostgreSQL": 2, "Redis": 4}
-    report(Load("read", 12, "blocking", "plain"), {name: rounds(rate) for name, rate in rates.items()})
-    postgresql, plain, redis = web_worker_ratios(printed(capsys)).split("\n\n")
-    found = [row(text, title) for text in (postgresql, redis) for title in ("confirmed reads", "lease reads")]
-    assert [each.split()[-2] for each in found] == ["0.50", "1.50", "0.25", "0.75"]
-    assert "lease" not in plain
+def test_lease_reads_are_a_row_beside_the_confirmed_reads(capsys):
+    for workers, link in (1, "plain"), (12, "plain"), (12, "TLS"):
+        report(
+            Load("read", workers, "blocking", link), {"totora": rounds(workers), LEASED: rounds(3 * workers)}
+        )
+    rows = f"| read | totora | 1.00 | 12.0 |\n| read | {LEASED} | 3.00 | 36.0 |"
+    assert rows in web_workers(printed(capsys))
 
 
 @pytest.mark.ci

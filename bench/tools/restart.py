@@ -53,7 +53,7 @@ def in_process(name: str, folder: Path, count: int = 0, **labels: str) -> dict[s
     command = [
         sys.executable,
         "-m",
-        "bench.cases.restart",
+        "bench.tools.restart",
         f"--step={name}",
         f"--folder={folder}",
         f"--writes={count}",

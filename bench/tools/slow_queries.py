@@ -2,7 +2,8 @@
 
     python -m bench.slow_queries [--rows 1000000] [--parts short scan] [--sources src ../release/src]
 
-Prints one JSON line for each figure and round. docs/performance.md has the method.
+For the scans, one caller writes to three nodes, one call after the other. Meanwhile the same node runs no query,
+or one that scans the table. Prints one JSON line for each figure and round.
 """
 
 from __future__ import annotations

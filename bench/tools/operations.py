@@ -5,6 +5,10 @@
 Each object has a new process, with a node for each size that keeps its log in memory. The garbage
 collector is off. Prints one JSON line for each operation, size and number of waiters: the processor
 time of a call in each round, the longest step of the event loop, and the growth of the memory.
+
+Calls are made one at a time, so their time includes Raft, but no disk or network. Periodic checkpoints are off, and
+filling bypasses the log. Keys and values have about 16 bytes. Waiters are watchers, callers of a lock or barrier, or
+workers, and wait for something else. A step is the time for which no heartbeat can be sent, measured to about 1 ms.
 """
 
 from __future__ import annotations
