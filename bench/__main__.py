@@ -39,7 +39,7 @@ class Plan(NamedTuple):
 
 TINY_SHOP: Final = "--rounds 1 --seconds 0.05 --workers 1 --customers 2"
 CASES: Final = {
-    "compare": Plan(130, "--seconds 0.6 --without raft-rs", "--rounds 1 --seconds 0.2"),
+    "compare": Plan(100, "--seconds 0.6 --only append --without raft-rs", "--rounds 1 --seconds 0.2"),
     "failover": Plan(25, "--trials 3", "--trials 1"),
     "sqlite_shop": Plan(215, "--seconds 0.6", TINY_SHOP),
     "shop": Plan(235, "--seconds 0.6 --calls order transfer page row mix", TINY_SHOP),

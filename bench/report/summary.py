@@ -101,12 +101,12 @@ def opening(results: Results) -> str:
     items = _items(
         _log(results, "[The log](#the-log)", log.verdict()),
         _sentence(failover.own, "[Failover](#failover) after `kill -9`", "takes {} ms", failover.verdict()),
-        _sentence(sqlite.own, "[A shop on SQLite](#the-shop-on-sqlite)", MIX, sqlite.verdict()),
+        _sentence(sqlite.own, "[A shop on SQLite](#the-shop-on-sqlite)", MIX, _on_postgresql(sqlite)),
         _sentence(
             shop.own,
-            "On [transactional classes](#the-shop-on-transactional-classes), it",
+            "In a separate run, [the shop on transactional classes](#the-shop-on-transactional-classes)",
             MIX,
-            shop.verdict(),
+            _on_postgresql(shop),
         ),
     )
     image = "![A bar chart of the comparisons in the following list](performance.svg)"

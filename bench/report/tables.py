@@ -83,16 +83,22 @@ def machine(results: Results) -> str:
     )
 
 
+def _appends(results: Results) -> Case:
+    """The loads of the log. `bench.compare` can also measure a dictionary."""
+    return Case(
+        lines=[line for line in results["compare"].lines if line.get("load", "").startswith("append")]
+    )
+
+
 def throughput(results: Results) -> str:
     """The loads of the log, and its variants under one of them."""
-    case = results["compare"]
-    appends = Case(lines=[line for line in case.select(system="totora") if line["load"].startswith("append")])
+    case = _appends(results)
+    own = Case(lines=case.select(system="totora"))
     columns = {
         "per_s": "entries/s",
         "p50_ms": "p50, ms",
         "p99_ms": "p99, ms",
         "cpu_us": "processor time, µs",
-        "memory_mib": "memory, MiB",
     }
     titles = {
         "totora": "`propose`",
@@ -101,15 +107,11 @@ def throughput(results: Results) -> str:
         "JSON over UDP": "`propose` with JSON over UDP",
     }
     variants = [[title, case.samples("per_s", system=name, load=BUSY)] for name, title in titles.items()]
-    return "\n\n".join([_columns(appends, "load", columns), table([BUSY, "entries/s"], variants)])
+    return "\n\n".join([_columns(own, "load", columns), table([BUSY, "entries/s"], variants)])
 
 
 def libraries(results: Results) -> str:
-    return _comparison(results["compare"], *LIBRARIES)
-
-
-def own_clients(results: Results) -> str:
-    return _comparison(results["compare"], "etcd")
+    return _comparison(_appends(results), *LIBRARIES)
 
 
 def etcd_api(results: Results) -> str:
@@ -159,7 +161,6 @@ MEASURED_BY: Final[dict[Block, str]] = {
     web_workers: "web_workers",
     transactions: "transactions",
     etcd_api: "etcd_api",
-    own_clients: "compare",
 }
 """The blocks that begin with a command. The others follow such a block, or name several benchmarks."""
 
