@@ -27,6 +27,8 @@ class Watchdog:
         self._is_abandoned: Callable[[], bool] | None = None
         """Of the current query; None: there is none."""
         self._is_watching = False
+        self._was_used = False
+        """Whether a query has begun since the last check. A busy node must not start a thread after each check."""
         self._thread: threading.Thread | None = None
         self._closed = threading.Event()
         self.has_interrupted = False
@@ -39,6 +41,7 @@ class Watchdog:
                 self._thread = thread
                 self._is_watching = True
             self._is_abandoned = is_abandoned
+            self._was_used = True
 
     def end_query(self) -> bool:
         """Returns whether it was interrupted. SQLite forgets an interruption as soon as all cursors are closed."""
@@ -55,10 +58,11 @@ class Watchdog:
     def _watch(self) -> None:
         while not self._closed.wait(CHECK_INTERVAL_S):
             with self._lock:
-                if self._is_abandoned is None:
+                if self._is_abandoned is None and not self._was_used:
                     self._is_watching = False
                     return
+                self._was_used = False
                 # This is repeated, because an interruption just before a statement has no effect.
-                if self._is_abandoned():
+                if self._is_abandoned is not None and self._is_abandoned():
                     self.has_interrupted = True
                     self._connection.interrupt()
