@@ -110,13 +110,19 @@ class RecordedData(StoredData):
 
     # -- groups
 
-    def run_group(self, group: Sequence[Proposed], conditions: Conditions) -> list[Proposed]:
-        """Execute the first proposals on the applied data. Returns them with their entries. The last may have fewer calls."""
-        self._store.begin_group()
-        done: list[Proposed] = []
-        wanted_bytes = min(GROUP_BYTES, conditions.limit_bytes // 2)
+    def run_group(
+        self, group: Sequence[Proposed], conditions: Conditions, earlier: Sequence[Proposed] = ()
+    ) -> list[Proposed]:
+        """Execute the first proposals on the applied data. Returns them with their entries. The last may have fewer calls.
+
+        earlier: the previous result, if the group has grown since then.
+        """
+        if not earlier:
+            self._store.begin_group()
+        done = list(earlier)
+        wanted_bytes = free_bytes(done, conditions.limit_bytes)
         until_ns = conditions.awake_ns() + RUN_NS
-        for proposal in group:
+        for proposal in group[len(earlier) :]:
             payloads = self._run_proposal(proposal, conditions, wanted_bytes, until_ns)
             if conditions.is_unwanted():
                 return []
@@ -226,6 +232,11 @@ class RecordedData(StoredData):
             return _fitted(_failed(entry, error), room_bytes)
         except BaseException as error:  # For example, sys.exit() must not stop one leader after another.
             raise CommandInterrupted(f"{method.name} raised {error!r:.200}, and has had no effect") from None
+
+
+def free_bytes(done: Sequence[Proposed], limit_bytes: int) -> int:
+    """A group with these entries takes further calls only while this is positive."""
+    return min(GROUP_BYTES, limit_bytes // 2) - sum(len(each.body) for each in done)
 
 
 def _deadline_ns(proposal: Proposed, sequence: int) -> int:

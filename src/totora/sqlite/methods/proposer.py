@@ -4,6 +4,8 @@
 
 A group begins only when the whole log is applied, and is appended only if its `_Origin` is unchanged. So each record
 follows exactly the data on which it was made. The sessions, sequence numbers and responses stay those of the calls.
+
+Calls that arrive while a group runs join it, so that they share its round trip, its syncs and its transaction.
 """
 
 from __future__ import annotations
@@ -24,7 +26,7 @@ from ...raft.state.stored.data import RUN_NS
 from ...raft.state.stored.executors import Executors
 from ...raft.state.stored.jobs import Jobs
 from ...types import LogIndex, Term
-from .data import Conditions, RecordedData
+from .data import Conditions, RecordedData, free_bytes
 
 WAITING_MAX: Final = 4_096
 """Further proposals are refused as overloaded."""
@@ -54,6 +56,7 @@ class Proposer(Observer):
         self._jobs: Final = jobs
         self._watch: Final = watch
         self._executors: Final = executors
+        self._limit_bytes: Final = context.settings.batch_limit_bytes - HEADER_BYTES
         self._waiting: list[Proposed] = []
         self._waiting_bytes = 0
         self._group: list[Proposed] | None = None
@@ -136,20 +139,23 @@ class Proposer(Observer):
             return
         if context.progress.applied_index < self._state.log.last_index:
             return
-        group, others = self._choose()
+        group: list[Proposed] = []
+        others = self._fill(group)
         if group:
-            self._group = group
             self._began_ns = context.clock.awake_ns()
-            job = partial(self._data.run_group, group, self._conditions(group))
-            self._jobs.submit(job, partial(self._end, group, origin))
+            self._submit(group, origin, [])
         if others:
             context.engine.append(ProposedTogether(others))
 
-    def _choose(self) -> tuple[list[Proposed], list[Proposed]]:
-        """The new ones, and those to which the core only responds. Those that depend on the new ones go on waiting."""
-        group: list[Proposed] = []
+    def _submit(self, group: list[Proposed], origin: _Origin, done: list[Proposed]) -> None:
+        self._group = group
+        job = partial(self._data.run_group, group, self._conditions(group), done)
+        self._jobs.submit(job, partial(self._end, group, origin))
+
+    def _fill(self, group: list[Proposed]) -> list[Proposed]:
+        """Add the new proposals. Returns those to which the core only responds. Those that depend on the group go on waiting."""
         others: list[Proposed] = []
-        sequences: dict[int, int] = {}
+        sequences = {each.session: each.sequence + each.count for each in group}
         for each in self._take_waiting():
             if group and each.condition is not None:
                 self._enqueue(each)
@@ -160,13 +166,24 @@ class Proposer(Observer):
                 self._enqueue(each)
             else:
                 others.append(each)
-        return group, others
+        return others
+
+    def _grow(self, group: list[Proposed], done: list[Proposed]) -> bool:
+        """Add waiting proposals to a group that has run completely, and has time and room left. Returns whether it has grown."""
+        if not self._waiting or len(done) < len(group) or done[-1].count < group[-1].count:
+            return False
+        is_full = self.running_ns >= RUN_NS or free_bytes(done, self._limit_bytes) <= 0
+        if is_full or self._executors.holds_calls():
+            return False
+        for each in self._fill(group) + self._take_waiting():
+            self._enqueue(each)
+        return len(group) > len(done)
 
     def _conditions(self, group: list[Proposed]) -> Conditions:
         context = self._context
         return Conditions(
             read=context.local.reader().read,
-            limit_bytes=context.settings.batch_limit_bytes - HEADER_BYTES,
+            limit_bytes=self._limit_bytes,
             timeout_ns=context.settings.command_timeout_ns,
             age_ns=context.engine.log_age_ns(context.clock.now_ns()) or 0,
             now_ns=context.clock.now_ns,
@@ -179,9 +196,12 @@ class Proposer(Observer):
     def _end(self, group: list[Proposed], origin: _Origin, done: list[Proposed]) -> None:
         if self._group is not group:
             return
-        self._group = None
         if origin != self._origin():
             done = []
+        if self._grow(group, done):
+            self._submit(group, origin, done)
+            return
+        self._group = None
         for each in group[len(done) :] + self._take_waiting():
             self._enqueue(each)
         if done:
