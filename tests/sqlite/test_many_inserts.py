@@ -9,65 +9,10 @@ from pathlib import Path
 
 import pytest
 
-from tests.sqlite.machines import add, machine_with, run, run_all
+from tests.sqlite.inserts import COLUMNS, LARGEST, Tables, random_statements, written_bytes
+from tests.sqlite.machines import add, run, run_all
+from totora.errors import LocalFailure
 from totora.sqlite import commands, rowids
-
-LARGEST = rowids.LARGEST_ROWID
-
-COLUMNS = {
-    "plain": "(id INTEGER PRIMARY KEY, a)",
-    "checked": "(id INTEGER PRIMARY KEY, a INT NOT NULL UNIQUE CHECK (a != 3)) STRICT",
-    "counted": "(id INTEGER PRIMARY KEY AUTOINCREMENT, a UNIQUE ON CONFLICT FAIL)",
-    "child": "(id INTEGER PRIMARY KEY, a REFERENCES plain ON DELETE CASCADE ON UPDATE CASCADE)",
-    "tree": "(id INTEGER PRIMARY KEY, a REFERENCES tree)",
-    "replacing": "(id INTEGER PRIMARY KEY ON CONFLICT REPLACE, a UNIQUE ON CONFLICT REPLACE, b AS (a) STORED)",
-    "keyed": "(id INTEGER PRIMARY KEY, a) WITHOUT ROWID",
-    "é": "(id INTEGER PRIMARY KEY, a)",
-    "É": "(id INTEGER PRIMARY KEY, a)",
-}
-Tables = machine_with(";".join(f"CREATE TABLE {name} {columns}" for name, columns in COLUMNS.items()))
-
-INSERTS = (
-    "INSERT INTO {0} VALUES (:id, :a)",
-    'insert into "{0}" (a) values (:a);',
-    "INSERT INTO {0} DEFAULT VALUES",
-    "INSERT INTO {0} VALUES (:id, (SELECT max(id) FROM {1}))",
-    "INSERT OR IGNORE INTO {0} VALUES (:id, :a)",
-    "INSERT OR FAIL INTO {0} VALUES (:id, :a)",
-    "INSERT INTO {0} VALUES (:id, :a) ON CONFLICT (id) DO NOTHING",
-)
-OTHERS = (
-    "INSERT INTO {0} VALUES (:id, NULL), (NULL, :a)",
-    "INSERT INTO {0} VALUES (:id, NULL) UNION ALL VALUES (NULL, :a)",
-    "INSERT INTO main.{0} SELECT :id, :a",
-    "INSERT INTO {0} VALUES (:id, :a) RETURNING id",
-    "INSERT INTO {0} VALUES (1, :a) ON CONFLICT DO UPDATE SET id = :id",
-    "REPLACE INTO {0} VALUES (:id, :a)",
-    "UPDATE {0} SET id = :id WHERE id = 1",
-    "UPDATE {1} SET a = :a",
-    "DELETE FROM {0} WHERE id > 2",
-    "SELECT * FROM {0}",
-    "SELECT * FROM words_data",
-    "SAVEPOINT a",
-    "ROLLBACK TO a",
-    "RELEASE a",
-)
-DEFINITIONS = (
-    f"CREATE TRIGGER passes AFTER UPDATE ON {{1}} BEGIN INSERT INTO {{0}} VALUES ({LARGEST}, NULL); END",
-    "CREATE TRIGGER passes AFTER INSERT ON {0} BEGIN UPDATE {1} SET id = new.a WHERE id = 1; END",
-    "CREATE TABLE mismatch (a REFERENCES {0} (missing))",
-    "CREATE VIRTUAL TABLE words USING fts5(a)",
-    "ALTER TABLE {0} RENAME id TO id",
-    f"UPDATE sqlite_sequence SET seq = {LARGEST - 2}",
-)
-
-
-def random_statements(chance, tables):
-    for _ in range(chance.randint(3, 20)):
-        sql = chance.choice(chance.choices((INSERTS, OTHERS, DEFINITIONS), (70, 28, 2))[0])
-        id = chance.choice([None] * 8 + [1, 2, 3, "text", LARGEST - 1, LARGEST, str(LARGEST)])
-        a = chance.choice([None, None, 1, 2, 3, chance.randrange(999), "x" * 600])
-        yield sql.format(*chance.choices(tables, k=2)), {"id": id, "a": a}
 
 
 def outcomes_of(machine, seed):
@@ -82,9 +27,12 @@ def outcomes_of(machine, seed):
             try:
                 cursors.append(db.execute(sql, parameters))
                 seen.append((sql, cursors[-1].rowcount, cursors[-1].lastrowid))
-            except sqlite3.Error as error:
+            except (sqlite3.Error, OverflowError) as error:
                 seen.append((sql, repr(error)))
-            seen.append(db.execute("SELECT last_insert_rowid(), max(seq) FROM sqlite_sequence").fetchone())
+            seen.append(db.execute("SELECT last_insert_rowid()").fetchone())
+            # This read refuses an exhausted counter, so it must not follow every statement.
+            if len(seen) % 3 == 0:
+                seen.append(db.execute("SELECT max(seq) FROM sqlite_sequence").fetchone())
         cursors += [db.execute(f"SELECT * FROM {table}") for table in (*tables, "sqlite_sequence")]
         return [cursor.fetchall() for cursor in cursors]
 
@@ -132,6 +80,62 @@ def test_largest_rowid_is_refused_after_many_inserts(start, rows):
     assert str(outcome) == rowids.REFUSAL_OF_ROWID
 
 
+@pytest.mark.parametrize("rules", [9, 10])
+@pytest.mark.parametrize("earlier", [0, rowids.INSERTS_WITH_TRIGGER])
+@pytest.mark.parametrize(
+    ("script", "needs_next"),
+    [
+        (f"INSERT OR IGNORE INTO counted VALUES ({LARGEST}, 1)", False),
+        (f"INSERT OR IGNORE INTO counted VALUES ({LARGEST - 1}, 1), (NULL, 1)", False),
+        (f"INSERT INTO counted VALUES ({LARGEST}, 1) ON CONFLICT (a) DO UPDATE SET a = 1 RETURNING a", False),
+        (f"INSERT OR IGNORE INTO counted VALUES ({LARGEST}, 1); INSERT INTO counted DEFAULT VALUES", True),
+        (f"INSERT OR IGNORE INTO counted VALUES ({LARGEST}, 1), (NULL, 2)", True),
+        (f"INSERT OR IGNORE INTO counted VALUES ({LARGEST - 1}, 1), (NULL, 1), (NULL, 2)", True),
+        (
+            (
+                "CREATE TRIGGER t AFTER INSERT ON plain "
+                f"BEGIN INSERT OR IGNORE INTO counted VALUES ({LARGEST}, 1); END; INSERT INTO plain DEFAULT VALUES"
+            ),
+            False,
+        ),
+    ],
+)
+def test_ignored_row_with_the_largest_rowid_stops_no_node(start, rules, earlier, script, needs_next):
+    machine = start(Tables)
+    machine.__totora_use_rules__(rules)
+    insert = "INSERT INTO counted DEFAULT VALUES;"
+    run_all(machine, "INSERT INTO counted VALUES (1, 1)")
+    outcomes = run(machine, lambda db: db.executescript(insert * earlier + script).fetchall(), insert)
+    expected = [rowids.REFUSAL_OF_ROWID, "[]"]
+    assert list(map(str, outcomes)) == (expected if rules == 10 or needs_next else expected[::-1])
+    machine.__totora_use_rules__(10)
+    run_all(machine, "INSERT OR IGNORE INTO counted VALUES (0, 0)")
+
+
+def test_full_disk_is_not_taken_for_an_exhausted_counter(start):
+    machine = start(Tables)
+    machine._SqliteMachine__opened().own_tables.execute("PRAGMA max_page_count = 50").close()
+    with pytest.raises(LocalFailure, match="full"):
+        run(machine, "INSERT INTO counted (a) VALUES (zeroblob(1000000))")
+
+
+@pytest.mark.parametrize("parameters", [[1 << 70], ["\ud800"], [object()], [], {}, 5, ["x" * 2_000]])
+def test_error_does_not_depend_on_the_cache_of_statements(start, monkeypatch, parameters):
+    monkeypatch.setattr("totora.sqlite.checked.ROW_BYTES_MAX", 1_000)
+    machine, sql = start(), "INSERT INTO items (name) VALUES (?)"
+    run_all(machine, lambda db: db.execute(sql, [1]), "DROP TABLE items")
+    (outcome,) = run(machine, lambda db: db.execute(sql, parameters))
+    assert str(outcome) == "no such table: items"
+
+
+def test_cached_statements_of_totora_are_refused_too(start):
+    machine, seen = start(), []
+    machine._SqliteMachine__opened()._writer.set_trace_callback(seen.append)
+    run(machine, add(1), "nonsense")
+    own = [sql for sql in seen if "items" not in sql]
+    assert {type(outcome) for outcome in run(machine, *own)} == {sqlite3.NotSupportedError}
+
+
 def test_inserts_into_a_table_with_a_similar_name_omit_no_trigger(start):
     script = "INSERT INTO É DEFAULT VALUES;" * rowids.INSERTS_WITH_TRIGGER + "INSERT INTO é DEFAULT VALUES"
     mismatch = "CREATE TABLE mismatch (a REFERENCES é (missing))"
@@ -146,10 +150,6 @@ def test_statement_is_checked_once_for_each_schema(start, monkeypatch):
     monkeypatch.setattr(commands, "statement_of", lambda sql: checked.append(sql.split()[0]) or read(sql))
     run_all(machine, add(1), add(2), "CREATE TABLE more (a)", add(3), add(4))
     assert checked == ["INSERT", "CREATE", "INSERT"]
-
-
-def written_bytes():
-    return int(Path("/proc/thread-self/io").read_text().partition("wchar:")[2].split()[0])
 
 
 @pytest.mark.skipif(not Path("/proc/thread-self/io").exists(), reason="needs the counters of Linux")

@@ -8,14 +8,13 @@ from contextlib import ExitStack, closing, suppress
 import msgspec
 import pytest
 
+from tests.sqlite.groups import run_group
 from totora import SqliteMachine, command
-from totora.raft.core.batch import join_payloads, split_payloads
-from totora.raft.core.events import Proposed
 from totora.raft.core.rules import RULES
 from totora.raft.state.stored.data import Commands, Run
 from totora.raft.state.stored.failures import UnrepeatableRecord
 from totora.raft.wire.recorded import Stamp, decode_recorded
-from totora.sqlite.methods.data import Conditions, RecordedData
+from totora.sqlite.methods.data import RecordedData
 
 VALUES = """random() % 9; last_insert_rowid(); julianday(); current_timestamp; randomblob(2); NULL; 'now'; 1; 2; 3; changes();
     (SELECT n FROM a ORDER BY random()); abs(-9223372036854775807 - (random() % 2 = 0)) % 5; :v; :v; :v"""
@@ -69,21 +68,13 @@ def nodes(tmp_path):
         yield nodes
 
 
-def run_group(leader, seeds, cls=Anything):
-    read = msgspec.msgpack.Decoder(cls.__totora_methods__.signature.command).decode
-    conditions = Conditions(read, 1 << 20, 1, 0, int, int, lambda *_: None, lambda: None, bool)
-    body = join_payloads([msgspec.msgpack.encode([f"{cls.__name__}.run", seed]) for seed in seeds])
-    (done,) = leader.run_group([Proposed((1, 1), 1, 1, len(seeds), 0, body)], conditions)
-    return list(map(bytes, split_payloads(memoryview(done.body), done.count)))
-
-
 @pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.ci) for seed in range(1, 8))])
 def test_leader_and_follower_are_equal_after_random_sql(nodes, tmp_path, monkeypatch, seed):
     """Groups are committed whole, in part or not at all. The follower restarts and restores."""
     (leader, follower), rng, index = nodes, random.Random(seed), 1
     monkeypatch.setattr("os.urandom", rng.randbytes)
     for _ in range(40):
-        entries = run_group(leader, rng.sample(range(1 << 30), rng.randint(1, 8)))
+        entries = run_group(leader, rng.sample(range(1 << 30), rng.randint(1, 8)), Anything)
         assert {each.raised.kind for each in map(decode_recorded, entries) if each.raised} <= {
             "builtins:ValueError"
         }

@@ -11,7 +11,7 @@ import weakref
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterator
 from contextlib import suppress
-from itertools import islice
+from itertools import count, islice
 from operator import length_hint
 from pathlib import Path
 from typing import Any, Final, NoReturn, TypeVar
@@ -32,6 +32,12 @@ ROW_BYTES_MAX: Final = 32 << 20
 
 FETCHED_BYTES_MAX: Final = 256 << 20
 """Of the rows that one call returns. A recursive statement may have rows without end."""
+
+_OF_USER: Final = " "
+"""Begins each statement of the user, and no other. The cache also has statements that the authorizer has not judged."""
+
+_UNUSABLE_PARAMETERS: Final[Any] = object()
+"""With these, `sqlite3` compiles a statement, but does not run it."""
 
 _OBJECT_BYTES: Final = 48
 """About what Python needs for a row, and for each value besides its length. It is fixed, so that all replicas count alike."""
@@ -70,6 +76,7 @@ class CheckedConnection(ABC):
         self._own_cursor = connection.cursor()
         self.failure: LocalFailure | None = None
         self._rules = RULES
+        self._trial_numbers = count()
         self._is_in_call = False
         self._refusal: str | None = None
         """Why a callback has stopped the current statement. SQLite does not pass that on."""
@@ -118,14 +125,30 @@ class CheckedConnection(ABC):
             raise sqlite3.NotSupportedError(refusal)
         handled = sys.exception()
         try:
-            cursor = self._connection.execute(sql, parameters)
-        except (sqlite3.Error, MemoryError) as error:
-            if (real_error := error_of_parameter(error, handled)) is not None:
+            cursor = self._connection.execute(_OF_USER + sql, parameters)
+        except Exception as error:
+            is_of_sqlite = isinstance(error, sqlite3.Error | MemoryError)
+            real_error = error_of_parameter(error, handled) if is_of_sqlite else None
+            may_be_of_parameter = real_error is not None or code_of(error) in (None, sqlite3.SQLITE_TOOBIG)
+            if may_be_of_parameter and not isinstance(error, MemoryError):
+                self._require_compilable(sql)
+            if real_error is not None:
                 raise real_error from None
+            if not is_of_sqlite:
+                raise
             self._raise_for(error)
         if cursor.description is not None:
             self._cursors[weakref.ref(cursor, self._forget_cursor)] = None
         return cursor
+
+    def _require_compilable(self, sql: str) -> None:
+        """A cached statement gets its parameters before it notices a new schema. Other replicas may have to compile it first."""
+        uncached = f"{_OF_USER}/* {next(self._trial_numbers)} */ " + sql
+        try:
+            with suppress(sqlite3.ProgrammingError, ValueError):
+                self._connection.execute(uncached, _UNUSABLE_PARAMETERS)
+        except (sqlite3.Error, MemoryError) as error:
+            self._raise_for(error)
 
     def _execute_own(self, sql: str) -> None:
         try:

@@ -5,24 +5,31 @@ from __future__ import annotations
 import sqlite3
 from collections.abc import Callable, Generator
 from contextlib import contextmanager
-from itertools import count
 from pathlib import Path
 from typing import Any, Final, NoReturn, TypeVar
 
-from ..raft.core.rules import RULES
+from ..errors import LocalFailure
+from ..raft.core.rules import RULES, Rule
 from .added_columns import last_columns_of, refusal_of_added_column
 from .authorizer import COMMAND_SAVEPOINT
 from .builds import set_pragmas_of
 from .checked import CheckedConnection
+from .counters import CounterTrial, count_exhausted, counted_tables, may_ignore_rows
 from .definitions import definitions_of, refusal_of_definitions
-from .failures import is_local_to_command
+from .failures import code_of, is_local_to_command
 from .functions import Functions
 from .hidden_tables import FILE_DETAILS, MISSING_PREFIX, refusal_of_hidden, refusal_of_reserving, schema_of
 from .kept_rows import KeptRows
 from .layouts import SEQUENCES
 from .own_tables import OWN, OwnTables
 from .rowids import LARGEST_ROWID, REFUSAL_OF_ROWID, RowidChecks
-from .sql_text import CHECKED_CHARACTERS_MAX, CHECKED_STATEMENTS_MAX, Statement, statement_of, with_prefix
+from .sql_text import (
+    CHECKED_CHARACTERS_MAX,
+    CHECKED_STATEMENTS_MAX,
+    Statement,
+    statement_of,
+    with_prefix,
+)
 from .virtual_tables import inner_tables_of
 
 T = TypeVar("T")
@@ -45,7 +52,7 @@ class CommandConnection(CheckedConnection):
         """The statements that `_is_plain` has accepted since the last change of the schema."""
         self._follow_schema()
         self._functions = self._new_functions()
-        self._trial_numbers = count()
+        self._counter_trial = CounterTrial(connection)
         self._has_changed_schema = False
         """Whether the current command has done so."""
         self._late_refusal: str | None = None
@@ -128,9 +135,53 @@ class CommandConnection(CheckedConnection):
             return self._insert_without_trigger(sql, parameters)
         cursor = self._execute(sql, parameters, None)
         if self._rowids.count_insert(table):
+            self._omit_trigger(table)
+        return cursor
+
+    def _omit_trigger(self, table: str) -> None:
+        # Without a trigger, the error of an exhausted counter would end the transaction.
+        if not self._count_exhausted():
             with self._own_statements():
                 self._rowids.omit_trigger(table)
-        return cursor
+
+    def _execute(self, sql: str, parameters: Any, refusal: str | None) -> sqlite3.Cursor:
+        """Adds the checks of `counters`."""
+        if not self._has_counters or self.failure is not None:
+            return super()._execute(sql, parameters, refusal)
+        may_ignore = self._may_schema_ignore or may_ignore_rows(sql)
+        exhausted = self._count_exhausted() if may_ignore and statement_of(sql).may_change else None
+        try:
+            cursor = super()._execute(sql, parameters, refusal)
+        except LocalFailure as failure:
+            if not self._is_of_counter(failure, sql, parameters):
+                raise
+            self.failure = None
+            self._late_refusal = REFUSAL_OF_ROWID
+        else:
+            if exhausted is None or self._count_exhausted() <= exhausted:
+                return cursor
+            if self._rules < Rule.SQLITE_COUNTERS:
+                self._restore_triggers()  # See `_omit_trigger`.
+                return cursor
+            self._late_refusal = REFUSAL_OF_ROWID
+        raise sqlite3.NotSupportedError(REFUSAL_OF_ROWID)
+
+    def _count_exhausted(self) -> int:
+        with self._own_statements():
+            return count_exhausted(self._connection)
+
+    def _is_of_counter(self, failure: LocalFailure, sql: str, parameters: Any) -> bool:
+        if (
+            code_of(failure.__cause__ or failure) != sqlite3.SQLITE_FULL
+            or not self._connection.in_transaction
+        ):
+            return False
+        self.failure = None  # The trial could not run otherwise.
+        try:
+            with self._own_statements():
+                return self._counter_trial.overflows(sql, parameters)
+        finally:
+            self.failure = failure
 
     def _insert_without_trigger(self, sql: str, parameters: Any) -> sqlite3.Cursor:
         """`rowids` explains why this has the same outcome."""
@@ -253,6 +304,8 @@ class CommandConnection(CheckedConnection):
         self._inner_tables = inner_tables_of(self._connection)
         self._hidden_names = FILE_DETAILS | self._inner_tables.names
         self._rowids.add_triggers(self._inner_tables)
+        self._has_counters = bool(counted_tables(self._connection))
+        self._may_schema_ignore = any(map(may_ignore_rows, schema_of(self._connection)))
 
     def _undo(self) -> None:
         self._execute_own(_UNDO)

@@ -45,6 +45,7 @@ TIME_POSITIONS: Final = {
 }
 """The date functions, and which of their arguments is the time. Modifiers follow it."""
 
+CALLS_WITHOUT_PARENTHESES: Final = ("current_date", "current_time", "current_timestamp")
 NOW: Final = frozenset(("now", "subsec", "subsecond"))
 _TIME_ZONES: Final = frozenset(("localtime", "utc"))
 _ANY_ARGUMENTS: Final = -1

@@ -12,7 +12,7 @@ KEY_TABLES: Final = ("totora (keys)", "totora (outcomes)", "totora (result types
 OWN_TABLES: Final = frozenset(("totora_state", "totora_results", "totora_rowid", *KEY_TABLES))
 
 OWN: Final = "/* totora */ "
-"""Begins each statement of totora. Otherwise the user's SQL could find it in the cache, and pass the authorizer."""
+"""Begins the statements of totora, so that they differ from the user's in a trace and in the cache."""
 
 # An insert into a table with rowids would change `last_insert_rowid()`, which the user's commands can read.
 _DEFINITIONS: Final = (

@@ -14,7 +14,7 @@ continues without its trigger for INSERT. That changes no outcome:
 * The trigger is back before any other statement that may insert into the table, and before each savepoint and definition.
 
 Equal outcomes are not proven for RETURNING, for DO UPDATE, or in a database whose virtual tables have rowids. These keep the
-trigger, and so do the repeated records of a class with methods.
+trigger.
 """
 
 from __future__ import annotations

@@ -175,6 +175,21 @@ def _outline_of(tokens: list[str]) -> Iterator[str]:
             yield token if _without_quotes(token) == token else "quoted"
 
 
+def arguments_at(tokens: list[str], start: int) -> list[list[str]]:
+    """The tokens of each argument of a call. start: the position after its opening parenthesis."""
+    arguments: list[list[str]] = [[]]
+    depth = 0
+    for token in tokens[start:]:
+        depth += (token == "(") - (token == ")")
+        if depth < 0:
+            break
+        if token == "," and not depth:
+            arguments.append([])
+        else:
+            arguments[-1].append(token)
+    return [each for each in arguments if each]
+
+
 def refusals_in_command(tokens: list[str]) -> Iterator[str]:
     if tokens[:1] == ["explain"]:
         yield REFUSAL_OF_FILE_DETAIL.format("EXPLAIN")

@@ -149,6 +149,8 @@ class Rule(IntEnum):
     SQLITE_BUILDS = 10
     """`SqliteMachine` turns `legacy_alter_table` and `reverse_unordered_selects` off, refuses `fts3_tokenizer()`, and checks
     the constraints of an added column where SQLite does not. Its commands cannot call `fts5_source_id()`."""
+    SQLITE_COUNTERS = 10
+    """`SqliteMachine` refuses a statement whose ignored row raises a counter of AUTOINCREMENT to the largest rowid."""
     EMPTY_QUERIES = 10
     """A node tells the empty query of a client from a request for the version."""
     STORED_COMPARISONS = 10

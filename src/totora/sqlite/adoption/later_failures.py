@@ -4,13 +4,10 @@ from __future__ import annotations
 
 import sqlite3
 from collections.abc import Iterator, Sequence, Set
-from typing import Final
 
-from ..functions import refusal_of_call
+from ..functions import CALLS_WITHOUT_PARENTHESES, refusal_of_call
 from ..reading import Definition
-from ..sql_text import quoted, tokens_of, unquoted
-
-_CALLS_WITHOUT_PARENTHESES: Final = ("current_date", "current_time", "current_timestamp")
+from ..sql_text import arguments_at, quoted, tokens_of, unquoted
 
 
 def later_failures(
@@ -44,7 +41,7 @@ def is_consequence(error: str, failed: Set[str]) -> bool:
 
 def _refused_calls(tokens: list[str], *, may_draw: bool) -> Iterator[str]:
     for position, name in enumerate(tokens):
-        if name in _CALLS_WITHOUT_PARENTHESES:
+        if name in CALLS_WITHOUT_PARENTHESES:
             refusal = refusal_of_call(name, (), may_draw=may_draw)
         elif tokens[position + 1 : position + 2] == ["("] and not _is_table(tokens, position):
             refusal = refusal_of_call(name, _arguments(tokens, position + 2), may_draw=may_draw)
@@ -61,17 +58,7 @@ def _is_table(tokens: list[str], position: int) -> bool:
 
 def _arguments(tokens: list[str], start: int) -> list[str]:
     """The value of each argument that is a text, and otherwise its SQL."""
-    arguments: list[list[str]] = [[]]
-    depth = 0
-    for token in tokens[start:]:
-        depth += (token == "(") - (token == ")")
-        if depth < 0:
-            break
-        if token == "," and not depth:
-            arguments.append([])
-        else:
-            arguments[-1].append(unquoted(token))
-    return [" ".join(each) for each in arguments if each]
+    return [" ".join(map(unquoted, each)) for each in arguments_at(tokens, start)]
 
 
 def _compile_errors(connection: sqlite3.Connection, definition: Definition) -> Iterator[str]:

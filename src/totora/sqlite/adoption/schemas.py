@@ -16,6 +16,7 @@ from ..own_tables import OWN_TABLES, OwnTables, Position
 from ..reading import Definition, definitions_in
 from ..scripts import Scripts
 from ..sql_text import first_line_of, normalized, refusals_in_command, statements_of, tokens_of, unquoted
+from ..stored_expressions import refusals_of_expressions
 from ..virtual_tables import MODULES
 from .later_failures import is_consequence, later_failures
 from .report import Report
@@ -62,6 +63,8 @@ def try_tables(scripts: Scripts, report: Report, *, may_draw: bool) -> Trial:
                 for reason in refusals.reasons_for(statement, error):
                     report.problems.append(f"{place}: {advice_for(statement) or _with_remedy(reason)}")
         definitions = explicit_definitions(connection)
+        if may_draw:
+            report.problems += refusals_of_expressions(connection)
         report.warnings += later_failures(connection, definitions, refusals.failed, may_draw=may_draw)
     if any(next(tokens_of(each), "") in ("insert", "replace") for each in statements):
         report.warnings.append("`tables` inserts rows, but the cluster gets only those of the file")

@@ -4,16 +4,15 @@ from __future__ import annotations
 
 import os
 import time
-from collections.abc import Iterable, Iterator, Set
+from collections.abc import Iterator
 from datetime import UTC, datetime, timedelta
 from hashlib import shake_128
-from itertools import pairwise
 from typing import Any, Final
 
 from ...raft.wire.recorded import Stamp
 from ..checked import ROW_BYTES_MAX
 from ..functions import NOW, TIME_POSITIONS, Functions, word_of
-from ..sql_text import tokens_of, unquoted
+from ..stored_expressions import REFUSAL_OF_NOW
 
 SEED_BYTES: Final = 16
 
@@ -38,21 +37,24 @@ class Draws(Functions):
 
     may_draw: False: nothing would tell the other nodes these values.
     is_checked: False: a leader has accepted the statement, so nothing is refused.
+    has_replaced_now: whether a date function has read the clock in the current statement.
     """
 
     now_ms = 0
     seed = b""
     may_draw = False
     is_checked = True
-    _timeless: Set[str] = frozenset()
+    has_replaced_now = False
+    _is_timeless = False
     _count = 0
 
-    def begin(self, now_ms: int = 0, seed: bytes = b"", timeless: Set[str] = frozenset()) -> None:
-        """Call this before each statement. timeless: see `timeless_functions`."""
+    def begin(self, now_ms: int = 0, seed: bytes = b"", *, is_timeless: bool = False) -> None:
+        """Call this before each statement. is_timeless: it computes only `stored_expressions`."""
         self.now_ms = now_ms
         self.seed = seed
         self.may_draw = True
-        self._timeless = timeless
+        self.has_replaced_now = False
+        self._is_timeless = is_timeless
         self.rewind()
 
     def rewind(self) -> None:
@@ -81,11 +83,9 @@ class Draws(Functions):
             if not is_time or word_of(argument) not in NOW:
                 yield argument
                 continue
-            if name in self._timeless:
-                self._refuse(
-                    f"an index, a check or a generated column uses {name}(), so it cannot read the clock: "
-                    "pass CURRENT_TIMESTAMP to it in place of 'now'"
-                )
+            if self._is_timeless:
+                self._refuse(REFUSAL_OF_NOW)
+            self.has_replaced_now = True
             yield self._now()
             if word_of(argument) != "now" and name != "timediff":  # 'subsec' is a modifier too.
                 yield argument
@@ -106,25 +106,3 @@ class Draws(Functions):
         self.seed = self.seed or os.urandom(SEED_BYTES)
         self._count += 1
         return shake_128(self.seed + self._count.to_bytes(8)).digest(size)
-
-
-def timeless_functions(definitions: Iterable[str]) -> set[str]:
-    """The date functions in indexes, checks and generated columns, which must not read the clock.
-
-    A function cannot tell who calls it. With an index on `date(day)`, a row with the text "now" would corrupt that index.
-    """
-    found: set[str] = set()
-    for definition in definitions:
-        tokens = [token for token in tokens_of(definition) if token != ";"]
-        if "index" not in tokens[:3]:
-            tokens = list(_in_checks_and_generated_columns(tokens)) if tokens[1:2] == ["table"] else []
-        found.update(unquoted(name) for name, following in pairwise(tokens) if following == "(")
-    return found & TIME_POSITIONS.keys()
-
-
-def _in_checks_and_generated_columns(tokens: list[str]) -> Iterator[str]:
-    depth = 0
-    for before, token in pairwise(tokens):
-        if depth or (token == "(" and before in ("check", "as")):
-            depth += (token == "(") - (token == ")")
-            yield token

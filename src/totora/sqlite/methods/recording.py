@@ -8,8 +8,9 @@ from __future__ import annotations
 
 import sqlite3
 import weakref
-from collections.abc import Callable, Sequence, Set
+from collections.abc import Callable, Sequence
 from functools import lru_cache
+from itertools import islice
 from pathlib import Path
 from typing import Any, Final, NoReturn, TypeVar
 
@@ -22,11 +23,11 @@ from ...raft.wire.recorded import Stamp, Step, with_texts
 from ..authorizer import COMMAND_SAVEPOINT
 from ..commands import CommandConnection
 from ..failures import code_of, is_local_to_command
-from ..hidden_tables import schema_of
 from ..own_tables import OWN, OwnTables
 from ..sql_text import CHECKED_CHARACTERS_MAX, CHECKED_STATEMENTS_MAX, Statement, statement_of, tokens_of
+from ..stored_expressions import RowTrials, refusals_of_expressions
 from ..watchdog import Watchdog
-from .draws import Draws, timeless_functions
+from .draws import Draws
 
 T = TypeVar("T")
 
@@ -70,6 +71,7 @@ class RecordingConnection(CommandConnection):
     """Outside of `record`, it executes scripts. stamp: see `use_stamp`."""
 
     def __init__(self, connection: sqlite3.Connection, path: Path, stamp: Stamp | None = None) -> None:
+        self._row_trials: Final = RowTrials(connection, self._is_row_in_doubt, self._refuse_in_function)
         super().__init__(connection, path)
         self._watchdog: Final = Watchdog(connection)
         self._record: _Record | None = None
@@ -83,6 +85,7 @@ class RecordingConnection(CommandConnection):
 
     def close(self) -> None:
         self._watchdog.close()
+        self._row_trials.close()
         super().close()
 
     def use_stamp(self, stamp: Stamp | None) -> None:
@@ -131,13 +134,13 @@ class RecordingConnection(CommandConnection):
         if statement.first_word:  # A mere comment must not count, because nodes may have different ones.
             self._statement_count += 1
         seed = self._stamp.seed + self._statement_count.to_bytes(8)
-        self._draws.begin(self._stamp.now_ms, seed, self._timeless_in(statement, sql))
+        self._draws.begin(self._stamp.now_ms, seed, is_timeless=_is_timeless(statement, sql))
 
     def _write(self, record: _Record, statement: Statement, sql: str, parameters: Any) -> sqlite3.Cursor:
         record.require_room()
         self._finish_statements()  # They must not use the random numbers of this one.
         draws, last_rowid = self._draws, self._last_rowid()
-        draws.begin(timeless=self._timeless_in(statement, sql))
+        draws.begin(is_timeless=_is_timeless(statement, sql))
         try:
             cursor = super().execute(sql, parameters)
             if cursor.description is not None:
@@ -184,10 +187,8 @@ class RecordingConnection(CommandConnection):
     def _plain_value(self, value: object) -> object:
         return value if type(value) in _PLAIN else self._draws.adapted(value)
 
-    def _timeless_in(self, statement: Statement, sql: str) -> Set[str]:
-        if statement.first_word in ("create", "alter"):
-            return self._timeless | timeless_functions([sql])
-        return self._timeless
+    def _is_row_in_doubt(self) -> bool:
+        return self._draws.is_checked and self._draws.has_replaced_now
 
     def _require_transaction(self) -> None:
         if self._loss is not None or self._watchdog.has_interrupted:
@@ -211,7 +212,12 @@ class RecordingConnection(CommandConnection):
 
     def _repeat_step(self, sql: str, step: Step) -> str | None:
         """Returns its outcome if that differs from the recorded one."""
-        first_word = statement_of(sql).first_word
+        statement = statement_of(sql)
+        first_word = statement.first_word
+        is_plain = self._is_plain(statement)
+        table = statement.table_of_row if is_plain else None
+        if not is_plain or (table is None and self._rowids.needs_omitted_trigger(statement)):
+            self._restore_triggers()
         if step.last_rowid != self._last_rowid():
             OwnTables(self._connection).set_last_rowid(step.last_rowid)
         if first_word == "alter":
@@ -231,6 +237,8 @@ class RecordingConnection(CommandConnection):
             return "needed the clock or random numbers only"
         if first_word in ("create", "alter", "drop", "rollback"):
             self._follow_schema()
+        if table is not None and rowcount is not None and self._rowids.count_insert(table):
+            self._omit_trigger(table)
         return None if rowcount == step.rowcount else _describe(rowcount)
 
     def _last_rowid(self) -> int:
@@ -247,7 +255,23 @@ class RecordingConnection(CommandConnection):
 
     def _follow_schema(self) -> None:
         super()._follow_schema()
-        self._timeless = timeless_functions(schema_of(self._connection))
+        self._row_trials.follow_schema()
+
+    def _define(self, sql: str, parameters: Any, refusal: str | None) -> sqlite3.Cursor:
+        cursor = super()._define(sql, parameters, refusal)
+        with self._own_statements():
+            self._late_refusal = self._late_refusal or next(refusals_of_expressions(self._connection), None)
+        return cursor
+
+    def _authorize(
+        self, action: int, first: str | None, second: str | None, database: str | None, source: str | None
+    ) -> int:
+        # The functions of totora's triggers have other results at a follower.
+        is_own_function = action == sqlite3.SQLITE_FUNCTION and (second or "").startswith("totora_")
+        if is_own_function and not (source or "").startswith("totora_"):
+            self._refusal = f"the function {second} belongs to totora"
+            return sqlite3.SQLITE_DENY
+        return super()._authorize(action, first, second, database, source)
 
     def _inspect_effect(self, statement: Statement) -> None:
         self._require_transaction()
@@ -263,6 +287,13 @@ class RecordingConnection(CommandConnection):
             self._loss = "needed more memory or disk space than the leader has"
         self._require_transaction()
         super()._fail(error)
+
+
+def _is_timeless(statement: Statement, sql: str) -> bool:
+    """Whether it may compute a new stored expression for existing rows, which no trigger sees."""
+    if statement.first_word == "create":
+        return "index" in islice((token for token in tokens_of(sql) if token != ";"), 3)
+    return statement.first_word == "alter"
 
 
 def _may_write(statement: Statement) -> bool:
