@@ -13,6 +13,7 @@ import pytest
 from tests.machinery.levels import by_level
 from totora import Client, ReplayMismatch, Settings, SqliteMachine
 from totora.raft.client.backup import back_up
+from totora.raft.state.replica.checkpoints import Checkpoints
 from totora.raft.state.replica.comparing import Comparer
 from totora.raft.state.replica.divergence import Auditor
 from totora.raft.state.stored.auditor import StoredAuditor
@@ -522,7 +523,25 @@ def test_release_0_7_without_content_neither_confirms_nor_contradicts(leads, mon
         await world.sleep(10)
         status = follower.running.status()
         assert not status.code_disagrees
-        assert "no vote" in str(status.why) if leads else follower.machine.query(None) == [1, 1]
+        assert follower.machine.query(None) == [1, 1]
+
+
+def test_source_that_never_offers_its_state_is_replaced(monkeypatch):
+    request, asked = Checkpoints.request, []
+
+    def hang_at_first_source(self, *arguments, **options):
+        asked.append(self)
+        if self is not asked[0]:
+            request(self, *arguments, **options)
+
+    monkeypatch.setattr(Checkpoints, "request", hang_at_first_source)
+    monkeypatch.setattr("totora.raft.state.stored.auditor.OFFER_NS", 1_000 * MS)
+
+    @play()
+    async def _(world, leader, follower, other):
+        await miss_command(world, leader, follower, is_logged=False)
+        assert await (await follower.start()).query(None) == [1, 1]
+        assert len(set(asked)) == 2
 
 
 @pytest.mark.ci

@@ -96,6 +96,11 @@ def has_name(packed: bytes, name: str) -> bool:
     return _key(name) in _unpack(packed)
 
 
+def checksum_named(packed: bytes, name: str) -> int | None:
+    """None: there is no checksum with this name."""
+    return _unpack(packed).get(_key(name))
+
+
 def _unpack(packed: bytes) -> dict[int, int]:
     return dict(_PAIR.iter_unpack(packed[: len(packed) - len(packed) % _PAIR.size]))
 

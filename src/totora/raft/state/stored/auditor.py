@@ -17,7 +17,6 @@ from ....types import FAR_NS, LogIndex, NodeId, RepairStatus
 from ...core.batch import Batch
 from ...core.messages import DataReport, Message, StateReport
 from ...storage.audit import Contradiction, Found
-from ..fingerprint.program import LIBRARY_ONLY
 from ..replica.checkpoints import INTERVAL_NS, Checkpoints
 from ..replica.checksum_writer import QUIET_NS
 from ..replica.comparing import Finding
@@ -36,6 +35,9 @@ NO_VOTE: Final = "this node has no vote in comparisons"
 
 ATTEMPTS_MAX: Final = 8
 """Calls wait for this many attempts to get the state of a member. The pauses between them double."""
+
+OFFER_NS: Final = 60_000_000_000
+"""Another member is asked if one has not saved its state in this time. It doubles with each attempt, for a large state."""
 
 ABSENT_TIMEOUTS: Final = 2
 """Calls wait for this many election timeouts for a member that is not connected, and may have the original data."""
@@ -76,7 +78,7 @@ class StoredAuditor(Auditor):
         """Why the last attempt to get the state of a member has failed."""
         self._last_tried: tuple[NodeId, ...] = ()
         """The source of the last download, if there was one. Another member comes first then."""
-        self._results_ns = self._absent_ns = self._evidence_ns = FAR_NS
+        self._results_ns = self._absent_ns = self._evidence_ns = self._offer_ns = FAR_NS
         self._download_ns = self._download_pause_ns = 0
         self._asked_ns: int | None = None
         """When the node last asked for a comparison of its unconfirmed data."""
@@ -134,7 +136,7 @@ class StoredAuditor(Auditor):
         if not self._local.takes_snapshots:
             option = f"--accept-replay {self._last_foreign_index}"
             return f"its machine has `snapshot` and `restore`, or it is started with `{option}`"
-        if not self._comparer.can_compare:
+        if not self._can_compare:
             return "it has copied the original data from a member"
         if not self._comparer.can_compare_beside_commands:
             return "you run `totora compare`"
@@ -324,6 +326,16 @@ class StoredAuditor(Auditor):
         if (source := self._next_source()) is not None:
             self.repair.start(source, was_served=was_served, kept_index=self._first_index - 1)
 
+    def _review_source(self, source: NodeId) -> None:
+        """Its `snapshot` may hang. A repair that an operator has requested keeps its source."""
+        self._last_tried = (source,)
+        report, now = self._reports.latest.get(source), self._context.clock.now_ns()
+        if self._request is not None or not self.repair.wanted_index or (report and report.checkpoint):
+            return
+        self._offer_ns = min(self._offer_ns, now + (OFFER_NS << self._failed_attempts))
+        if now >= self._offer_ns and self._best_source(without=[source]) is not None:
+            self.repair.give_up(f"node {source} has not saved its state in time")
+
     def _attempt_failed(self, why: str) -> None:
         self._failed_attempts += 1
         self._failure = why
@@ -338,7 +350,7 @@ class StoredAuditor(Auditor):
         if self._progress.is_restoring:
             return
         if self.repair.source is not None:
-            self._last_tried = (self.repair.source,)
+            self._review_source(self.repair.source)
             return
         was_doubted = not history.has_vote
         if self._is_judged and self._is_holding:
@@ -448,10 +460,17 @@ class StoredAuditor(Auditor):
 
     @property
     def _can_compare(self) -> bool:
-        """False if a comparison of the replay has failed here, or at all members that could confirm it."""
-        comparer = self._comparer
-        at_members = min((each.failed_mark_index for each in self._better_members().values()), default=0)
-        return comparer.can_compare and not comparer.can_confirm(max(comparer.failed_point_index, at_members))
+        """False if a comparison of the replay says nothing here, or at all members that could confirm it."""
+        comparer, better = self._comparer, self._better_members()
+        if not comparer.can_compare or comparer.can_confirm(comparer.failed_point_index):
+            return False
+        leader_id = self._context.raft.leader_id  # This node judges its checksums, so its view is not needed.
+        usable = (each for id, each in better.items() if id == leader_id or self._has_valid_views(each))
+        return not better or any(not comparer.can_confirm(each.failed_mark_index) for each in usable)
+
+    def _has_valid_views(self, report: StateReport) -> bool:
+        """Release 0.7.0 also reports a view if its `content` is another one, or missing."""
+        return report.data is not None or self._comparer.has_same_method(report.program, None)
 
     def _seek_evidence(self) -> None:
         self._evidence_ns = min(self._evidence_ns, self._after(1))  # The calls that have waited come first.
@@ -475,9 +494,7 @@ class StoredAuditor(Auditor):
         view, (point_index, _) = self._state_view, self.last_comparison
         if view is None or not self._comparer.can_confirm(point_index):
             return False
-        report = self._reports.latest[peer]
-        may_lack_content = report.program != self._context.program and self._data.content_code != LIBRARY_ONLY
-        if report.data is None and may_lack_content:  # Release 0.7.0 then agrees with every state.
+        if not self._has_valid_views(self._reports.latest[peer]):
             return False
         return self._reports.view_of(peer, view.index) == replace(view, is_replayed=False)
 
@@ -532,6 +549,7 @@ class StoredAuditor(Auditor):
         return ReplayMismatch(f"{mismatch.difference}. {remedy}", self._context.raft.log.last_index)
 
     def _repaired(self, outcome: RepairStatus | RaftError) -> None:
+        self._offer_ns = FAR_NS
         if isinstance(outcome, RaftError):
             self._attempt_failed(str(outcome))
         else:

@@ -11,13 +11,14 @@ from ....types import LogIndex
 from ...core.messages import StateView
 from ...core.rules import Rule
 from ...machine.checksums import DERIVED, hides_fields
-from ..apply.checksum_entries import ChecksumEntry, differing_names, has_name, pack
+from ..apply.checksum_entries import ChecksumEntry, checksum_named, differing_names
+from ..fingerprint.program import LIBRARY_ONLY
 from ..replica.checkpoints import Checkpoints
 from ..replica.comparing import Comparer, Finding
 from ..replica.context import Context
 from .data import StoredData
 from .history import History
-from .state import CONTENT_CODE, NAMES, NO_CONTENT
+from .state import CONTENT_CODE, NAMES
 
 PAUSE_FACTOR: Final = 50
 """Regular comparisons are this many times their duration apart. That is 2 % of the time, which leaves room for slower members."""
@@ -36,6 +37,7 @@ class StoredComparer(Comparer):
     ) -> None:
         super().__init__(context, checkpoints, found, lambda: False, is_changed=history.is_changed)
         self._history = history
+        self._content_code: Final = data.content_code
         self._hides_fields = hides_fields(self._local.signature.result_of(None))
         self._has_content: Final = data.is_comparable and self._local.takes_snapshots
         self.can_compare_beside_commands: Final = self._has_content and not data.reads_lazily("content")
@@ -132,26 +134,30 @@ class StoredComparer(Comparer):
         else:
             super()._reach_point(index)
 
-    def _has_other_method(self, entry: ChecksumEntry) -> bool:
-        """Whether a deploy has added, removed or edited `content`, so that these checksums say nothing about the data."""
-        names = differing_names(self.checksums, entry.checksums)
-        if not self._has_content:
-            return bool(names)
-        if has_name(entry.checksums, NO_CONTENT):
-            return True
-        may_lack_method = entry.checksums == pack({NAMES: 0})  # Release 0.7.0 does not say so.
-        may_explain_difference = CONTENT_CODE in names and len(names) > 1
-        return self.is_foreign(entry) and (may_lack_method or may_explain_difference)
+    def has_same_method(self, program: int, content_code: int | None) -> bool:
+        """Whether a member is known to have the `content` of this node. content_code: None: it runs release 0.7.0."""
+        if content_code is None:
+            return program == self._context.program or self._content_code == LIBRARY_ONLY
+        # The code of one program differs between versions of Python.
+        return content_code == self._content_code or (content_code != 0 and program == self._context.program)
+
+    def _is_evidence(self, entry: ChecksumEntry, *, is_equal: bool) -> bool:
+        """Another `content` may explain any difference, and may omit everything. So only equal data counts then."""
+        content_code = checksum_named(entry.checksums, CONTENT_CODE)
+        if not self._has_content:  # Machines without it agree, so that their version can rise.
+            return is_equal and not content_code
+        has_data = self.checksums.keys() != {NAMES}
+        return self.has_same_method(entry.program, content_code) or (is_equal and has_data)
 
     def _compare_states(self) -> None:
         if self._recorded is not None and self.checksums:
             _, entry = self._recorded
-            if self._has_other_method(entry):
+            self.checksums = {name: each for name, each in self.checksums.items() if name != CONTENT_CODE}
+            names = differing_names(self.checksums, entry.checksums)
+            if not self._is_evidence(entry, is_equal=not names):
                 self.failed_point_index = entry.point_index
                 self._recorded, self.checksums = None, {}
                 return
-            self.checksums = {name: each for name, each in self.checksums.items() if name != CONTENT_CODE}
-            names = differing_names(self.checksums, entry.checksums)
             derived = [name.removeprefix(DERIVED) for name in names if name.startswith(DERIVED)]
             self.derived_difference = next(iter(derived), "")
             equals_original = len(derived) == len(names) and not entry.is_replayed

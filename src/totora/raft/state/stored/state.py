@@ -34,11 +34,8 @@ from .data import StoredData
 NAMES: Final = "the names in its content"
 """The checksum that differs if a name is missing. Replicas only compare the names that both have."""
 
-NO_CONTENT: Final = "the lack of a method content"
-"""This name distinguishes a machine without that method from one whose content is empty."""
-
 CONTENT_CODE: Final = "the code of its method content"
-"""The checksum that differs after an edit of that method. It says nothing about the data."""
+"""The checksum that differs after an edit of that method. It says nothing about the data. 0: there is no such method."""
 
 
 class StoredState(MachineState):
@@ -184,8 +181,6 @@ class StoredState(MachineState):
             )  # Release 0.7.0 has none.
             checksums[NAMES] = crc32("\0".join(names).encode())
             checksums[CONTENT_CODE] = data.content_code
-            if not data.is_comparable:
-                checksums[NO_CONTENT] = 0
 
         return StateParts((), PlainCapture(parts(), checksums), self._program)
 
