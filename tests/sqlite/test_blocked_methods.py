@@ -14,7 +14,9 @@ from support.ports import free_addresses
 from support.waiting import HANG_S, eventually, run
 from tests.machinery import probe
 from totora import Client, Node, RaftError, Settings, SqliteMachine, command
+from totora.errors import CommandInterrupted
 from totora.raft.state.stored import call_watch
+from totora.raft.state.supervision import supervisor
 from totora.raft.storage.file_names import ATTEMPTS
 
 SETTINGS = Settings(command_timeout_s=0.5, request_timeout_s=HANG_S)
@@ -27,15 +29,21 @@ class Mill(SqliteMachine):
 
     @command
     def work(self, blocks: bool) -> int:
-        self.db.execute("INSERT INTO rows VALUES (1)")
+        self.db.execute("INSERT INTO rows VALUES (?)", (self.version,))
         if blocks:
             begun.append(self)
             released.wait()
+            self.db.execute("INSERT INTO rows VALUES (2)")
         return self.db.execute("SELECT count(*) FROM rows").fetchone()[0]
 
     @command
-    def other(self) -> int:
-        return self.work.direct(False)
+    def second(self, blocks: bool) -> int:
+        return self.work.direct(blocks)
+
+    @command
+    def third(self, blocks: bool) -> int:
+        with self.db:
+            return self.work.direct(blocks)
 
 
 def new_client(addresses):
@@ -45,18 +53,19 @@ def new_client(addresses):
 
 @pytest.fixture(autouse=True)
 def _reset(monkeypatch):
-    monkeypatch.setattr(call_watch, "LATE_TICKS_MAX", 2)
+    monkeypatch.setattr(supervisor, "LINGERING_NS", 1)
     begun.clear()
     released.clear()
 
 
 @pytest.mark.ci
-def test_blocking_method_leaves_a_leader_for_the_others(tmp_path):
-    addresses = free_addresses(3)
+@pytest.mark.parametrize("size", [1, 3])
+def test_blocking_methods_are_abandoned_without_an_effect(tmp_path, size):
+    addresses = free_addresses(size)
     nodes = []
 
     def problems():
-        return [why for node in nodes if (why := node.status().unusable)]
+        return [why for node in nodes for why in node.status().stuck if "abandoned" in why]
 
     async def scenario():
         async with AsyncExitStack() as stack:
@@ -66,19 +75,32 @@ def test_blocking_method_leaves_a_leader_for_the_others(tmp_path):
             client, mill = new_client(addresses)
             await stack.enter_async_context(client)
             stack.callback(released.set)
-            for count in 1, 2:
-                with pytest.raises(RaftError, match=r"work did not end .* at an earlier leader"):
-                    await mill.work(True)
-                assert len(begun) == len(problems()) == count, "a retry blocks no further node"
-                assert await mill.other() == count
-            assert "work, which has exceeded command_timeout_s" in problems()[0]
-            assert "test_blocked_methods.py" in problems()[0]
-            with pytest.raises(RaftError, match="still block the nodes"):
-                await mill.work(True)
+            for count, method in enumerate((mill.work, mill.second, mill.third), 1):
+                calls = mill.work(False), method(True), mill.work(False)
+                before, error, after = await asyncio.gather(*calls, return_exceptions=True)
+                assert isinstance(error, CommandInterrupted)
+                assert {before, after} == {2 * count - 1, 2 * count}
+            await eventually("the status names the calls", lambda: len(problems()) >= 3)
+            assert all("Mill." in why and "test_blocked_methods.py" in why for why in problems())
             released.set()
-            await eventually("the nodes recover", lambda: not problems())
-            await client.transfer()
-            assert await mill.work(False) == 3
+            await eventually("the calls end", lambda: not problems())
+            assert await mill.work(False) == 7
+
+    run(scenario())
+
+
+@pytest.mark.ci
+def test_node_stops_with_too_many_abandoned_commands(monkeypatch):
+    monkeypatch.setattr(call_watch, "ABANDONED_MAX", 0)
+
+    async def scenario():
+        async with AsyncExitStack() as stack:
+            stack.callback(released.set)
+            await (node := Node(1, free_addresses(1), machine=(mill := Mill()), settings=SETTINGS)).start()
+            stack.push_async_callback(node.stop)
+            with pytest.raises(RaftError):
+                await mill.work(True)
+            assert "abandoned commands have not ended" in str(await node.stopped())
 
     run(scenario())
 

@@ -2,14 +2,17 @@
 
 from __future__ import annotations
 
+import asyncio
 import sqlite3
 from itertools import product
 
 import pytest
 
-from totora import RaftError, SqliteMachine, Unavailable, command, query
+from totora import ConfigurationError, RaftError, Settings, SqliteMachine, Unavailable, command, query
 from totora.errors import RepairFailed
-from totora.sim import World
+from totora.raft.state.stored.executors import Executors
+from totora.sim import Cluster, World
+from totora.sim.env.gate import Gate
 
 OLD, NEW = 40, 54
 
@@ -20,6 +23,14 @@ class Words(SqliteMachine):
     @command
     def add(self, expression: str) -> None:
         self.db.execute(f"INSERT INTO words VALUES ({expression})")
+
+    @command
+    def add_index(self) -> None:
+        self.db.execute("CREATE INDEX newer ON words (word || recent())")
+
+    @command
+    def drop_index(self) -> None:
+        self.db.execute("DROP INDEX newer")
 
     @query
     def all(self) -> list[str]:
@@ -38,18 +49,24 @@ def words(host):
 def start(monkeypatch):
     """Starts a host with a minor version of SQLite."""
     connect = sqlite3.connect
+    minors, starting = {}, []
 
-    def connect_newer(*arguments, **options):
+    def connect_as_host(*arguments, **options):
         connection = connect(*arguments, **options)
-        connection.create_function("recent", 0, lambda: "new", deterministic=True)
+        if starting and Gate.inside() is not None:
+            minors.setdefault(Gate.inside(), starting[0])
+        if minors.get(Gate.inside(), NEW) == NEW:
+            connection.create_function("recent", 0, lambda: "new", deterministic=True)
         return connection
 
     async def start(host, minor):
+        starting.append(minor)
         with monkeypatch.context() as patch:
             patch.setattr(sqlite3, "sqlite_version", f"3.{minor}.0")
-            patch.setattr(sqlite3, "connect", connect_newer if minor == NEW else connect)
             await host.start()
+        starting.clear()
 
+    monkeypatch.setattr(sqlite3, "connect", connect_as_host)
     return start
 
 
@@ -165,3 +182,93 @@ def test_two_old_followers_keep_the_log_after_they_lose_their_leader(start, reme
         assert await words(leader) == ["a", "new", "b", "c"]
 
     World(1, machine=Words).run(scenario)
+
+
+def with_migration(script):
+    return type("Words", (Words,), {"migrations": {2: script}})
+
+
+def test_leader_waits_for_the_versions_of_its_peers(start, monkeypatch):
+    async def scenario(world):
+        with monkeypatch.context() as patch:
+            patch.setattr(Executors, "received", lambda *_: None)
+            new, *_ = await start_all(world, start, (NEW, OLD, OLD))
+            await (await world.elected()).running.transfer(new.id)
+            call = asyncio.ensure_future(add(new, "recent()"))
+            await world.sleep(0.2)
+        with pytest.raises(Exception, match="no such function"):
+            await call
+
+    World(1, machine=Words).run(scenario)
+
+
+def test_migration_waits_as_calls_do(monkeypatch):
+    releases = [Words]
+    with Cluster(1, machine=lambda: releases[-1]()) as cluster:  # noqa: PLW0108
+        own = cluster.start().attach(Words())
+        own.add.wait("'a'")
+        releases.append(with_migration("UPDATE words SET word = 'b'"))
+        holds = [True]
+        monkeypatch.setattr(Executors, "holds_calls", lambda _: bool(holds))
+        cluster.restart().advance(3)
+        assert cluster.host(1).running.status().upgrade.version_in_force == 1
+        holds.clear()
+        cluster.advance(1)
+        assert own.all.wait() == ["b"]
+
+
+def test_migration_that_is_not_in_force_must_succeed_at_the_start(start):
+    async def scenario(world):
+        with pytest.raises(ConfigurationError, match="on an empty database"):
+            await start(world.hosts[1], OLD)
+
+    World(1, machine=with_migration("SELECT recent()")).run(scenario)
+
+
+@pytest.mark.ci
+@pytest.mark.parametrize("remedy", ["upgrade", "repair"])
+@pytest.mark.parametrize("cause", ["migration", "own snapshot", "snapshot of the leader"])
+def test_node_that_cannot_build_its_tables_keeps_its_vote(start, cause, remedy):
+    async def scenario(world):
+        new, other, old = await start_all(world, start, (NEW, NEW, NEW))
+        await add(old, "'a'")
+        if cause == "snapshot of the leader":
+            await old.stop()
+        if cause != "migration":
+            await new.machine.add_index()
+            for _ in range(3):
+                for _ in range(4):
+                    await add(new, f"'a') -- {'x' * 30_000}")
+                for host in filter(lambda each: each.up, (new, other, old)):
+                    await host.running.snapshot()
+        if old.up:
+            await old.stop()
+            old.machine_files.replace({})
+        for _ in range(2):
+            await start(old, OLD)
+            await world.until(lambda: old.running.status().unusable)
+            for part in cause.removeprefix("own ").split()[0], "recent()", "SQLite 3.":
+                assert part in old.running.status().why
+            with pytest.raises(Unavailable):
+                await words(old)
+            await old.stop()
+        await start(old, OLD)
+        await other.stop()
+        assert await lasting_leader(world) is new
+        await add(new, "'b'")
+        if remedy == "upgrade":
+            await old.stop()
+            await start(old, NEW)
+        else:
+            if cause != "migration":
+                with pytest.raises(RepairFailed, match="recent"):
+                    await old.running.repair()
+                assert old.running.status().unusable
+                await new.machine.drop_index()
+            await old.running.repair()
+        assert await words(old) == await words(new)
+
+    machine = with_migration("INSERT INTO words VALUES (recent())") if cause == "migration" else Words
+    World(1, machine=machine, settings=Settings(segment_bytes=1 << 16)).run(
+        lambda world: asyncio.wait_for(scenario(world), 60)
+    )

@@ -11,7 +11,9 @@ import pytest
 from click.testing import CliRunner
 
 from support.ports import free_addresses
-from totora import Client, Node, RaftError, Service, Settings, SqliteMachine, command, query
+from support.waiting import eventually, run
+from tests.cli.in_process import invoke
+from totora import Client, Node, RaftError, Service, Settings, SqliteMachine, check_upgrade, command, query
 from totora.cli.commands.call import call
 from totora.cli.commands.log import log
 from totora.errors import (
@@ -23,6 +25,7 @@ from totora.errors import (
     VersionTooNew,
 )
 from totora.sim import Cluster
+from totora.sim.env.clock import VirtualLoop
 from totora.sqlite.adoption.adopting import adopted
 from totora.sqlite.methods import keys
 from totora.sqlite.plain_file import saved_rows, write_plain_file
@@ -264,3 +267,78 @@ def test_tools_call_show_export_and_adopt(tmp_path):
         assert db.execute("SELECT name FROM sqlite_master").fetchall() == [("books",)]
     with adopted(file, Library(), lambda *_: None) as report:
         assert not report.problems + report.warnings
+
+
+def edited(**attributes):
+    return type("Library", (Library,), attributes)()
+
+
+def test_simulator_takes_the_calls_of_another_release():
+    with Cluster(1, machine=Library) as cluster:
+        own = cluster.start().attach(edited())
+        ids = [own.add.wait("a"), own.add.using(key="k").wait("b")]
+        assert list(map(UUID, own.column.wait("id"))) == ids
+
+
+def test_endless_sql_ends_in_the_simulator(monkeypatch):
+    monkeypatch.setattr(VirtualLoop, "sql_steps_max", 200_000)
+    releases = [Library]
+    with Cluster(1, machine=lambda: releases[-1]()) as cluster:  # noqa: PLW0108
+        own = cluster.start().attach(Library())
+        own.add.wait("a")
+        for how in "read", "write":
+            with pytest.raises(CommandInterrupted):
+                own.fail.wait(how)
+        with pytest.raises(Exception, match="interrupted"):
+            own.column.wait(f"({ENDLESS})")
+        releases.append(lambda: edited(migrations={2: f"UPDATE books SET title = ({ENDLESS})"}))
+        cluster.restart().advance(3)
+        assert "interrupted" in str(cluster.host(1).running.status().upgrade)
+        assert own.column.wait() == ["a"]
+
+
+@pytest.mark.parametrize("returns", [UUID | None, list[int]])
+def test_retry_with_a_key_after_the_result_type_has_changed(returns):
+    def add(self, title: str, *, times: int = 1) -> returns:
+        raise AssertionError("it is not executed again")
+
+    releases = [Library]
+    with Cluster(1, machine=lambda: releases[-1]()) as cluster:  # noqa: PLW0108
+        id = cluster.start().attach(Library()).add.using(key="k").wait("a")
+        releases.append(type(edited(add=command(add))))
+        retry = cluster.restart().attach(releases[-1]()).add.using(key="k")
+        if returns == list[int]:
+            with pytest.raises(OutcomeUnknown, match="type of its result has changed"):
+                retry.wait("a")
+        else:
+            assert retry.wait("a") == id
+
+
+@pytest.mark.ci
+def test_endless_migration_fails_at_its_time_limit(tmp_path):
+    addresses, settings = free_addresses(1), Settings(migration_timeout_s=0.1)
+    with Node(1, addresses, machine=(own := Library()), data_dir=tmp_path):
+        own.add.wait("a")
+    own = edited(migrations={2: f"UPDATE books SET title = ({ENDLESS})"})
+    with Node(1, addresses, machine=own, data_dir=tmp_path, settings=settings) as node:
+        run(eventually("it fails", lambda: "migration_timeout_s" in str(node.status().upgrade)))
+        own.add.wait("b")
+        assert own.column.wait() == ["a", "b"]
+
+
+@pytest.mark.ci
+def test_backup_is_checked_and_restored_at_an_entry(tmp_path):
+    addresses, data, backup = free_addresses(1), tmp_path / "data", str(tmp_path / "backup")
+    with Node(1, addresses, machine=(own := Library()), data_dir=data) as node:
+        id, index = own.add.using(key="k").wait("a"), node.status().applied_index
+        own.add.wait("a")
+        assert invoke("backup", backup, f"--nodes=1=127.0.0.1:{node.address[1]}").exit_code == 0
+    for source in data, backup:
+        assert check_upgrade(source, machine=second_release()).unchecked is None
+        with pytest.raises(ConfigurationError, match="UNIQUE"):
+            check_upgrade(source, machine=edited(migrations={2: "CREATE UNIQUE INDEX i ON books (title)"}))
+    done = invoke("restore", backup, f"--at={index}", f"--data={tmp_path / 'new'}", "--id=1", "--write")
+    assert done.exit_code == 0, done.output
+    with Node(1, addresses, machine=(own := Library()), data_dir=tmp_path / "new"):
+        assert own.add.using(key="k").wait("a") == id
+        assert own.column.wait("id") == [str(id)]

@@ -115,7 +115,7 @@ def test_comments_in_migrations_change_no_random_value(tmp_path):
         (folder := tmp_path / str(number)).mkdir()
         with closing(RecordedData(type("Anything", (Anything,), {"migrations": scripts})())) as node:
             node.open(folder)
-            node.stamps[3] = Stamp(5, b"seed")
+            node.repeat_migrations(3, RULES, Stamp(5, b"seed"))
             node.use_version(3)
             contents.append(dict(node.content())["p"])
     assert len(set(contents)) == 1

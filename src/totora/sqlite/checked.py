@@ -18,6 +18,7 @@ from typing import Any, Final, NoReturn, TypeVar
 
 from ..errors import LocalFailure
 from ..raft.core.rules import RULES
+from ..raft.system.running_loop import current_loop
 from .authorizer import refusal_of_action, refusal_of_function
 from .failures import code_of, error_of_parameter, failure_of, is_damage_in_query
 from .kept_rows import KeptRows, Row
@@ -38,6 +39,8 @@ _OF_USER: Final = " "
 
 _UNUSABLE_PARAMETERS: Final[Any] = object()
 """With these, `sqlite3` compiles a statement, but does not run it."""
+
+_STEPS_PER_CHECK: Final = 100_000
 
 _OBJECT_BYTES: Final = 48
 """About what Python needs for a row, and for each value besides its length. It is fixed, so that all replicas count alike."""
@@ -87,6 +90,16 @@ class CheckedConnection(ABC):
         for category, limit in _LIMITS.items():
             connection.setlimit(category, limit)
         connection.set_authorizer(self._authorize)
+        self._steps = 0
+        self._steps_max: int = getattr(current_loop(), "sql_steps_max", 0)
+        """Only the loop of the simulator has this limit, which replaces those of the time."""
+        if self._steps_max:
+            connection.set_progress_handler(self._count_steps, _STEPS_PER_CHECK)
+
+    def _count_steps(self) -> bool:
+        """Returns whether SQLite must interrupt the statement."""
+        self._steps += _STEPS_PER_CHECK
+        return self._is_in_call and self._steps > self._steps_max
 
     @abstractmethod
     def call(self, method: Callable[..., T], *arguments: object) -> T:
@@ -157,6 +170,7 @@ class CheckedConnection(ABC):
             self._fail(error)
 
     def _begin_call(self) -> None:
+        self._steps = 0
         self._is_in_call = True
         self._connection.setlimit(sqlite3.SQLITE_LIMIT_LENGTH, ROW_BYTES_MAX)
 

@@ -6,9 +6,9 @@ import sqlite3
 import threading
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from types import TracebackType
-from typing import Any, Final, NoReturn, Self, TypeAlias, TypeVar
+from typing import Any, Final, NoReturn, Protocol, Self, TypeAlias, TypeVar
 
-from .checked import CheckedConnection
+from .kept_rows import Row
 from .sql_text import statements_of
 
 T = TypeVar("T")
@@ -19,10 +19,19 @@ RowFactory: TypeAlias = Callable[[sqlite3.Cursor, tuple[Any, ...]], Any]
 _BLOCK_SAVEPOINT: Final = "totora_block"
 
 
+class CallConnection(Protocol):
+    """Gets the statements of a call. `CheckedConnection` describes the methods."""
+
+    def call(self, method: Callable[..., T], *arguments: object) -> T: ...
+    def execute(self, sql: str, parameters: Any) -> sqlite3.Cursor: ...
+    def fetch(self, cursor: sqlite3.Cursor, count: int | None) -> list[Row]: ...
+    def close_cursor(self, cursor: sqlite3.Cursor) -> None: ...
+
+
 class _Call(threading.local):
     """The command or query that runs in this thread."""
 
-    connection: CheckedConnection | None = None
+    connection: CallConnection | None = None
     row_factory: RowFactory | None = None
 
 
@@ -42,7 +51,7 @@ class Database:
         self._here = _Call()
 
     @property
-    def _connection(self) -> CheckedConnection | None:
+    def _connection(self) -> CallConnection | None:
         return self._here.connection
 
     @property
@@ -92,7 +101,7 @@ class Database:
             self.execute(f"ROLLBACK TO {_BLOCK_SAVEPOINT}")
         self.execute(f"RELEASE {_BLOCK_SAVEPOINT}")
 
-    def _call(self, connection: CheckedConnection, method: Callable[..., T], *arguments: object) -> T:
+    def _call(self, connection: CallConnection, method: Callable[..., T], *arguments: object) -> T:
         """Run a command or a query, whose statements go to this connection."""
         here = self._here
         here.connection = connection
@@ -102,7 +111,7 @@ class Database:
         finally:
             here.connection = None
 
-    def _current(self) -> CheckedConnection:
+    def _current(self) -> CallConnection:
         connection = self._here.connection
         if connection is None:
             raise sqlite3.ProgrammingError(

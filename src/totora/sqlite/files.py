@@ -74,7 +74,8 @@ class DatabaseFile:
         self._complete = self._directory / f"{FILE_NAME}.complete"
 
     def connect_writer(self) -> sqlite3.Connection:
-        return _connect(self.path, "rwc", WRITER_PRAGMAS)
+        """It is shared, because the methods of a class run in another thread."""
+        return _connect(self.path, "rwc", WRITER_PRAGMAS, is_shared=True)
 
     def connect_reader(self, *, is_shared: bool = False) -> sqlite3.Connection:
         """A connection that cannot write. It never delays one that does. is_shared: any thread may use it."""

@@ -64,7 +64,7 @@ class Functions:
         self._refuse = refuse
         self.rules = RULES
         # A replaced function hides the original, so another connection computes with given times.
-        self._original = sqlite3.connect(":memory:")
+        self._original = sqlite3.connect(":memory:", check_same_thread=False)
         for name in _REFUSED:
             connection.create_function(name, _ANY_ARGUMENTS, partial(self._call, name))
         for name in filter(self._exists, TIME_POSITIONS):

@@ -147,7 +147,7 @@ def try_with_rows(
             except LocalFailure as failure:
                 # These end with the trial, and the former version can serve.
                 cause = failure.__cause__ or failure
-                if watchdog.has_interrupted:
+                if watchdog.has_interrupted or code_of(cause) == sqlite3.SQLITE_INTERRUPT:
                     return runner.describe("interrupted")
                 if isinstance(cause, MemoryError) or code_of(cause) == sqlite3.SQLITE_FULL:
                     return runner.describe(failure)

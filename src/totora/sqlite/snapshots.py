@@ -126,7 +126,11 @@ def build(
 
 def _create(connection: sqlite3.Connection, definition: Definition) -> None:
     if not definition.is_virtual:
-        connection.execute(definition.sql)
+        try:
+            connection.execute(definition.sql)
+        except sqlite3.Error as error:
+            error.add_note(f"in {definition.sql!r:.200}")
+            raise
         return
     if not can_write_schema():
         raise sqlite3.NotSupportedError(DEFENSIVE_MODE)

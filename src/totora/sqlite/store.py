@@ -71,7 +71,7 @@ class Store:
             self.own_tables: Final = OwnTables(self._writer)
             self.version = self._load().version
             if max(self.version, 1) < scripts.latest_version:
-                try_without_rows(scripts, self._new_commands)
+                self._try_scripts()
             self.problem = check_file(file)
             if self.problem is not None:
                 self._shorten_wal()
@@ -86,6 +86,9 @@ class Store:
 
     def _new_commands(self, connection: sqlite3.Connection, path: Path) -> CommandConnection:
         return CommandConnection(connection, path)
+
+    def _try_scripts(self) -> None:
+        try_without_rows(self._scripts, self._new_commands)
 
     def _load(self) -> Position:
         with self.transaction():

@@ -7,8 +7,8 @@ from typing import Final
 from tests.mutants.bug import Bug, Mistake
 from totora.raft.node.health.handover import Handover
 from totora.raft.state.stored.applier import StoredApplier
-from totora.raft.state.stored.call_watch import CallWatch
 from totora.raft.state.stored.executors import Executors
+from totora.sqlite.methods.revocable import RevocableConnection
 
 __all__ = ["BUGS"]
 
@@ -27,13 +27,13 @@ BUGS: Final = (
     _bug(
         "newer_leader_executes",
         "A leader executes nothing while an older SQLite is about to take over.",
-        (Executors.holds_calls, "now_ns < self._waits_until_ns", "False"),
+        (Executors._waits_for, "now_ns < until_ns", "False"),
         "test_newer_leader_executes_nothing_before_it_hands_over",
     ),
     _bug(
         "endless_wait_for_an_older_engine",
         "Calls wait for an older leader only once in a term.",
-        (Executors.holds_calls, "now_ns < self._waits_until_ns", "True"),
+        (Executors._waits_for, "now_ns < until_ns", "True"),
         "test_older_member_that_cannot_win_does_not_stop_calls",
     ),
     _bug(
@@ -43,9 +43,9 @@ BUGS: Final = (
         "test_two_old_followers_keep_the_log_after_they_lose_their_leader",
     ),
     _bug(
-        "retry_blocks_the_next_leader",
-        "A call that has blocked a leader is not executed again.",
-        (CallWatch.begin, "Blocker(*call, name) in executors.failed_calls", "False"),
-        "test_blocking_method_leaves_a_leader_for_the_others",
+        "abandoned_method_writes",
+        "An abandoned method cannot reach the database.",
+        (RevocableConnection.revoke, "self._connection = None", "pass"),
+        "test_blocking_methods_are_abandoned_without_an_effect",
     ),
 )

@@ -413,14 +413,6 @@ class StateReport(msgspec.Struct, frozen=True, array_like=True, tag=15):
     data: DataReport | None = None
 
 
-class Blocker(msgspec.Struct, frozen=True, array_like=True):
-    """A call that occupies the thread of a stored machine beyond its time limit. name: that of its command."""
-
-    session: int
-    sequence: int
-    name: str
-
-
 class ExecutorReport(msgspec.Struct, frozen=True, array_like=True):
     """The part of a `HealthReport` for a stored machine whose commands only the leader executes.
 
@@ -430,7 +422,6 @@ class ExecutorReport(msgspec.Struct, frozen=True, array_like=True):
 
     engine_version: Number
     is_healthy: bool
-    blocker: Blocker | None = None
 
 
 class HealthReport(msgspec.Struct, frozen=True, array_like=True, tag=14):

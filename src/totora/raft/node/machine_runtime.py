@@ -202,5 +202,5 @@ def restore_of(local: LocalMachine) -> Restore:
     state = local.state
     own_data = state if isinstance(state, StoredState) else None
     return Restore(
-        state.restore, local.program, local.takes_snapshots, state.may_refuse, state.values, own_data
+        state.install, local.program, local.takes_snapshots, state.may_refuse, state.values, own_data
     )

@@ -291,8 +291,10 @@ async def _try_start(node: _Node, *, is_held: bool = False) -> tuple[str, ...]:
     """Run the node until it has executed everything. Returns the warnings, or raises ConfigurationError."""
     try:
         async with node:
-            while not _is_settled(node, is_held=is_held):  # noqa: ASYNC110 - a node has no event for this
+            while not _is_settled(node, is_held=is_held):
+                _require_applying(node)
                 await asyncio.sleep(POLL_S)
+            _require_applying(node)
             if (diverged := node.status().diverged) is not None:
                 raise ConfigurationError(diverged)
             return await _try_snapshot(node)
@@ -301,6 +303,11 @@ async def _try_start(node: _Node, *, is_held: bool = False) -> tuple[str, ...]:
     if isinstance(error, ConfigurationError | StorageError):
         raise error
     raise ConfigurationError(str(error)) from error
+
+
+def _require_applying(node: _Node) -> None:
+    if node._local_machine is not None and (why := node._local_machine.unrepeatable) is not None:
+        raise ConfigurationError(why)
 
 
 def _is_settled(node: _Node, *, is_held: bool) -> bool:

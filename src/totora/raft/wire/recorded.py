@@ -22,6 +22,8 @@ class Stamp(msgspec.Struct, frozen=True, gc=False):
 
     now_ms: int
     seed: bytes
+    engine: str = ""
+    """The version of SQLite with which the leader has tried it."""
 
 
 class Step(msgspec.Struct, array_like=True, gc=False):

@@ -7,6 +7,7 @@
 - `keys`: the outcomes of the calls with an idempotency key.
 - `proposer`: decides when the leader executes calls, and whether it may append their records.
 - `recording`: records the writing statements of a command, and repeats them.
+- `revocable`: the only way from a command's thread to the database.
 - `runtime`: connects these parts to a node.
 - `scratch`: the database of `.direct` in a unit test.
 - `store`: keeps the leader's transaction open until the log has decided about it.

@@ -3,14 +3,22 @@
 from __future__ import annotations
 
 import sqlite3
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 from typing import Any, Final, NamedTuple, TypeAlias
 
 import msgspec
 from msgspec.structs import replace
 
-from ...errors import CommandFailed, CommandInterrupted, EntryTooLarge, InvalidRequest, Unavailable
+from ...errors import (
+    CommandFailed,
+    CommandInterrupted,
+    ConfigurationError,
+    EntryTooLarge,
+    InvalidRequest,
+    LocalFailure,
+    Unavailable,
+)
 from ...raft.core.batch import join_payloads, split_payloads
 from ...raft.core.events import Proposed
 from ...raft.methods.digests import FINGERPRINT_BYTES
@@ -18,16 +26,20 @@ from ...raft.methods.wrapper import require_key
 from ...raft.schema.depth import CALL_DEPTH_MAX, TOO_DEEP, is_too_deep
 from ...raft.session.groups import LENGTH_BYTES
 from ...raft.state.stored.data import RUN_NS, Run, StoredData
+from ...raft.state.stored.failures import UnrepeatableRecord
 from ...raft.state.stored.outcomes import Executed
 from ...raft.state.supervision.attempts import Call
+from ...raft.system.call_threads import this_thread
 from ...raft.wire.object_entries import KEYS, KeyedCall, name_of_call
 from ...raft.wire.recorded import FORMAT, Recorded, Stamp
 from ...raft.wire.results import encode_results
-from ..failures import stopping_at_errors
+from ...types import LogIndex
+from ..failures import code_of, stopping_at_errors
 from .declared import Declared, MethodType, executing
 from .draws import new_stamp
 from .keys import Outcome
 from .recording import NoRoom, RecordingConnection, TransactionLost
+from .revocable import RevocableConnection
 from .store import RecordedStore
 
 __totora_calls_user__ = True  # `place_in` looks for the user's line only inside the calls of this module.
@@ -47,7 +59,7 @@ class Conditions(NamedTuple):
     """What a group needs of its node.
 
     read: decodes a call. limit_bytes: of the body of a batch. timeout_ns: of a command. age_ns: of the log.
-    now_ns: the clock of callers' deadlines. awake_ns: that of time limits. begin, end: those of `CallWatch`.
+    now_ns: the clock of callers' deadlines. awake_ns: that of time limits. begin, run, end: those of `CallWatch`.
     is_unwanted: whether the group will not be appended. Any thread may call it.
     """
 
@@ -60,10 +72,11 @@ class Conditions(NamedTuple):
     begin: Callable[[Call, str], None]
     end: Callable[[], None]
     is_unwanted: Callable[[], bool]
+    run: Callable[[Callable[[], None]], None] = lambda job: job()
 
 
 class RecordedData(StoredData):
-    """stamps: those in the log, by version. tried_stamp: that of the last trial.
+    """tried_stamp: that of the last trial.
 
     new_trial_limit: returns a test of whether the time of a trial that begins now is over.
     late_calls: counts the calls whose timeout had passed before their turn.
@@ -79,7 +92,6 @@ class RecordedData(StoredData):
             each.name: each for each in declared.by_message.values() if each.method.changes
         }
         self._sqlite_version: Final = sqlite3.sqlite_version
-        self.stamps: Final[dict[int, Stamp]] = {}
         self.tried_stamp: Stamp | None = None
         self.new_trial_limit: Callable[[], Callable[[], bool]] = lambda: lambda: False
         self.late_calls = 0
@@ -96,16 +108,43 @@ class RecordedData(StoredData):
         assert len(executed) == len(run.batches), "only the last batch of a group can have large results"
         return executed
 
+    def restore(self, parts: Iterator[bytes], saved_index: LogIndex) -> None:
+        """Raises UnrepeatableRecord if this SQLite refuses a definition or a row."""
+        try:
+            super().restore(parts, saved_index)
+        except LocalFailure as failure:
+            error = failure.__cause__ or failure
+            if code_of(error) not in (sqlite3.SQLITE_ERROR, sqlite3.SQLITE_CONSTRAINT):
+                raise
+            what = " ".join((str(error), *getattr(error, "__notes__", ())))
+            raise UnrepeatableRecord(f"SQLite {self._sqlite_version} reports {what}") from error
+
     # -- migrations
 
+    def require_usable_scripts(self, logged_version: int) -> None:
+        if (error := self._store.script_error) is not None and logged_version < max(self.scripts):
+            raise error
+
+    def repeat_migrations(self, version: int, rules: int, stamp: Stamp) -> None:
+        """Raises UnrepeatableRecord if a script fails. The data keeps its version then."""
+        self.use_rules(rules)
+        self._store.stamp = stamp
+        try:
+            self._store.migrate(version)
+        except ConfigurationError as error:
+            leader = f" (the leader had {stamp.engine})" if stamp.engine else ""
+            raise UnrepeatableRecord(f"with SQLite {self._sqlite_version}{leader}, {error}") from error
+
     def try_version(self, version: int, rules: int, is_abandoned: Callable[[], bool]) -> str | None:
-        self._store.stamp = self.tried_stamp = executing(self._target, new_stamp)
+        self._store.stamp = self.tried_stamp = replace(
+            executing(self._target, new_stamp), engine=self._sqlite_version
+        )
         is_over = self.new_trial_limit()
         failure = super().try_version(version, rules, lambda: is_abandoned() or is_over())
         return f"{failure} after migration_timeout_s" if failure and is_over() else failure
 
     def use_version(self, version: int) -> None:
-        self._store.stamp = self.stamps.get(version)
+        self._store.stamp = None  # Only `repeat_migrations` has that of the log.
         super().use_version(version)
 
     # -- groups
@@ -177,8 +216,7 @@ class RecordedData(StoredData):
                 )
             conditions.begin((proposal.session, sequence), method.name)
             self.running = "command at the leader", method.name
-            command = executing(self._target, partial(_decoded, method, call, conditions))
-            return self._run_method(entry, method, command, conditions, room_bytes)
+            return self._run_method(entry, method, call, conditions, room_bytes)
         except (InvalidRequest, Unavailable) as refusal:
             return _fitted(_failed(blank, refusal), room_bytes)
         finally:
@@ -211,15 +249,23 @@ class RecordedData(StoredData):
         return replace(_failed(blank, found), is_repeated=True)
 
     def _run_method(
-        self, entry: Recorded, method: MethodType, command: object, conditions: Conditions, room_bytes: int
+        self, entry: Recorded, method: MethodType, call: bytes, conditions: Conditions, room_bytes: int
     ) -> _Entry:
         until_ns = conditions.awake_ns() + conditions.timeout_ns
+        is_decoded = False
 
         def is_over() -> bool:
             return conditions.is_unwanted() or conditions.awake_ns() >= until_ns
 
+        def body() -> bytes:
+            nonlocal is_decoded
+            command = executing(self._target, partial(_decoded, method, call, conditions))
+            is_decoded = True
+            return method.run(self._target, command)
+
         def run(connection: RecordingConnection) -> _Entry:
-            result, steps = connection.record(partial(method.run, self._target, command), is_over, room_bytes)
+            supervised = partial(self._run_supervised, body, connection, conditions)
+            result, steps = connection.record(supervised, is_over, room_bytes)
             return _fitted(replace(entry, result=result, steps=steps), room_bytes)
 
         try:
@@ -229,9 +275,34 @@ class RecordedData(StoredData):
         except (NoRoom, KeyboardInterrupt):
             raise
         except Exception as error:  # `end_call` reports a failure of the storage.
-            return _fitted(_failed(entry, error), room_bytes)
+            return _fitted(_failed(entry if is_decoded else replace(entry, key=None), error), room_bytes)
         except BaseException as error:  # For example, sys.exit() must not stop one leader after another.
             raise CommandInterrupted(f"{method.name} raised {error!r:.200}, and has had no effect") from None
+
+    def _run_supervised(
+        self, body: Callable[[], bytes], connection: RecordingConnection, conditions: Conditions
+    ) -> bytes:
+        """Run the user's code in a thread that can be abandoned. Raises its errors, and TransactionLost."""
+        revocable = RevocableConnection(connection, self._store.version)
+        outcomes: list[bytes | BaseException] = []
+
+        def job() -> None:
+            self.thread_id = this_thread()
+            try:
+                outcomes.append(self._target.db._call(revocable, body))
+            except BaseException as error:
+                outcomes.append(error)
+
+        own_thread = self.thread_id
+        conditions.run(job)
+        has_ended = bool(outcomes)  # A later outcome may lack statements.
+        revocable.revoke()
+        self.thread_id = own_thread
+        if not has_ended:
+            connection.give_up()
+        if isinstance(outcome := outcomes.pop(), BaseException):
+            raise outcome
+        return outcome
 
 
 def free_bytes(done: Sequence[Proposed], limit_bytes: int) -> int:

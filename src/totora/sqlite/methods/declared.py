@@ -22,6 +22,7 @@ from ...raft.schema.depth import TOO_DEEP, is_too_deep
 from ...raft.schema.models import encode
 from ...raft.schema.schema_reader import schema_of
 from ...raft.schema.type_info import format_type
+from ...raft.wire.entries import EntryReader
 from ...raft.wire.exceptions import ANY_EXCEPTION
 from ...raft.wire.object_entries import KeyedCall
 
@@ -60,6 +61,15 @@ class MethodType:
     @cached_property
     def digests(self) -> Digests:
         return Digests(schema_of(self.message), may_grow=True)
+
+    def own(self, call: object) -> object:
+        """A simulated node gets calls without a network, so one may have the type of another release."""
+        if type(call) is self.message:
+            return call
+        try:
+            return EntryReader[object](self.message).decode(encode(call))
+        except ValueError as error:
+            raise ConfigurationError(f"{self.name} has other parameters at this node: {error}") from None
 
     def run(self, machine: object, call: Any) -> bytes:
         """Returns the encoded result. Raises the errors of the method, and ConfigurationError for an unusable result."""
@@ -113,16 +123,20 @@ class Declared:
         types = (MethodType(self._kind, method) for method in methods_of(self._kind))
         return {each.message: each for each in types}
 
+    @cached_property
+    def _by_name(self) -> dict[str, MethodType]:
+        return {each.name: each for each in self.by_message.values()}
+
     def kinds(self) -> dict[str, Callable[..., Any]]:
         return {each.method.name: message for message, each in self.by_message.items()}
 
     def answer(self, machine: object, query: object) -> msgspec.Raw:
-        found = self.by_message.get(type(query))
+        found = self._by_name.get(type(query).__name__)
         if found is None or found.method.changes:
             raise ConfigurationError(
                 f"{self._kind.__name__} has methods: call one of them instead of query()"
             )
-        return msgspec.Raw(found.run(machine, query))
+        return msgspec.Raw(found.run(machine, found.own(query)))
 
     @cached_property
     def signature(self) -> Signature:
@@ -149,9 +163,11 @@ class Declared:
         )
 
     def _result_of(self, call: object) -> Any:
-        found = self.by_message.get(type(call))
+        found = self._by_name.get(type(call).__name__)
         return Any if found is None else found.returns
 
     def _with_key(self, key: str, command: object, call: bytes) -> KeyedCall:
-        forms = self.by_message[type(command)].digests.canonical(command)
+        if (found := self._by_name.get(name := type(command).__name__)) is None:
+            raise ConfigurationError(f"this node has no command {name}")
+        forms = found.digests.canonical(found.own(command))
         return KeyedCall(str.__str__(key), b"".join(map(hashed, dict.fromkeys(forms))), call)

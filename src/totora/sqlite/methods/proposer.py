@@ -189,6 +189,7 @@ class Proposer(Observer):
             now_ns=context.clock.now_ns,
             awake_ns=context.clock.awake_ns,
             begin=self._watch.begin,
+            run=self._watch.run,
             end=self._watch.end,
             is_unwanted=lambda: self._group is not group,
         )

@@ -116,6 +116,11 @@ class RecordingConnection(CommandConnection):
                 self._loss = _TOO_LONG
             self._require_transaction()
 
+    def give_up(self) -> NoReturn:
+        """Within `record`: the method was abandoned."""
+        self._loss = _TOO_LONG
+        raise TransactionLost(self._loss)
+
     def execute(self, sql: str, parameters: Any) -> sqlite3.Cursor:
         self._require_transaction()
         statement = statement_of(sql)
@@ -282,6 +287,8 @@ class RecordingConnection(CommandConnection):
             super()._undo()
 
     def _fail(self, error: Exception) -> NoReturn:
+        if self._record is not None and code_of(error) == sqlite3.SQLITE_INTERRUPT:
+            self._loss = _TOO_LONG
         # An endless INSERT may fill the disk before its time is over, and must not stop one leader after another.
         if self._record is not None and (isinstance(error, MemoryError) or is_shortage(error)):
             self._loss = "needed more memory or disk space than the leader has"

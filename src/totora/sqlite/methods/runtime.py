@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
+from functools import partial
 from typing import Final
 
 import msgspec
@@ -16,14 +17,17 @@ from ...raft.node.node_links import NodeLinks
 from ...raft.node.requests.requests import Requests
 from ...raft.state.apply.batches import payloads_of
 from ...raft.state.apply.progress import Surroundings
+from ...raft.state.apply.stages import InThread
 from ...raft.state.observers import Observer
 from ...raft.state.replica.node_context import NodeContext
 from ...raft.state.stored.applier import StoredApplier
 from ...raft.state.stored.call_watch import CallWatch
 from ...raft.state.stored.data import Commands
 from ...raft.state.stored.executors import Executors
-from ...raft.state.stored.jobs import Jobs
+from ...raft.state.stored.failures import UnrepeatableRecord
+from ...raft.state.stored.jobs import Jobs, stop_node
 from ...raft.state.stored.local import LocalStored
+from ...raft.state.stored.trials import Trials
 from ...raft.wire.object_entries import name_of_call
 from ...raft.wire.recorded import Stamp, decode_recorded
 from ..builds import version_number
@@ -58,10 +62,28 @@ class RecordedApplier(StoredApplier):
         return Commands(batch.first_index, list(map(bytes, payloads_of(batch))))
 
     def _begin_upgrade(self, batch: Batch) -> None:
+        """The migrations come first, so that a node at which they fail has exactly the state before this entry."""
         assert isinstance(self._data, RecordedData), "it belongs to `LocalRecorded`"
-        if (version := program_of(batch.machine_version)) > program_of(self.local.time.version):
-            self._data.stamps[version] = _stamp_in(batch)
-        super()._begin_upgrade(batch)
+        version = program_of(batch.machine_version)
+        if version <= max(1, program_of(self.local.time.version)):
+            super()._begin_upgrade(batch)
+            return
+        self.progress.stage = stage = InThread()
+        self._jobs.submit(
+            partial(self._data.repeat_migrations, version, batch.rules, _stamp_in(batch)),
+            partial(self._end_migrations, stage, batch),
+            partial(self._fail_migrations, stage, batch),
+        )
+
+    def _end_migrations(self, stage: InThread, batch: Batch, _: None) -> None:
+        if self.progress.stage is stage:  # Otherwise a snapshot replaces the state.
+            super()._begin_upgrade(batch)
+
+    def _fail_migrations(self, stage: InThread, batch: Batch, error: BaseException) -> None:
+        if isinstance(error, UnrepeatableRecord):
+            self._halt(stage, batch.first_index, error)
+        else:
+            stop_node(error)
 
 
 def _stamp_in(batch: Batch) -> Stamp:
@@ -79,7 +101,8 @@ class RecordedRuntime(StoredRuntime):
     ) -> None:
         super().__init__(local, around, node, links)
         self.peer_executors = executors = Executors(node, version_number())
-        self._watch = CallWatch(self.context, local, executors)
+        self._watch = CallWatch(self.context)
+        self.migrations = Trials(self.context, local, lambda: local.data.is_stopping, executors.holds_calls)
         self._proposer = Proposer(
             self.context, local.recorded, Jobs(local, node.guard), self._watch, executors
         )

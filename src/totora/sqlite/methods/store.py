@@ -14,7 +14,7 @@ from typing import Final, TypeVar
 
 import msgspec
 
-from ...errors import LocalFailure
+from ...errors import ConfigurationError, LocalFailure
 from ...raft.state.stored.failures import UnrepeatableRecord
 from ...raft.wire.recorded import Recorded, Stamp, decode_recorded
 from ...raft.wire.results import RecordedFailure
@@ -35,10 +35,11 @@ _ANY_STAMP: Final = Stamp(1_700_000_000_000, b"")
 
 
 class RecordedStore(Store):
-    """stamp: that of the next migration or trial."""
+    """stamp: that of the next migration or trial. script_error: that of the trial on an empty database."""
 
     def __init__(self, file: DatabaseFile, scripts: Scripts, database: Database, pool: QueryPool) -> None:
         self.stamp: Stamp | None = None
+        self.script_error: ConfigurationError | None = None
         self._group: list[bytes] = []
         """The entries that this node has made last."""
         self._is_ahead = False
@@ -53,6 +54,12 @@ class RecordedStore(Store):
     def _recording(self) -> RecordingConnection:
         assert isinstance(self._commands, RecordingConnection), "`_new_commands` has made it"
         return self._commands
+
+    def _try_scripts(self) -> None:
+        try:
+            super()._try_scripts()
+        except ConfigurationError as error:  # Only the log shows whether another SQLite has accepted them.
+            self.script_error = error
 
     def _load(self) -> Position:
         position = super()._load()
@@ -76,7 +83,7 @@ class RecordedStore(Store):
     def run(self, command: Callable[[RecordingConnection], T]) -> T:
         """If it raises an error, it has had no effect."""
         try:
-            return self._database._call(self._commands, command, self._recording)
+            return self._commands.call(command, self._recording)
         except TransactionLost:
             try:
                 self._discard()

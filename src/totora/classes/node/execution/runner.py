@@ -14,7 +14,7 @@ from ....raft.machine.moment import Moment
 from ....raft.state.apply.progress import SLOW_NS
 from ....raft.state.replica.context import Context
 from ....raft.state.supervision.naming import Activity
-from ....raft.state.supervision.supervisor import SupervisedCall, Terms
+from ....raft.state.supervision.supervisor import ABANDONED_MAX, SupervisedCall, Terms
 from ...objects import Objects
 from ...transactions.running import CurrentCall
 from .deadlines import Deadlines
@@ -26,9 +26,6 @@ from .usage import Usage
 from .work import Failure, Spent
 
 __totora_calls_user__ = True  # `place_in` looks for the user's line only inside the calls of this module.
-
-ABANDONED_MAX: Final = 16
-"""The node stops if more abandoned commands than this do not end."""
 
 
 class Runner:

@@ -108,6 +108,15 @@ class MachineState:
         """Replace the state, for a node that continues with it. Not on the event loop."""
         self.restore_to_read(pieces)
 
+    def install(self, pieces: Iterator[bytes]) -> None:
+        """Like `restore`, for a node that has no other state to use. It may set `unrestored` instead of failing."""
+        self.restore(pieces)
+
+    @property
+    def unrestored(self) -> str | None:
+        """Why the machine lacks the state that was installed last, so that the node only replicates. None: it has it."""
+        return None
+
     def restore_to_read(self, pieces: Iterator[bytes]) -> None:
         """Like `restore`, for a state of which no checkpoint is taken."""
         self.restore_unchecked(pieces)

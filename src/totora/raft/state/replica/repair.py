@@ -91,7 +91,8 @@ class Repair:
         self.source, self._may_stop, self._kept_index = source, may_stop, kept_index
         self._refusal = refusal
         self._former = () if was_served else self._checkpoints.former
-        self._applier.at(0, partial(self._save_copy, is_required=was_served or may_be_right))
+        is_required = (was_served or may_be_right) and self._local.state.unrestored is None
+        self._applier.at(0, partial(self._save_copy, is_required=is_required))
 
     def _save_copy(self, *, is_required: bool) -> None:
         files = self._copies
@@ -111,7 +112,7 @@ class Repair:
                     f"no copy of the present state could be saved: {job.failure or 'it was interrupted'}"
                 )
             else:
-                self._copy, self.wanted_index = job.snapshot, index
+                self._copy, self.wanted_index = job.snapshot, max(index, 1)  # Even the first entry can fail.
 
         self._context.saver.start(SaveJob(create, saved))
 
@@ -144,12 +145,13 @@ class Repair:
         path = "no file" if copy is None else f"{self._copies.disk.path}/{self._copies.name_of(copy)}"
         status, self.wanted_index = RepairStatus(source=self.source, index=index, copy=path), 0
         fallback = None if self._may_stop or index_of(copy) < context.snapshot_index else copy
+        former_index = self._progress.applied_index if fallback is None else index_of(fallback)
 
         def restored(failure: str | None, error: BaseException | None) -> None:
             if error is not None:
                 context.fail(error)
             elif failure is not None:
-                context.guard(self._undone, index_of(fallback), failure)
+                context.guard(self._undone, former_index, failure)
             else:
                 context.guard(self._restored, checkpoint, status)
 
@@ -169,6 +171,10 @@ class Repair:
             if not self._start_needs(checkpoint, has_fallback=fallback is not None):
                 self._remove(checkpoint)
             if fallback is None:
+                if (
+                    self._local.state.unrestored is not None
+                ):  # The node has had no usable state before either.
+                    return str(error)
                 if self._refusal is not None and isinstance(error, ConfigurationError):
                     raise self._refusal from error
                 raise

@@ -281,7 +281,7 @@ class Snapshots:
                 else:
                     self._guard(machine.restored, index)
 
-            self._worker.submit(lambda: machine.local.state.restore(self._files.parts(snapshot)), done)
+            self._worker.submit(lambda: machine.local.state.install(self._files.parts(snapshot)), done)
         self._prune()
 
     # -- the end

@@ -18,7 +18,7 @@ from ....errors import CommandFailed
 from ....types import LogIndex
 from ...core.batch import Batch, Kind
 from ...machine.steps import Steps, finish
-from ..apply.applier import Applier
+from ..apply.applier import Applier, ApplyObserver
 from ..apply.batches import SKIPPED, payloads_of
 from ..apply.progress import Surroundings, ignore
 from ..apply.query_runner import Host
@@ -103,10 +103,17 @@ class StoredApplier(Applier):
         if self.source.commit_index < self._cluster_commit_index:
             self.committed(self._cluster_commit_index)
 
+    def start(self, applied_index: LogIndex, observer: ApplyObserver | None = None) -> None:
+        self.local.unrepeatable = self.local.state.unrestored
+        super().start(applied_index, observer)
+
     def suspend(self) -> None:
         super().suspend()
         self._decoded.clear()
-        self.local.unrepeatable = None  # The next state may include that entry.
+
+    def restored(self, index: LogIndex) -> None:
+        self.local.unrepeatable = self.local.state.unrestored
+        super().restored(index)
 
     def stop(self, cause: BaseException | None) -> None:
         self._data.is_stopping = True

@@ -1,62 +1,69 @@
 """`CallWatch`: keeps a command that runs once from blocking or ending one leader after another.
 
-Python cannot be interrupted safely, and a stored machine has one thread. So a call that outlasts its time limit makes
-its node unusable until it returns. The node hands over, and tells the members, so that the next leader fails that call.
+Python cannot be interrupted safely. So the user's code runs in a supervised thread, for which the thread of the machine
+waits. At its time limit the call is abandoned, like one of a transactional class, and the machine continues without it.
 """
 
 from __future__ import annotations
 
-from typing import Final, NamedTuple
+from collections.abc import Callable
+from dataclasses import dataclass
 
-from ....errors import CommandInterrupted
-from ...core.messages import Blocker
-from ...system.call_threads import place_of
+from ....errors import LocalFailure
+from ..apply.progress import ignore
 from ..replica.context import Context
 from ..supervision.attempts import Call
-from .executors import Executors
-from .local import LocalStored
-
-LATE_TICKS_MAX: Final = 20
-"""Interrupted SQL gets this many ticks to end. Unlike a time, they do not pass during a pause of the process."""
+from ..supervision.naming import Activity
+from ..supervision.supervisor import ABANDONED_MAX, SupervisedCall, Terms
 
 
-class _Running(NamedTuple):
+@dataclass(slots=True)
+class _Running:
     call: Call
     name: str
     began_ns: int
+    supervised: SupervisedCall
+    is_in_thread: bool = False
 
 
 class CallWatch:
-    """`begin` and `end` run in the thread of the machine, and `tick` on the event loop."""
+    """`begin`, `run` and `end` run in the thread of the machine, and `tick` on the event loop."""
 
-    def __init__(self, context: Context, local: LocalStored, executors: Executors) -> None:
-        self._context, self._local, self._executors = context, local, executors
+    def __init__(self, context: Context) -> None:
+        self._context = context
         self._supervisor = context.supervisor
         self._attempts = context.supervisor.attempts
         self._now_ns = context.clock.awake_ns
         self._running: _Running | None = None
         self._last_long: Call | None = None
         """One that has ended since the last tick, and was long enough to cause an election."""
-        self._late_ticks = 0
+        self._supervised = SupervisedCall(self._supervisor)
+        """Each command is a part of it, until one is abandoned. Only the event loop can make the next."""
+        self._abandoned: list[SupervisedCall] = []
+        self._supervisor.on_stop.append(self._stop)
         self._led_term = 0
         self._ticked_ns = self._now_ns()
         self._ran_ns = self._supervisor.ports.stopwatch()
 
     def begin(self, call: Call, name: str) -> None:
         """Code of the user is about to run for this call. Raises CommandInterrupted if it must not."""
-        executors = self._executors
-        if executors.failed_calls and Blocker(*call, name) in executors.failed_calls:
-            raise CommandInterrupted(
-                f"{name} did not end within command_timeout_s at an earlier leader, so this call is not executed "
-                "again, and has had no effect. `totora status` shows its line while it runs"
-            )
-        if blocked := executors.refused_commands.get(name):
-            raise CommandInterrupted(
-                f"earlier calls of {name} still block the nodes {blocked}, so this one is not executed: "
-                "correct the line that `totora status` shows, and restart those nodes"
-            )
         self._attempts.begin(call, name)
-        self._running = _Running(call, name, self._now_ns())
+        self._running = _Running(call, name, self._now_ns(), self._supervised)
+
+    def run(self, job: Callable[[], None]) -> None:
+        """Wait until this code of the call has ended or is abandoned. It must raise no error."""
+        running = self._running
+        assert running is not None, "the call has begun"
+
+        def work() -> None:
+            running.is_in_thread = True
+            job()
+            running.is_in_thread = False
+
+        running.supervised.call(work)
+
+    def _stop(self) -> None:
+        self._supervised.close()
 
     def end(self) -> None:
         """The call has returned or failed, or `begin` has refused it."""
@@ -71,12 +78,12 @@ class CallWatch:
 
     def tick(self) -> None:
         running = self._running
-        self._executors.review_blockers()
         self._count_losses(running)
-        limit_ns = self._context.settings.command_timeout_ns
-        is_late = running is not None and self._has_run_for(running, limit_ns)
-        self._late_ticks = self._late_ticks + 1 if is_late else 0
-        self._set_blocker(running if self._late_ticks > LATE_TICKS_MAX else None)
+        if running is None or not running.is_in_thread or running.supervised.is_abandoned:
+            return
+        is_late = self._has_run_for(running, self._context.settings.command_timeout_ns)
+        if is_late or self._context.raft.role_name != "leader":
+            self._abandon(running)
 
     def _count_losses(self, running: _Running | None) -> None:
         """A call that holds the interpreter's lock stops these ticks too, so it is noticed only afterwards."""
@@ -93,15 +100,20 @@ class CallWatch:
             self._attempts.lost_leadership()
         self._led_term = led_term
 
-    def _set_blocker(self, running: _Running | None) -> None:
-        blocker = None if running is None else Blocker(*running.call, running.name)
-        if blocker == self._executors.blocker:
-            return
-        self._executors.blocker = blocker
-        self._local.blocked = None
-        if blocker is not None:
-            self._local.blocked = (
-                f"node {self._context.raft.id} is blocked by {blocker.name}, which has exceeded command_timeout_s at "
-                f"{place_of(self._local.data.thread_id)}: if it does not return, correct it, and restart the node"
-            )
-        self._context.applier.review_release()
+    def _abandon(self, running: _Running) -> None:
+        call, self._supervised = running.supervised, SupervisedCall(self._supervisor)
+        activity = Activity("command at the leader", running.name, self._context.progress.applied_index + 1)
+
+        def review() -> None:
+            if not running.is_in_thread:
+                self._abandoned.remove(call)
+                call.close()
+
+        call.count_from(running.began_ns)
+        call.abandon()
+        call.watch(Terms(lambda: activity, limit_ns=0, timed_out=ignore, ended=ignore, review=review))
+        call.free_worker()
+        self._abandoned.append(call)
+        if len(self._abandoned) > ABANDONED_MAX:
+            why = f"{len(self._abandoned)} abandoned commands have not ended, the first in "
+            self._context.fail(LocalFailure(why + self._abandoned[0].place()))

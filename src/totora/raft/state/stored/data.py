@@ -83,6 +83,7 @@ class StoredData:
     failed: the last commands since then, if they have left no index in the data.
     current_index: the command that was begun last, for messages.
     was_restored: a saved state has replaced the data since this start.
+    is_outdated: the node has passed a saved state that the engine has refused. The data must stay as it is.
     is_stopping: the node has stopped, so an open transaction is given up. The event loop sets this.
     running: the current command, query, tried version or name of a method, in a new tuple for each call. Any thread may read it.
     thread_id: the thread that makes the calls.
@@ -117,7 +118,7 @@ class StoredData:
         self.passed_index: LogIndex = 0
         self.failed: FailedCommands | None = None
         self.current_index: LogIndex = 0
-        self.was_restored = self.is_stopping = False
+        self.was_restored = self.is_outdated = self.is_stopping = False
         self.running: tuple[Kind, object] | None = None
         self.thread_id = 0
         self.engine = ""
@@ -198,12 +199,15 @@ class StoredData:
             self.running = None
         return failure
 
+    def require_usable_scripts(self, logged_version: int) -> None:
+        """At a start: raises ConfigurationError for a wrong script that `open` has not refused."""
+
     def has_version(self, version: int) -> bool:
         """Whether `use_version` has ended for it. Any thread may ask."""
         return version == self._version
 
     def use_version(self, version: int) -> None:
-        if version != self._version and isinstance(self._machine, VersionedMachine):
+        if version != self._version and not self.is_outdated and isinstance(self._machine, VersionedMachine):
             self._call("use_version", version)
             if self.scripts_file is not None:
                 self.scripts_file.record(self.applied_version())
@@ -366,6 +370,7 @@ class StoredData:
         self._rules = 0
         self.problem = self._find_problem()
         self.was_restored = True
+        self.is_outdated = False
         self.opened_index = self.passed_index = self.applied_index()
         self.failed = None
         if self.opened_index != saved_index:

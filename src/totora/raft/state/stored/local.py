@@ -18,8 +18,6 @@ class LocalStored(LocalMachine):
     is_in_memory = False
     migrates_with_code = False
     _failed_migration: str | None = None
-    blocked: str | None = None
-    """A sentence about a call that occupies the thread of the machine beyond its time limit."""
 
     def _set_up(self) -> tuple[MachineTime, MachineState]:
         require_usable(self.machine)
@@ -43,7 +41,7 @@ class LocalStored(LocalMachine):
         return tuple(version for version in self.data.scripts if version > 1)
 
     def review_usability(self) -> str | None:
-        return self.blocked or self.unrepeatable
+        return self.unrepeatable
 
     def failed_migration(self) -> str | None:
         is_later = program_of(self.signature.version) > program_of(self.time.version)

@@ -30,6 +30,7 @@ from ..apply.machine_state import MachineState
 from ..apply.parts import PlainCapture, StateParts, parts_of, replayed_index_in, split_time, with_stored_index
 from ..apply.timekeeping import MachineTime
 from .data import StoredData
+from .failures import UnrepeatableRecord
 
 NAMES: Final = "the names in its content"
 """The checksum that differs if a name is missing. Replicas only compare the names that both have."""
@@ -55,6 +56,7 @@ class StoredState(MachineState):
         self._has_methods: Final = signature.has_methods
         self.is_canonical = data.is_comparable
         self.thread: MachineThread
+        self._refusal = ""
         self._saved_index: LogIndex = 0
         """The index that the machine had stored in the last snapshot that was read."""
         self.saved_replayed_index: LogIndex = 0
@@ -99,8 +101,10 @@ class StoredState(MachineState):
 
     def find_start(self, store: LogStore, recovered: Recovered, saved_index: LogIndex) -> LogIndex:
         """The node begins one batch before the end of the data, which tells it the term and the version in force."""
+        logged_version = program_of(recovered.summary.machine_version)
+        self.thread.call(partial(self._data.require_usable_scripts, logged_version))
         index = self._data.opened_index
-        if index == self._saved_index:
+        if index == self._saved_index or self._data.is_outdated:
             return saved_index
         has_index = f"it has the index {index:,}"
         # The machine gets only entries that are on this disk, so no crash can leave it ahead of the log.
@@ -132,6 +136,20 @@ class StoredState(MachineState):
             audit.update(failed=failed)
 
     # -- restores
+
+    def install(self, pieces: Iterator[bytes]) -> None:
+        try:
+            self.restore(pieces)
+        except UnrepeatableRecord as error:
+            self._refusal = (
+                f"this node cannot restore its snapshot: {error}. Upgrade its engine and restart it, "
+                "or correct the tables and run `totora repair` for it"
+            )
+            self._data.is_outdated = True
+
+    @property
+    def unrestored(self) -> str | None:
+        return self._refusal if self._data.is_outdated else None
 
     def _restore_time(self, part: bytes) -> None:
         time, saved_index = split_time(part)
@@ -186,6 +204,8 @@ class StoredState(MachineState):
 
     def _prepare(self, index: LogIndex, version: int) -> LogIndex:
         """Returns the stored index. Raises SnapshotFailed while the node passes entries that the data includes."""
+        if self.unrestored is not None:
+            raise SnapshotFailed(self.unrestored)
         self._data.use_version(version)
         stored_index = self._data.applied_index()
         if stored_index > index:

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from functools import partial
-from typing import NoReturn
+from typing import Final, NoReturn
 
 from ...core.batch import Batch
 from ...core.version_numbers import program_of
@@ -17,14 +17,25 @@ from ..replica.context import Context
 from .jobs import Jobs
 from .local import LocalStored
 
+HELD_CHECK_NS: Final = 50_000_000
+
 _Decide = Callable[[MigrationFailed | None, str | None], bool]
 
 
 class Trials:
-    """The `Migrations` of a stored machine. is_stopped: whether the node stops. Any thread may call it."""
+    """The `Migrations` of a stored machine. is_stopped: whether the node stops. Any thread may call it.
 
-    def __init__(self, context: Context, local: LocalStored, is_stopped: Callable[[], bool]) -> None:
-        self._new_trial = partial(Trial, context, local, is_stopped)
+    is_held: whether a trial must wait, because another member may be about to take over.
+    """
+
+    def __init__(
+        self,
+        context: Context,
+        local: LocalStored,
+        is_stopped: Callable[[], bool],
+        is_held: Callable[[], bool] = lambda: False,
+    ) -> None:
+        self._new_trial = partial(Trial, context, local, is_stopped, is_held)
 
     def can_run_alone(self, version: int) -> bool:
         return False
@@ -44,6 +55,7 @@ class Trial:
         context: Context,
         local: LocalStored,
         is_stopped: Callable[[], bool],
+        is_held: Callable[[], bool],
         batch: Batch,
         decide: _Decide,
         is_wanted: Callable[[], bool],
@@ -51,6 +63,7 @@ class Trial:
         self._context = context
         self._local = local
         self._is_stopped = is_stopped
+        self._is_held = is_held
         self._batch = batch
         self._decide = decide
         self._is_wanted = is_wanted
@@ -58,7 +71,18 @@ class Trial:
         self._is_void = False
         self.is_over = False
 
+    def _start_again(self) -> None:
+        self.review()
+        if self._is_void:
+            self.is_over = True
+        else:
+            self.start()
+
     def start(self) -> None:
+        if self._is_held():
+            clock = self._context.clock
+            clock.call_at(clock.now_ns() + HELD_CHECK_NS, partial(self._context.guard, self._start_again))
+            return
         version = program_of(self._batch.machine_version)
         job = partial(self._local.data.try_version, version, self._batch.rules, self._is_abandoned)
         Jobs(self._local, self._context.guard).submit(job, self._ended)

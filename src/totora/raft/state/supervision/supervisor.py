@@ -27,6 +27,9 @@ WAIT_NS: Final = 5_000_000
 TICK_NS_MAX: Final = 250_000_000
 IDLE_THREADS_MAX: Final = 3
 
+ABANDONED_MAX: Final = 16
+"""The node stops if more abandoned commands than this do not end."""
+
 LINGERING_NS: Final = 3_000_000_000
 """An abandoned call is a problem of its node if it has not ended after this time."""
 
@@ -148,7 +151,7 @@ class SupervisedCall:
         self._on_block: Final = on_block
         self._thread = supervisor.take_thread()
         self.scope: Final = supervisor.new_scope()
-        self._began_ns: Final = self._clock.awake_ns()
+        self._began_ns = self._clock.awake_ns()
         self._seen_ns = self._began_ns
         """When the event loop last looked at the call."""
         self._paused_ns = 0
@@ -192,6 +195,11 @@ class SupervisedCall:
             self._execute(part)
         else:
             self._thread.call(partial(self._execute, part))
+
+    def count_from(self, began_ns: int) -> None:
+        """Let its age be that of the current part, which began at this time."""
+        self._began_ns = began_ns
+        self._seen_ns = self._clock.awake_ns()
 
     def _execute(self, job: Callable[[], None]) -> None:
         with self.scope:
