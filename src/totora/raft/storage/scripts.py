@@ -2,6 +2,7 @@
 
 The database has them too, but an operator may remove it. The commands of the log could then have other effects on other
 tables. The file has the format of `IDENTITY`, and is written once the node has joined its cluster.
+So a first start with the wrong release does not lock out the right one.
 """
 
 from __future__ import annotations

@@ -85,6 +85,7 @@ class RecordedStore(Store):
         try:
             return self._commands.call(command, self._recording)
         except TransactionLost:
+            # An interrupted write ends the whole transaction, so the earlier records of the group must be repeated.
             try:
                 self._discard()
                 with suppress(sqlite3.Error):  # It may get no further connection.

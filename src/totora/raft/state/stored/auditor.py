@@ -1,6 +1,6 @@
 """`StoredAuditor`: applies the rules for replays to data on disk (docs/design/stored-machines.md#replays).
 
-`history` has the invariant and the marks. This module makes them durable, enforces them, and gets the evidence that removes them.
+`history` has the invariant and the flags. This module makes them durable, enforces them, and gets the evidence that removes them.
 A node takes only the state of a member whose original data reaches further, so no two nodes wait for each other.
 """
 
@@ -294,7 +294,7 @@ class StoredAuditor(Auditor):
 
     @property
     def _reaches_furthest(self) -> bool:
-        """Whether no member has more original data. A report from before the first marked command does not show that."""
+        """Whether no member has more original data. A report from before the first flagged command does not show that."""
         reports = self._reports.in_service.values()
         have_passed = all(report.applied_index >= self._first_index for report in reports)
         return have_passed and not (self._lacks_member or self._better_members())
@@ -303,7 +303,7 @@ class StoredAuditor(Auditor):
 
     @property
     def _may_skip_state(self) -> bool:
-        """Whether the operator lets the node serve without it. The mark stays."""
+        """Whether the operator lets the node serve without it. The flag stays."""
         return self._first_index <= self._accepted_index
 
     @property

@@ -1,9 +1,9 @@
 """`History`: how far the data of a stored machine is known to be what was acknowledged. It knows no node and no file.
 
-The invariant: data that may have the effect of a replay carries a mark, wherever it goes, until evidence removes that mark.
+The invariant: data that may have the effect of a replay has a replay flag, in every copy, until evidence removes that flag.
 
-- The mark is never younger than the data. `record` is durable before a replay, and each saved state contains its own mark.
-- The mark decides what a node may do (`may_serve`, `has_vote`). The optional methods of its machine only decide how it gets
+- The flag is never younger than the data. `record` is durable before a replay, and each saved state contains its own flag.
+- The flag decides what a node may do (`may_serve`, `has_vote`). The optional methods of its machine only decide how it gets
   evidence, so a missing method or a failure never counts as evidence.
 
     a replayed command is unchecked -> this program has logged the same result: it is original
@@ -67,7 +67,7 @@ class History:
 
     @property
     def has_vote(self) -> bool:
-        """Unchecked commands do not count, because the comparison of their results marks them before it becomes a vote."""
+        """Unchecked commands do not count, because the comparison of their results flags them before it becomes a vote."""
         return not self._doubted_index
 
     def is_own(self, index: LogIndex) -> bool:
@@ -108,7 +108,7 @@ class History:
         ranges.append(commands)
 
     def take_unchecked(self, last_index: LogIndex) -> LogIndex:
-        """Remove the unchecked commands up to this one, and return the first. They are original unless they are marked."""
+        """Remove the unchecked commands up to this one, and return the first. They are original unless they are flagged."""
         ranges = self._unchecked
         first_index = self.unchecked_index
         while ranges and ranges[0].start <= last_index:
@@ -125,13 +125,13 @@ class History:
             self.unknown_index = _earliest(self.unknown_index, index)
 
     def inherit(self, replayed_index: LogIndex, last_index: LogIndex) -> None:
-        """The data includes a saved state with this mark, which ends at `last_index`."""
+        """The data includes a saved state with this flag, which ends at `last_index`."""
         if replayed_index and last_index > self._confirmed_index:
             self.mark_unconfirmed(replayed_index)
             self.is_inherited = True
 
     def forget(self) -> None:
-        """The data was replaced, so neither its marks nor their confirmation apply. `inherit` must follow."""
+        """The data was replaced, so neither its flags nor their confirmation apply. `inherit` must follow."""
         self.confirm(0)
 
     def confirm(self, last_index: LogIndex) -> None:

@@ -1,7 +1,7 @@
 """`StoredState`: compares the data of a stored machine with the log and the snapshots, and saves and restores it.
 
 The first part of a snapshot has the index that the machine had stored. That of the snapshot itself is often higher, because
-entries of the cluster and failed commands leave the index of the machine behind. It also has the mark of a replay (`history`).
+entries of the cluster and failed commands leave the index of the machine behind. It also has the flag of a replay (`history`).
 """
 
 from __future__ import annotations
