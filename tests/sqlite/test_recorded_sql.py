@@ -4,6 +4,7 @@ import random
 import sqlite3
 from contextlib import ExitStack, suppress
 from pathlib import Path
+from unittest.mock import Mock, create_autospec
 
 import pytest
 
@@ -13,6 +14,7 @@ from totora import SqliteMachine, command
 from totora.raft.core.rules import RULES
 from totora.raft.state.stored.data import Commands, Run
 from totora.raft.wire.recorded import decode_recorded
+from totora.sqlite import stored_expressions
 from totora.sqlite.methods.data import RecordedData
 
 
@@ -117,3 +119,21 @@ def test_command_that_keeps_catching_errors_ends_at_its_time_limit(execute):
 
     assert "did not end within command_timeout_s" in execute(body, lambda: len(rows) // 20)
     assert not execute("INSERT INTO plain VALUES (1, 1)")
+
+
+def test_undone_savepoint_reads_the_schema_only_after_a_definition(execute, monkeypatch):
+    """Followers have no time limit, so a record must not cost them much more than the leader."""
+    original = stored_expressions.RowTrials.follow_schema
+    follow = create_autospec(original, side_effect=original)
+    monkeypatch.setattr(stored_expressions.RowTrials, "follow_schema", follow)
+    assert not execute("SAVEPOINT a; CREATE TABLE t (d); ROLLBACK TO a")
+    assert follow.call_count == 4
+    assert not execute("SAVEPOINT a; INSERT INTO plain DEFAULT VALUES; ROLLBACK TO a")
+    assert follow.call_count == 4
+
+
+def test_new_table_does_not_parse_the_other_ones_again(execute, monkeypatch):
+    parse = Mock(wraps=stored_expressions.tokens_of)
+    monkeypatch.setattr(stored_expressions, "tokens_of", parse)
+    assert not execute("CREATE TABLE t (d)")
+    assert parse.call_count <= 1

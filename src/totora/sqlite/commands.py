@@ -289,15 +289,19 @@ class CommandConnection(CheckedConnection):
         return cursor
 
     def _inspect_effect(self, statement: Statement) -> None:
+        self._follow_schema_after(statement)
+        if self._may_bypass_triggers(statement):
+            with self._own_statements():
+                if self._rowids.is_stored_without_trigger(self._inner_tables):
+                    self._late_refusal = REFUSAL_OF_ROWID
+
+    def _follow_schema_after(self, statement: Statement) -> None:
+        """Only if this statement may have changed it, because the cost grows with the number of tables."""
         is_undoing_schema = statement.first_word == "rollback" and self._has_changed_schema
         if statement.first_word in _CHANGES_SCHEMA or is_undoing_schema:
             self._has_changed_schema = True
             with self._own_statements():
                 self._follow_schema()
-        if self._may_bypass_triggers(statement):
-            with self._own_statements():
-                if self._rowids.is_stored_without_trigger(self._inner_tables):
-                    self._late_refusal = REFUSAL_OF_ROWID
 
     def _follow_schema(self) -> None:
         self._plain.clear()

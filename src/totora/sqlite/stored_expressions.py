@@ -9,8 +9,9 @@ from __future__ import annotations
 
 import sqlite3
 from collections.abc import Callable, Iterator
-from itertools import pairwise
-from typing import Final, NoReturn
+from functools import lru_cache
+from itertools import chain, pairwise
+from typing import Final, NoReturn, TypeAlias
 
 from .definitions import definitions_of
 from .functions import CALLS_WITHOUT_PARENTHESES, NOW, TIME_POSITIONS
@@ -21,6 +22,12 @@ from .sql_text import arguments_at, quoted, tokens_of, unquoted
 REFUSAL_OF_NOW: Final = (
     "a check, an index or a generated column cannot read the clock: store a time in place of the text 'now'"
 )
+
+_Call: TypeAlias = tuple[str, list[list[str]]]
+"""The name of a function whose result may change, and the tokens of each argument."""
+
+_DEFINITIONS_MAX: Final = 4_096
+"""The calls of this many tables and indexes are remembered, because each change of the schema needs all of them."""
 
 _CHANGING: Final = frozenset(("random", "randomblob", "last_insert_rowid", *CALLS_WITHOUT_PARENTHESES))
 _NOW_ARGUMENTS: Final = [[f"'{word}'"] for word in NOW]
@@ -43,14 +50,21 @@ def _is_of_now(name: str, arguments: list[list[str]]) -> bool:
     return not times or any(time in _NOW_ARGUMENTS for time in times)
 
 
-def _calls_in(statements: list[str]) -> Iterator[tuple[str, list[list[str]]]]:
-    for statement in statements:
-        tokens = list(_tokens_of_expressions(statement.lower()))
-        for position, (token, following) in enumerate(pairwise([*tokens, ";"])):
-            if following == "(":
-                yield unquoted(token), arguments_at(tokens, position + 2)
-            elif token in CALLS_WITHOUT_PARENTHESES and tokens[position - 1] != ".":
-                yield token, []
+def _calls_in(statements: list[str]) -> Iterator[_Call]:
+    return chain.from_iterable(map(_calls_of, statements))
+
+
+@lru_cache(_DEFINITIONS_MAX)
+def _calls_of(definition: str) -> list[_Call]:
+    calls: list[_Call] = []
+    tokens = list(_tokens_of_expressions(definition.lower()))
+    for position, (token, following) in enumerate(pairwise([*tokens, ";"])):
+        name = unquoted(token)
+        if following == "(" and (name in _CHANGING or name in TIME_POSITIONS):
+            calls.append((name, arguments_at(tokens, position + 2)))
+        elif token in CALLS_WITHOUT_PARENTHESES and tokens[position - 1] != ".":
+            calls.append((token, []))
+    return calls
 
 
 def _tokens_of_expressions(definition: str) -> Iterator[str]:

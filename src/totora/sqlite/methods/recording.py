@@ -218,14 +218,13 @@ class RecordingConnection(CommandConnection):
     def _repeat_step(self, sql: str, step: Step) -> str | None:
         """Returns its outcome if that differs from the recorded one."""
         statement = statement_of(sql)
-        first_word = statement.first_word
         is_plain = self._is_plain(statement)
         table = statement.table_of_row if is_plain else None
         if not is_plain or (table is None and self._rowids.needs_omitted_trigger(statement)):
             self._restore_triggers()
         if step.last_rowid != self._last_rowid():
             OwnTables(self._connection).set_last_rowid(step.last_rowid)
-        if first_word == "alter":
+        if statement.first_word == "alter":
             self._rowids.remove_triggers()
         self._draws.begin(step.now_ms, step.seed)
         rowcount = None
@@ -240,8 +239,8 @@ class RecordingConnection(CommandConnection):
                 return f"failed ({error})"
         if (self._draws.now_ms, self._draws.seed) != (step.now_ms, step.seed):
             return "needed the clock or random numbers only"
-        if first_word in ("create", "alter", "drop", "rollback"):
-            self._follow_schema()
+        if not is_plain:
+            self._follow_schema_after(statement)
         if table is not None and rowcount is not None and self._rowids.count_insert(table):
             self._omit_trigger(table)
         return None if rowcount == step.rowcount else _describe(rowcount)
