@@ -128,6 +128,12 @@ def test_error_does_not_depend_on_the_cache_of_statements(start, monkeypatch, pa
     assert str(outcome) == "no such table: items"
 
 
+def test_cached_statement_keeps_its_error_under_rules_9(start):
+    machine = start()
+    machine.__totora_use_rules__(9)
+    assert isinstance(run(machine, add(1), "DROP TABLE items", add(1 << 70))[-1], OverflowError)
+
+
 def test_cached_statements_of_totora_are_refused_too(start):
     machine, seen = start(), []
     machine._SqliteMachine__opened()._writer.set_trace_callback(seen.append)

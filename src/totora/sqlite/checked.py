@@ -17,7 +17,7 @@ from pathlib import Path
 from typing import Any, Final, NoReturn, TypeVar
 
 from ..errors import LocalFailure
-from ..raft.core.rules import RULES
+from ..raft.core.rules import RULES, Rule
 from ..raft.system.running_loop import current_loop
 from .authorizer import refusal_of_action, refusal_of_function
 from .failures import code_of, error_of_parameter, failure_of, is_damage_in_query
@@ -156,6 +156,8 @@ class CheckedConnection(ABC):
 
     def _require_compilable(self, sql: str) -> None:
         """A cached statement gets its parameters before it notices a new schema. Other replicas may have to compile it first."""
+        if self._rules < Rule.SQLITE_COMPILE_ERRORS:
+            return
         uncached = f"{_OF_USER}/* {next(self._trial_numbers)} */ " + sql
         try:
             with suppress(sqlite3.ProgrammingError, ValueError):

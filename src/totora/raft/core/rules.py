@@ -151,6 +151,8 @@ class Rule(IntEnum):
     the constraints of an added column where SQLite does not. Its commands cannot call `fts5_source_id()`."""
     SQLITE_COUNTERS = 10
     """`SqliteMachine` refuses a statement whose ignored row raises a counter of AUTOINCREMENT to the largest rowid."""
+    SQLITE_COMPILE_ERRORS = 10
+    """If a cached statement of a `SqliteMachine` no longer compiles, that error precedes one of its parameters."""
     EMPTY_QUERIES = 10
     """A node tells the empty query of a client from a request for the version."""
     STORED_COMPARISONS = 10
