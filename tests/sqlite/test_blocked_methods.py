@@ -24,6 +24,33 @@ begun = []
 released = threading.Event()
 
 
+class Blocking(Exception):
+    def __conform__(self, protocol):
+        return released.wait()
+
+    def __str__(self):
+        return str(released.wait())
+
+
+class BlockingDict(dict):
+    def __getitem__(self, key):
+        return released.wait()
+
+
+def throw(error):
+    raise error
+
+
+FAULTS = {
+    "adapter of a write": lambda db: db.execute("INSERT INTO rows VALUES (?)", [Blocking()]),
+    "adapter of a read": lambda db: db.execute("SELECT ?", [Blocking()]),
+    "dict": lambda db: db.execute("SELECT :n", BlockingDict(n=1)),
+    "generator": lambda db: db.executemany("INSERT INTO rows VALUES (?)", ([released.wait()] for _ in "a")),
+    "text of an error": lambda _: throw(Blocking()),
+    "KeyboardInterrupt": lambda _: throw(KeyboardInterrupt()),
+}
+
+
 class Mill(SqliteMachine):
     tables = "CREATE TABLE rows (n)"
 
@@ -44,6 +71,11 @@ class Mill(SqliteMachine):
     def third(self, blocks: bool) -> int:
         with self.db:
             return self.work.direct(blocks)
+
+    @command
+    def fail(self, fault: str) -> None:
+        self.work.direct(False)
+        FAULTS[fault](self.db)
 
 
 def new_client(addresses):
@@ -85,6 +117,20 @@ def test_blocking_methods_are_abandoned_without_an_effect(tmp_path, size):
             released.set()
             await eventually("the calls end", lambda: not problems())
             assert await mill.work(False) == 7
+
+    run(scenario())
+
+
+@pytest.mark.ci
+@pytest.mark.parametrize("fault", FAULTS)
+def test_node_continues_wherever_code_of_the_user_fails_to_return(fault):
+    async def scenario():
+        mill = Mill()
+        async with Node(1, free_addresses(1), machine=mill, settings=SETTINGS), AsyncExitStack() as stack:
+            stack.callback(released.set)
+            with pytest.raises(CommandInterrupted):
+                await mill.fail(fault)
+            assert await mill.work(False) == 1
 
     run(scenario())
 

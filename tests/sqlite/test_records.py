@@ -4,6 +4,7 @@ import errno
 import random
 import sqlite3
 from contextlib import ExitStack, closing, suppress
+from http import HTTPMethod, HTTPStatus
 
 import msgspec
 import pytest
@@ -15,6 +16,8 @@ from totora.raft.state.stored.data import Commands, Run
 from totora.raft.state.stored.failures import UnrepeatableRecord
 from totora.raft.wire.recorded import Stamp, decode_recorded
 from totora.sqlite.methods.data import RecordedData
+from totora.sqlite.methods.parameters import plain_parameters
+from totora.sqlite.virtual_tables import MODULES
 
 VALUES = """random() % 9; last_insert_rowid(); julianday(); current_timestamp; randomblob(2); NULL; 'now'; 1; 2; 3; changes();
     (SELECT n FROM a ORDER BY random()); abs(-9223372036854775807 - (random() % 2 = 0)) % 5; :v; :v; :v"""
@@ -140,3 +143,45 @@ def test_command_without_room_for_its_unread_rows_does_not_stop_the_leader(tmp_p
         leader.open(tmp_path)
         (entry,) = run_group(leader, [3], Copier)
         assert "disk space" in str(decode_recorded(entry).raised)
+
+
+def test_missing_module_is_no_failure_of_the_storage(tmp_path, monkeypatch):
+    monkeypatch.setitem(MODULES, "absent", ())
+    monkeypatch.setattr("totora.sqlite.failures._MISSING_MODULES", {"no such module: absent"})
+    sql = "CREATE VIRTUAL TABLE v USING absent(t)"
+
+    class Search(SqliteMachine):
+        tables = "CREATE TABLE t (n)"
+        migrations = {2: sql}  # noqa: RUF012
+
+        @command
+        def run(self, seed: int) -> None:
+            self.db.execute(sql)
+
+    with closing(RecordedData(Search())) as node:
+        node.open(tmp_path)
+        assert b"no such module" in run_group(node, [1], Search)[0]
+        assert "no such module" in node.try_version(2, RULES, lambda: False)
+        with pytest.raises(UnrepeatableRecord, match="no such module"):
+            node.repeat_migrations(2, RULES, Stamp(1, b"seed"))
+
+
+class Adapted:
+    def __init__(self, value):
+        self.value = value
+
+    def __conform__(self, protocol):
+        return self.value
+
+
+def test_plain_parameters_are_what_sqlite_gets():
+    derived = [type("Derived", (type(each),), {})(each) for each in (1, 0.5, "a", b"b")]
+    values = [*derived, True, bytearray(2), memoryview(b"c"), HTTPStatus.OK, HTTPMethod.GET]
+    with closing(sqlite3.connect(":memory:")) as connection:
+        for value in *values, *map(Adapted, values):
+            (expected,) = connection.execute("SELECT ?", [value]).fetchone()
+            (plain,) = plain_parameters("SELECT ?", [value])
+            assert (type(plain), plain) == (type(expected), expected)
+    for value in [1], Adapted(Adapted(1)):
+        with pytest.raises(sqlite3.ProgrammingError, match="not supported"):
+            plain_parameters("SELECT ?", [value])

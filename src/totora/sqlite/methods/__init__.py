@@ -5,6 +5,7 @@
 - `declared`: the types of the calls and results of a class.
 - `draws`: the clock and the random numbers of SQL.
 - `keys`: the outcomes of the calls with an idempotency key.
+- `parameters`: turns the parameters of a statement into plain values.
 - `proposer`: decides when the leader executes calls, and whether it may append their records.
 - `recording`: records the writing statements of a command, and repeats them.
 - `revocable`: the only way from a command's thread to the database.

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import sqlite3
+import threading
 from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 from typing import Any, Final, NamedTuple, TypeAlias
@@ -252,16 +253,20 @@ class RecordedData(StoredData):
         self, entry: Recorded, method: MethodType, call: bytes, conditions: Conditions, room_bytes: int
     ) -> _Entry:
         until_ns = conditions.awake_ns() + conditions.timeout_ns
-        is_decoded = False
+        failed: Recorded | None = None
 
         def is_over() -> bool:
             return conditions.is_unwanted() or conditions.awake_ns() >= until_ns
 
         def body() -> bytes:
-            nonlocal is_decoded
-            command = executing(self._target, partial(_decoded, method, call, conditions))
-            is_decoded = True
-            return method.run(self._target, command)
+            nonlocal failed
+            command = None
+            try:
+                command = executing(self._target, partial(_decoded, method, call, conditions))
+                return method.run(self._target, command)
+            except Exception as error:  # It is encoded here, because its `__str__` is code of the user too.
+                failed = _failed(replace(entry, key=None) if command is None else entry, error)
+                raise
 
         def run(connection: RecordingConnection) -> _Entry:
             supervised = partial(self._run_supervised, body, connection, conditions)
@@ -272,11 +277,13 @@ class RecordedData(StoredData):
             return self._store.run(run)
         except TransactionLost as lost:
             raise CommandInterrupted(f"{method.name} {lost}, and has had no effect") from None
-        except (NoRoom, KeyboardInterrupt):
+        except NoRoom:
             raise
         except Exception as error:  # `end_call` reports a failure of the storage.
-            return _fitted(_failed(entry if is_decoded else replace(entry, key=None), error), room_bytes)
+            return _fitted(failed or _failed(entry, error), room_bytes)
         except BaseException as error:  # For example, sys.exit() must not stop one leader after another.
+            if isinstance(error, KeyboardInterrupt) and this_thread() == threading.main_thread().ident:
+                raise  # Ctrl-C ends a simulation.
             raise CommandInterrupted(f"{method.name} raised {error!r:.200}, and has had no effect") from None
 
     def _run_supervised(

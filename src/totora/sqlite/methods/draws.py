@@ -60,10 +60,6 @@ class Draws(Functions):
     def rewind(self) -> None:
         self._count = 0
 
-    def adapted(self, value: object) -> object:
-        """The value that SQLite gets for a parameter. Adapters are code of the user, so only the leader may run them."""
-        return self._original.execute("SELECT ?", (value,)).fetchone()[0]
-
     def _call(self, name: str, *arguments: object) -> Any:
         if name == "random" and not arguments:
             return int.from_bytes(self._random_bytes(8), signed=True)

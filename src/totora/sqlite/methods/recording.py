@@ -9,7 +9,6 @@ from __future__ import annotations
 import sqlite3
 import weakref
 from collections.abc import Callable, Sequence
-from functools import lru_cache
 from itertools import islice
 from pathlib import Path
 from typing import Any, Final, NoReturn, TypeVar
@@ -24,14 +23,13 @@ from ..authorizer import COMMAND_SAVEPOINT
 from ..commands import CommandConnection
 from ..failures import code_of, is_local_to_command
 from ..own_tables import OWN, OwnTables
-from ..sql_text import CHECKED_CHARACTERS_MAX, CHECKED_STATEMENTS_MAX, Statement, statement_of, tokens_of
+from ..sql_text import Statement, statement_of, tokens_of
 from ..stored_expressions import RowTrials, refusals_of_expressions
 from ..watchdog import Watchdog
 from .draws import Draws
 
 T = TypeVar("T")
 
-_PLAIN: Final = frozenset((int, float, str, bytes, type(None)))
 _ENCODE: Final = msgspec.msgpack.Encoder().encode
 _LAST_ROWID: Final = f"{OWN}SELECT last_insert_rowid()"
 _TOO_LONG: Final = "did not end within command_timeout_s"
@@ -122,12 +120,13 @@ class RecordingConnection(CommandConnection):
         raise TransactionLost(self._loss)
 
     def execute(self, sql: str, parameters: Any) -> sqlite3.Cursor:
+        """Within `record`, it needs `plain_parameters`."""
         self._require_transaction()
         statement = statement_of(sql)
         if self._record is None:
             self._begin_in_script(statement, sql)
         elif _may_write(statement):
-            return self._write(self._record, statement, sql, self._plain_parameters(sql, parameters))
+            return self._write(self._record, statement, sql, parameters)
         else:
             self._draws.begin()
         return super().execute(sql, parameters)
@@ -177,21 +176,6 @@ class RecordingConnection(CommandConnection):
             self._loss = f"could not continue after a failed statement ({error})"
             self._require_transaction()
 
-    def _plain_parameters(self, sql: str, parameters: Any) -> list[Any] | dict[str, Any]:
-        names = _remembered_names(sql) if len(sql) <= CHECKED_CHARACTERS_MAX else _parameter_names(sql)
-        if isinstance(parameters, dict):
-            used = (key for key in parameters if isinstance(key, str) and key.lower() in names)
-            return {str.__str__(key): self._plain_value(parameters[key]) for key in used}
-        # A member with Python 3.14 could not repeat names with a sequence.
-        if names or not isinstance(parameters, Sequence):
-            raise sqlite3.ProgrammingError(
-                "pass a dict for named parameters, and a sequence for question marks"
-            )
-        return list(map(self._plain_value, parameters))
-
-    def _plain_value(self, value: object) -> object:
-        return value if type(value) in _PLAIN else self._draws.adapted(value)
-
     def _is_row_in_doubt(self) -> bool:
         return self._draws.is_checked and self._draws.has_replaced_now
 
@@ -233,7 +217,7 @@ class RecordingConnection(CommandConnection):
                 pass
             rowcount = self._own_cursor.rowcount
         except sqlite3.Error as error:
-            if code_of(error) != sqlite3.SQLITE_ERROR and is_local_to_command(error):
+            if _is_of_storage(error):
                 raise
             if code_of(error) != sqlite3.SQLITE_CONSTRAINT:
                 return f"failed ({error})"
@@ -285,6 +269,9 @@ class RecordingConnection(CommandConnection):
         if self._loss is None:
             super()._undo()
 
+    def _is_failure(self, error: Exception) -> bool:
+        return _is_of_storage(error) or not self._connection.in_transaction
+
     def _fail(self, error: Exception) -> NoReturn:
         if self._record is not None and code_of(error) == sqlite3.SQLITE_INTERRUPT:
             self._loss = _TOO_LONG
@@ -293,6 +280,11 @@ class RecordingConnection(CommandConnection):
             self._loss = "needed more memory or disk space than the leader has"
         self._require_transaction()
         super()._fail(error)
+
+
+def _is_of_storage(error: Exception) -> bool:
+    """A missing module does not count, because the outcome at the leader holds for all nodes."""
+    return code_of(error) != sqlite3.SQLITE_ERROR and is_local_to_command(error)
 
 
 def _is_timeless(statement: Statement, sql: str) -> bool:
@@ -307,14 +299,6 @@ def _may_write(statement: Statement) -> bool:
     if statement.first_word == "with":
         return statement.may_change and not statement.names.isdisjoint(("into", "update", "delete"))
     return statement.first_word not in ("select", "values")
-
-
-def _parameter_names(sql: str) -> frozenset[str]:
-    """In lower case."""
-    return frozenset(token[1:] for token in tokens_of(sql) if token[0] in ":@$")
-
-
-_remembered_names: Final = lru_cache(CHECKED_STATEMENTS_MAX)(_parameter_names)
 
 
 def _describe(rowcount: int | None) -> str:

@@ -10,6 +10,7 @@ from typing import Any, Final, TypeVar
 from ...ports import CallInterrupted
 from ..database import CallConnection
 from ..kept_rows import Row
+from .parameters import plain_parameters
 
 T = TypeVar("T")
 
@@ -21,6 +22,7 @@ class RevocableConnection:
         self._connection: CallConnection | None = connection
         self._version: Final = version
         self._using: Final = RLock()
+        """No code of the user may run with this lock, because `revoke` waits for it."""
 
     def revoke(self) -> None:
         """Each later use raises CallInterrupted. This waits for a running statement, which has its own time limit."""
@@ -36,8 +38,9 @@ class RevocableConnection:
         return method(*arguments)
 
     def execute(self, sql: str, parameters: Any) -> sqlite3.Cursor:
+        plain = plain_parameters(sql, parameters)
         with self._using:
-            return self._current().execute(sql, parameters)
+            return self._current().execute(sql, plain)
 
     def fetch(self, cursor: sqlite3.Cursor, count: int | None) -> list[Row]:
         with self._using:

@@ -19,6 +19,7 @@ from ..scripts import Scripts
 from .declared import executing
 from .draws import new_stamp
 from .recording import RecordingConnection
+from .revocable import RevocableConnection
 
 T = TypeVar("T")
 
@@ -37,16 +38,15 @@ class Scratch:
         with closing(connect_to_memory()) as connection:
             connection.deserialize(self._image)
             if changes:
-                return self._run_command(connection, method)
+                return self._run_command(connection, method, machine.__totora_methods__.signature.version)
             connection.execute("PRAGMA query_only = ON")
             return self._database._call(QueryConnection(connection, _PATH), method)
 
-    def _run_command(self, connection: sqlite3.Connection, method: Callable[[], T]) -> T:
+    def _run_command(self, connection: sqlite3.Connection, method: Callable[[], T], version: int) -> T:
         connection.execute("PRAGMA foreign_keys = ON")
         with closing(RecordingConnection(connection, _PATH)) as commands:
-            result, _ = self._database._call(
-                commands, lambda: commands.record(method, lambda: False, sys.maxsize)
-            )
+            call = partial(self._database._call, RevocableConnection(commands, version), method)
+            result, _ = commands.call(lambda: commands.record(call, lambda: False, sys.maxsize))
             self._image = connection.serialize()
         return result
 

@@ -1,7 +1,7 @@
 """`Trials`: the leader runs the migrations of a `SqliteMachine` and undoes them, before their version is in the log.
 
 The entry of the version directly follows the state of the trial, so the migrations then succeed on every replica.
-A trial has no time limit, because released programs have migrations that take longer than `migration_timeout_s`.
+`migration_timeout_s` limits a trial only for a class with methods, because released programs with `apply` need longer.
 """
 
 from __future__ import annotations

@@ -1,0 +1,52 @@
+"""Turns the parameters of a statement into the values that SQLite gets, which a record can hold."""
+
+from __future__ import annotations
+
+import sqlite3
+from collections.abc import Sequence
+from functools import lru_cache
+from typing import Any, Final
+
+from ..sql_text import CHECKED_CHARACTERS_MAX, CHECKED_STATEMENTS_MAX, tokens_of
+
+_PLAIN: Final = frozenset((int, float, str, bytes, type(None)))
+
+
+def plain_parameters(sql: str, parameters: Any) -> list[Any] | dict[str, Any]:
+    """This runs code of the user, such as adapters, and uses no connection."""
+    names = _remembered_names(sql) if len(sql) <= CHECKED_CHARACTERS_MAX else _parameter_names(sql)
+    if isinstance(parameters, dict):
+        used = (key for key in parameters if isinstance(key, str) and key.lower() in names)
+        return {str.__str__(key): _plain_value(parameters[key]) for key in used}
+    # A member with Python 3.14 could not repeat names with a sequence.
+    if names or not isinstance(parameters, Sequence):
+        raise sqlite3.ProgrammingError("pass a dict for named parameters, and a sequence for question marks")
+    return list(map(_plain_value, parameters))
+
+
+def _plain_value(value: object) -> object:
+    if type(value) in _PLAIN:
+        return value
+    adapted: Any = sqlite3.adapt(value, sqlite3.PrepareProtocol, value)
+    if adapted is None:
+        return None
+    # Like `sqlite3`, this ignores the methods of a subclass, such as `__str__` of an enum.
+    if isinstance(adapted, int):
+        return int.__int__(adapted)
+    if isinstance(adapted, float):
+        return float.__float__(adapted)
+    if isinstance(adapted, str):
+        return str.__str__(adapted)
+    try:
+        return bytes(memoryview(adapted))
+    except TypeError:
+        name = type(adapted).__name__
+        raise sqlite3.ProgrammingError(f"a parameter of the type {name!r} is not supported") from None
+
+
+def _parameter_names(sql: str) -> frozenset[str]:
+    """In lower case."""
+    return frozenset(token[1:] for token in tokens_of(sql) if token[0] in ":@$")
+
+
+_remembered_names: Final = lru_cache(CHECKED_STATEMENTS_MAX)(_parameter_names)
