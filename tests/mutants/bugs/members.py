@@ -152,7 +152,7 @@ BUGS: Final = (
         "A leader that removed itself steps down once the change is committed.",
         "thesis 4.2.2",
         [(membership._complete, "transfer.retire(state, leader)", "pass")],
-        violates=["node N stopped by itself"],
+        violates=["not within N virtual seconds"],
         tests=["test_6_removed_leader_transfers_after_commit"],
         unlikely="It needs a rare sequence of faults.",
     ),
