@@ -12,6 +12,7 @@ from contextlib import suppress
 from functools import partial
 from typing import Any, Final, NamedTuple, cast
 
+from ...class_names import encoded_as
 from ...errors import TransferFailed
 from ...raft.methods.method import command, query
 from ..env.clock import MS, S
@@ -45,6 +46,7 @@ class Line(NamedTuple):
     added: str
 
 
+@encoded_as("totora.sim.workloads.sqlite_methods:Refused")
 class Refused(Exception):
     """Its argument is the last token that the command has seen."""
 
