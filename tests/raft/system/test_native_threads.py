@@ -1,6 +1,8 @@
 """A thread that waits for a node or client."""
 
 import signal
+import subprocess
+import sys
 import threading
 
 import pytest
@@ -40,3 +42,32 @@ def test_waiting_main_thread_handles_a_signal_that_another_thread_received():
         thread.join()
         signal.signal(signal.SIGUSR1, previous)
     assert not gave_up
+
+
+ENDS_DURING_THE_EXIT = """
+import atexit
+from gevent import monkey, spawn
+monkey.patch_all(thread=False)
+from totora.raft.system import native_threads
+
+native_threads.HUB_WAIT_S = 60
+in_hub, exiting = native_threads.new_queue(), native_threads.new_queue()
+
+def last_greenlet():
+    in_hub.put(None)
+    exiting.get()
+    for _ in range(100):  # Python's exit ends a thread when it takes the interpreter lock again.
+        native_threads.unpatched("time", "sleep")(0.001)
+    print("ended")
+
+native_threads.start_thread(lambda: spawn(last_greenlet), "ending")
+in_hub.get()
+atexit.register(exiting.put, None)
+"""
+
+
+@pytest.mark.ci
+def test_exit_waits_for_a_thread_that_ends_under_gevent():
+    words = [sys.executable, "-c", ENDS_DURING_THE_EXIT]
+    ended = subprocess.run(words, capture_output=True, text=True, timeout=HANG_S, check=False)
+    assert (ended.returncode, ended.stdout) == (0, "ended\n"), ended.stderr

@@ -5,6 +5,7 @@ An event loop needs one: asyncio allows one running loop in each thread, and all
 
 from __future__ import annotations
 
+import atexit
 import queue
 import sys
 import threading
@@ -17,7 +18,13 @@ SIGNAL_CHECK_S: Final = 0.5
 """How often a waiting thread wakes up. Python runs signal handlers only in the main thread, and does not wake it if the
 system has given the signal to another thread, such as that of a client."""
 
+HUB_WAIT_S: Final = 2.0
+"""How long the exit waits for a thread that destroys its hub of gevent. After a fork, that thread may not exist."""
+
 _local: Final = threading.local()
+_ending: Final[set[threading.Lock]] = set()
+"""The locks that the threads with a hub release when they have destroyed it."""
+_is_exiting = False
 
 
 def mark_own_thread() -> None:
@@ -115,10 +122,13 @@ def start_thread(run: Callable[[], None], name: str) -> Callable[[], object]:
         try:
             threading.current_thread().name = name
             run()
-            gevent.idle()  # The threads that `run` has started are greenlets of this one. Let them end.
-            gevent.get_hub().destroy(destroy_loop=True)
+            _ending.add(running)  # Before the check, so that `_wait_for_hubs` cannot miss this thread.
+            if not _is_exiting:
+                gevent.idle()  # The threads that `run` has started are greenlets of this one. Let them end.
+                gevent.get_hub().destroy(destroy_loop=True)
         finally:
             running.release()
+            _ending.discard(running)
 
     def join() -> None:
         with running:
@@ -126,3 +136,13 @@ def start_thread(run: Callable[[], None], name: str) -> Callable[[], object]:
 
     unpatched("_thread", "start_new_thread")(run_with_hub, ())
     return lambda: gevent.get_hub().threadpool.apply(join)
+
+
+@atexit.register
+def _wait_for_hubs() -> None:
+    """The process aborts if Python's exit ends a thread while the greenlet of its hub runs."""
+    global _is_exiting
+    _is_exiting = True
+    for running in list(_ending):
+        if running.acquire(timeout=HUB_WAIT_S):
+            running.release()
