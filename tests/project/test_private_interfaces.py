@@ -30,6 +30,7 @@ PERMITTED = {
     ),
     "sys._current_frames": ("raft/system/call_threads.py", "raft/system/interpreter.py"),  # And this one.
     "os._exit": ("",),  # So does that of `os`.
+    "_thread.RLock": ("raft/system/native_threads.py",),  # The only one that gevent leaves unchanged.
     **{
         f"asyncio.{name}": ("sim/env/clock.py",)
         for name in ("_set_running_loop", "_enter_task", "_leave_task")

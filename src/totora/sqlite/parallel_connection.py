@@ -6,7 +6,6 @@ Python code cannot be stopped from outside. But a query that hangs there must ke
 from __future__ import annotations
 
 import sqlite3
-from _thread import RLock
 from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
@@ -14,7 +13,7 @@ from typing import Any, Final, TypeVar
 
 from ..errors import LocalFailure
 from ..ports import CallInterrupted
-from ..raft.system.native_threads import new_lock
+from ..raft.system.native_threads import new_lock, new_reentrant_lock
 from .checked import QueryConnection
 from .kept_rows import Row
 from .own_tables import OWN, OwnTables
@@ -38,7 +37,7 @@ class ParallelConnection(QueryConnection):
         super().__init__(connection, path)
         self.is_interrupted = False
         self._is_closed = False
-        self._using: Final = RLock()
+        self._using: Final = new_reentrant_lock()
         """It is held while SQLite works, but not between the statements of a query."""
         self._closing: Final = new_lock()
         """SQLite forbids interrupting a connection that is being closed."""

@@ -9,6 +9,7 @@ import atexit
 import queue
 import sys
 import threading
+from _thread import RLock
 from collections.abc import Callable
 from contextlib import closing
 from importlib import import_module
@@ -58,6 +59,11 @@ def new_lock() -> threading.Lock:
     """A lock that blocks the thread. Its holder must not wait for a greenlet."""
     made: threading.Lock = unpatched("threading", "Lock")()
     return made
+
+
+def new_reentrant_lock() -> RLock:
+    """Like `new_lock`. gevent changes what even the original `threading.RLock` returns."""
+    return RLock()
 
 
 class Signal(Protocol):

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import sqlite3
-from _thread import RLock
 from collections.abc import Callable
 from typing import Any, Final, TypeVar
 
 from ...ports import CallInterrupted
+from ...raft.system.native_threads import new_reentrant_lock
 from ..database import CallConnection
 from ..kept_rows import Row
 from .parameters import plain_parameters
@@ -21,7 +21,7 @@ class RevocableConnection:
     def __init__(self, connection: CallConnection, version: int) -> None:
         self._connection: CallConnection | None = connection
         self._version: Final = version
-        self._using: Final = RLock()
+        self._using: Final = new_reentrant_lock()
         """No code of the user may run with this lock, because `revoke` waits for it."""
 
     def revoke(self) -> None:
