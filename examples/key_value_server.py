@@ -109,6 +109,7 @@ def start_all() -> None:
             process = running.enter_context(
                 subprocess.Popen([sys.executable, *sys.orig_argv[1:], f"--id={id}"])
             )
+            running.callback(process.wait)  # After Ctrl-C, the exit of a Popen waits only briefly.
             running.callback(process.terminate)
             processes.append(process)
             print(f"node {id} is process {process.pid}", flush=True)
