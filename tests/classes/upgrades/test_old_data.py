@@ -1,6 +1,7 @@
 """New members and backups, while the log or the snapshot is older than what the program can use."""
 
 import asyncio
+from contextlib import suppress
 
 import pytest
 
@@ -19,6 +20,7 @@ from totora import (
 from totora.etcd import Etcd
 from totora.etcd.wire import auth
 from totora.etcd.wire.protobuf import encode
+from totora.raft.machine.migration_failed import MigrationFailed
 from totora.raft.state.apply.local_machine import LocalMachine
 from totora.sim.world import World, read_all
 
@@ -206,7 +208,10 @@ def test_migration_that_fails_at_each_start_changes_no_data():
             host._log = lambda *event: world.log.append(event)  # Otherwise a node that stops ends the run.
         for _ in range(2):
             world.log.clear()
-            await deploy(world, Broken, 1, 2, 3, program=program)
+            for id in 1, 2, 3:
+                # The start itself fails if it waits for the replay, which depends on the timing.
+                with suppress(MigrationFailed):
+                    await deploy(world, Broken, id, program=program)
             await world.until(lambda: sum(host.up for host in world.hosts.values()) < 2)
             causes = [fields["cause"] for *_, event, fields in world.log if event == "failed"]
             assert {"Shop.raise_fee to version 3 raised KeyError" in each for each in causes} == {True}
