@@ -262,6 +262,51 @@ def repaired_without_a_new_snapshot(service):
     return wrong
 
 
+def with_a_member_behind(service):
+    """Node 2 leads, and node 1 needs its snapshot, whose requests are lost until the returned function is called."""
+    service.deploy(release()).settle().transfer(2)
+    service.stop(1)
+    for seat in (1, 2):
+        service.ask(2, "reserve", seat)
+        snapshot(service, 2)
+    transfers = probe.replica(service.host(2).running).context.engine.snapshots
+    transfers.asked = lambda peer, call: None
+    service.deploy(release(), 1).advance(0.5)
+    return lambda: delattr(transfers, "asked")
+
+
+def expect_all_to_serve(service):
+    # A download whose requests were lost begins again after ten election timeouts.
+    service.expect(lambda: service.events("snapshot_installed"), "node 1 catches up", within=60)
+    assert service.seats() == [[1, 2]] * 3
+
+
+def test_contradicted_leader_takes_no_state_from_a_member_that_needs_its_snapshot():
+    with Service() as service:
+        resume, host = with_a_member_behind(service), service.host(2)
+        auditor = probe.replica(host.running).auditor
+        service.host(3).pause()  # The report of node 1 arrives first.
+        host.gate.enter(partial(auditor.contradicted, host.raft.commit_index, "it differs", is_fatal=False))
+        resume()
+        service.advance(0.2).host(3).resume()
+        service.expect(lambda: service.events("repaired"), "node 3 supplies the state")
+        expect_all_to_serve(service)
+
+
+@pytest.mark.parametrize("has_snapshot", [False, True])
+def test_leader_waits_for_its_source_only_if_it_can_send_it_a_snapshot(has_snapshot):
+    with Service() as service:
+        resume, host = with_a_member_behind(service), service.host(2)
+        service.spawn(lambda node: node.repair(1), at=2)
+        service.advance(1)
+        for each in [] if has_snapshot else list(host.raft.state.snapshots):
+            host.gate.enter(partial(probe.replica(host.running).context.engine.snapshot_lost, each))
+        resume()
+        event = "repaired" if has_snapshot else "repair_failed"
+        service.expect(lambda: service.events(event), "the repair ends", within=60)
+        expect_all_to_serve(service)
+
+
 def test_damaged_audit_file_prevents_a_start():
     with Service() as service:
         disk = quarantined(service).kill(1).host(1).disk

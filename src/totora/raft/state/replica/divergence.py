@@ -140,7 +140,7 @@ class Auditor:
         """Whether the replay is still to be compared with the checkpoint of that program."""
         self.comparer = self._new_comparer(is_changed=is_changed)
         self.repair = Repair(context, checkpoints, self.audit, self._repaired)
-        self._reports = Reports(context, checkpoints, self.repair, send)
+        self._reports = Reports(context, checkpoints, self.repair, send, lambda: self.is_wrong)
         self._check: _Check | None = None
         self._mismatch = (
             None

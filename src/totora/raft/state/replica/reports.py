@@ -11,6 +11,7 @@ import msgspec
 from ....types import LogIndex, NodeId
 from ...core.messages import Message, StateReport, StateView
 from ...core.quorum import has_quorum
+from ...core.roles import Leader
 from ...core.rules import Rule
 from ...core.summary import Snapshot
 from .checkpoints import Checkpoints
@@ -21,7 +22,11 @@ VIEWS_MAX: Final = 32
 
 
 class Reports:
-    """views: of the latest checksum entries on this node. The one at `disputed_index` is kept in any case."""
+    """The reports that one node sends and receives.
+
+    is_wrong: whether this node must not pass its state on.
+    views: of the latest checksum entries on this node. The one at `disputed_index` is kept in any case.
+    """
 
     def __init__(
         self,
@@ -29,11 +34,13 @@ class Reports:
         checkpoints: Checkpoints,
         repair: Repair,
         send: Callable[[NodeId, Message], object],
+        is_wrong: Callable[[], bool],
     ) -> None:
         self._context = context
         self._checkpoints = checkpoints
         self._repair = repair
         self._send = send
+        self._is_wrong = is_wrong
         self._received: dict[NodeId, StateReport] = {}
         self._wanted: dict[NodeId, LogIndex] = {}
         self._offers: dict[NodeId, Snapshot | None] = {}
@@ -105,8 +112,22 @@ class Reports:
         return set()
 
     def can_supply(self, peer: NodeId) -> bool:
-        """Whether the member is connected, and has not said that it supplies no state."""
-        return peer in self.peers and (peer not in self._received or self._received[peer].can_supply)
+        """Whether the member is connected, can catch up, and has not said that it supplies no state."""
+        if peer not in self.peers or self._waits_for_this_node(peer):
+            return False
+        return peer not in self._received or self._received[peer].can_supply
+
+    def _waits_for_this_node(self, peer: NodeId) -> bool:
+        """Whether the member needs a snapshot that this leader cannot send before a repair ends.
+
+        A repair from that member would never end, because each of the two would wait for the state of the other.
+        """
+        role = self._context.raft.role
+        progress = role.progress.get(peer) if isinstance(role, Leader) else None
+        if progress is None or progress.phase != "snapshot":
+            return False
+        # A node takes no new snapshot during a repair.
+        return self._is_wrong() or progress.snapshot is None
 
     def forget(self) -> None:
         """Decide by new reports only."""
