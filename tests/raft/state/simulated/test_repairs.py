@@ -307,6 +307,80 @@ def test_leader_waits_for_its_source_only_if_it_can_send_it_a_snapshot(has_snaps
         expect_all_to_serve(service)
 
 
+@pytest.mark.parametrize("is_fatal", [False, True])
+def test_contradicted_node_asks_the_next_member_after_it_has_become_the_leader(is_fatal):
+    with Service() as service:
+        resume = with_a_member_behind(service)
+        snapshot(service, 3)
+        service.ask(2, "reserve", 3)
+        snapshot(service.advance(0.3), 3)
+        service.objects[3].seats.append(99)
+        host = service.host(3)
+        auditor = probe.replica(host.running).auditor
+        service.host(2).pause()  # The report of node 1 arrives first.
+        host.gate.enter(
+            partial(auditor.contradicted, host.raft.commit_index, "it differs", is_fatal=is_fatal)
+        )
+        service.advance(0.2).host(2).resume()
+        assert auditor.repair.source == 1
+        service.transfer(3)
+        resume()
+        assert service.advance(5).ask(3, "all") == [1, 2, 3]
+
+
+def with_a_slow_download(service):
+    """Node 1 takes the state of node 2, which sends it nothing until the returned function is called."""
+    service.deploy(release()).settle().ask(2, "reserve", 1)
+    service.advance(8).objects[2].seats.append(2)  # No comparison follows.
+    transfers = probe.replica(service.host(2).running).context.engine.snapshots
+    held, asked = [], transfers.asked
+    transfers.asked = lambda peer, call: held.append(call) if peer == 1 else asked(peer, call)
+    service.spawn(lambda node: node.repair(2), at=1)
+    service.expect(lambda: held, "the download begins")
+
+    def resume():
+        del transfers.asked
+        for call in held:
+            service.host(2).gate.enter(partial(asked, 1, call))
+
+    return resume
+
+
+def test_repair_ignores_the_download_of_an_earlier_one():
+    with Service() as service:
+        resume = with_a_slow_download(service)
+        probe.replica(service.host(2).running).context.engine.snapshots.fetch = lambda *_: None
+        service.spawn(lambda node: node.repair(3), at=2)
+        service.expect(lambda: service.events("repair_failed"), "node 2 supplies no state during its repair")
+        repair = service.spawn(lambda node: node.repair(3), at=1)
+        service.advance(1)
+        resume()
+        assert repair.result().source == 3
+        assert service.ask(1, "all") == [1]
+
+
+def test_repair_continues_if_another_one_replaces_the_offered_file():
+    with Service() as service:
+        resume = with_a_slow_download(service)
+        service.objects[2].seats.pop()  # Two files of one index may have different bytes.
+        service.call(lambda node: node.repair(2), at=3)
+        resume()
+        service.expect(lambda: len(service.events("repaired")) == 2, "both repairs end")
+        assert service.seats() == [[1]] * 3
+
+
+def test_repair_fails_if_the_offered_file_cannot_be_read():
+    with Service() as service:
+        resume, disk = with_a_slow_download(service), service.host(2).disk
+        disk.fault = lambda *_: None
+        for name in service.files(2, ".checkpoint"):
+            disk.remove(name)
+        resume()
+        service.expect(lambda: service.events("repair_failed"), "the repair ends")
+        service.call(lambda node: node.repair(2), at=1)
+        assert service.ask(1, "all") == [1, 2]
+
+
 def test_damaged_audit_file_prevents_a_start():
     with Service() as service:
         disk = quarantined(service).kill(1).host(1).disk

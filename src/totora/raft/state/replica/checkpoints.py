@@ -361,6 +361,17 @@ class Checkpoints:
         self._pinned[checkpoint] = self._context.clock.now_ns() + PIN_NS
         return checkpoint
 
+    def unpin(self, checkpoint: Snapshot) -> None:
+        """This file cannot be read, so it is no longer offered."""
+        self._pinned.pop(checkpoint, None)
+
+    def renew(self, offer: Snapshot) -> Snapshot | None:
+        """Pin this file again, or the one with the same index that has replaced it. None: it is lost."""
+        newest = self.newest
+        if newest is not None and newest != offer and index_of(newest) == index_of(offer):
+            return self.pin(newest)
+        return self.pin(offer) if self.is_pinned(offer) else None
+
     def is_pinned(self, checkpoint: Snapshot) -> bool:
         return checkpoint in self._pinned
 

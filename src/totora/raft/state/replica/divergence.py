@@ -74,7 +74,7 @@ class Mismatch:
     """A replay had another outcome. Calls wait for the state of a member until `deadline_ns`; None: that time is over.
 
     error: the state can never be used, so the node stops with this if it gets no other.
-    asked: the members that were asked for their state because of that error. Each is asked once.
+    asked: the members that were asked for their state. While calls wait, each other one is asked without a pause.
     """
 
     difference: str
@@ -151,7 +151,7 @@ class Auditor:
         self._difference = self._undecided = self._unranked = ""
         """How this node differs from a checksum entry; how the members differ; how it differs from one of an earlier release."""
         self._retry_ns = 0
-        """No automatic repair begins before this time."""
+        """No automatic repair is repeated before this time."""
         self._accepted_index = context.settings.accept_replay
         """Differences up to this entry are accepted. It is older than this start, whatever the setting says."""
         self._recheck_index: LogIndex = self._progress.restored_index + 1 if checkpoints.is_disputed else 0
@@ -440,9 +440,10 @@ class Auditor:
         if self.awaits_skipped and not mismatch.is_fatal:
             mismatch.deadline_ns = None if mismatch.deadline_ns is None else self._after(1)
             return
-        may_repair = (now >= self._retry_ns or mismatch.error is not None) and not self.repair.was_undone
-        if may_repair and (source := self._best_source(without=mismatch.asked)) is not None:
-            if mismatch.error is not None:
+        may_repeat = now >= self._retry_ns and mismatch.error is None
+        may_repair = (may_repeat or mismatch.deadline_ns is not None) and not self.repair.was_undone
+        if may_repair and (source := self._best_source(() if may_repeat else mismatch.asked)) is not None:
+            if source not in mismatch.asked:
                 mismatch.asked.append(source)
             was_served = mismatch.deadline_ns is None
             # No declaration lets a program read the state of a later one, although the error of the restore suggests that.

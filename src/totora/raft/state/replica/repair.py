@@ -61,6 +61,8 @@ class Repair:
         self._done = done
         self._copies = CheckpointFiles(checkpoints.files.disk, "replaced")
         self._copy: Snapshot | None = None
+        self._offer: Snapshot | None = None
+        """The file that the source offers. The download of an earlier repair may still be running."""
         self._former: tuple[Snapshot, ...] = ()
         """The checkpoints of earlier programs that this repair keeps."""
         self._may_stop = self.was_undone = False
@@ -89,7 +91,7 @@ class Repair:
         kept_index: the state is not in doubt up to this entry, so the snapshots up to it stay in use.
         """
         self.source, self._may_stop, self._kept_index = source, may_stop, kept_index
-        self._refusal = refusal
+        self._refusal, self._offer = refusal, None
         self._former = () if was_served else self._checkpoints.former
         is_required = (was_served or may_be_right) and self._local.state.unrestored is None
         self._applier.at(0, partial(self._save_copy, is_required=is_required))
@@ -125,6 +127,7 @@ class Repair:
         raft = self._context.raft
         reached_index = min(raft.commit_index, raft.log.durable_index)
         if peer == self.source and 0 < self.wanted_index <= checkpoint.last_included_index <= reached_index:
+            self._offer = checkpoint
             if checkpoint not in self.offers:
                 self.offers.append(checkpoint)
             self._context.engine.snapshots.fetch(peer, checkpoint)
@@ -136,7 +139,7 @@ class Repair:
     def downloaded(self, checkpoint: Snapshot) -> None:
         """The file is verified and durable."""
         context, index = self._context, checkpoint.last_included_index
-        if self.source is None or not self.wanted_index:
+        if self.source is None or not self.wanted_index or checkpoint != self._offer:
             return
         if index < context.snapshot_index:  # The leader has sent a snapshot in the meantime.
             self.wanted_index = context.snapshot_index

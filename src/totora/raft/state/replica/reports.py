@@ -44,7 +44,7 @@ class Reports:
         self._received: dict[NodeId, StateReport] = {}
         self._wanted: dict[NodeId, LogIndex] = {}
         self._offers: dict[NodeId, Snapshot | None] = {}
-        """The checkpoint for each member that wants one. None: it could not be taken."""
+        """The checkpoint for each member that wants one. None: it could not be taken or read."""
         self.views: dict[LogIndex, StateView] = {}
         self.disputed_index: LogIndex = 0
         self.polled: dict[NodeId, StateReport] = {}
@@ -157,6 +157,6 @@ class Reports:
     def _send_to(self, peer: NodeId, report: StateReport) -> None:
         if peer in self._offers and report.can_supply:
             offer = self._offers[peer]
-            checkpoint = offer and self._checkpoints.pin(offer)
-            report = msgspec.structs.replace(report, checkpoint=checkpoint, can_supply=offer is not None)
+            offer = self._offers[peer] = offer and self._checkpoints.renew(offer)
+            report = msgspec.structs.replace(report, checkpoint=offer, can_supply=offer is not None)
         self._send(peer, report)

@@ -21,6 +21,7 @@ from ...core.batch import Batch
 from ...core.messages import RequestChunk
 from ...core.rules import Rule
 from ...core.summary import LogSummary, Snapshot
+from ...storage.segment import is_shortage
 from ...storage.snapshots import Incoming
 from ..apply.progress import ignore
 from .node_context import NodeContext
@@ -155,10 +156,15 @@ class Snapshots:
             refusal = SnapshotFailed(str(replica.auditor.difference))
             replica.context.clock.call_soon(partial(done, None, refusal))
         elif replica is not None and replica.checkpoints.is_pinned(snapshot):
-            read = partial(
-                replica.checkpoints.files.read, replica.checkpoints.pin(snapshot), offset, size_bytes
-            )
-            self._worker.submit(read, done)
+            checkpoints = replica.checkpoints
+
+            def has_read_checkpoint(data: bytes | None, error: BaseException | None) -> None:
+                if isinstance(error, StorageError) and not is_shortage(error):
+                    checkpoints.unpin(snapshot)
+                done(data, error)
+
+            read = partial(checkpoints.files.read, checkpoints.pin(snapshot), offset, size_bytes)
+            self._worker.submit(read, has_read_checkpoint)
         else:
             self._worker.submit(lambda: self._files.read(snapshot, offset, size_bytes), has_read)
 
