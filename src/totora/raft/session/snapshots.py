@@ -306,9 +306,10 @@ class SnapshotTransfers:
             self._fetching.end()
             self._fetched(snapshot, summary)
 
-    def finish(self) -> None:
-        """The file from `SnapshotHandler.keep_snapshot` is verified and durable, but replaces no part of the log."""
-        self._fetching.end()
+    def end(self, snapshot: Snapshot) -> None:
+        """End the download of this file, complete or not, without installing it. That of another file continues."""
+        if snapshot == self._fetching.snapshot:
+            self._fetching.end()
 
     def _advance(self) -> None:
         fetching = self._fetching

@@ -346,12 +346,39 @@ def with_a_slow_download(service):
     return resume
 
 
+def occupy_the_source(service):
+    """Node 2 begins an endless repair, so it reports that it supplies no state."""
+    probe.replica(service.host(2).running).context.engine.snapshots.fetch = lambda *_: None
+    service.spawn(lambda node: node.repair(3), at=2)
+    return service
+
+
+def test_restart_after_a_failed_repair_keeps_the_own_state():
+    with Service() as service:
+        resume = with_a_slow_download(service)
+        occupy_the_source(service).expect(lambda: service.events("repair_failed"), "the repair ends")
+        resume()
+        service.advance(0.5).kill(1).deploy(release(), 1)
+        assert service.objects[1].seats == [1]
+        assert not service.files(1, ".snapshot")
+
+
+def test_repair_needs_no_source_once_its_file_has_arrived(monkeypatch):
+    downloads, downloaded = [], Repair.downloaded
+    monkeypatch.setattr(Repair, "downloaded", lambda *arguments: downloads.append(arguments))
+    with Service() as service:
+        with_a_slow_download(service)()
+        service.expect(lambda: downloads, "the file has its name")
+        service.kill(2).advance(3).host(1).gate.enter(partial(downloaded, *downloads[0]))
+        assert not service.events("repair_failed")
+        service.expect(lambda: service.events("repaired"), "the repair ends")
+        assert service.objects[1].seats == [1, 2]
+
+
 def test_repair_ignores_the_download_of_an_earlier_one():
     with Service() as service:
         resume = with_a_slow_download(service)
-        probe.replica(service.host(2).running).context.engine.snapshots.fetch = lambda *_: None
-        service.spawn(lambda node: node.repair(3), at=2)
-        service.expect(lambda: service.events("repair_failed"), "node 2 supplies no state during its repair")
+        occupy_the_source(service).expect(lambda: service.events("repair_failed"), "the repair ends")
         repair = service.spawn(lambda node: node.repair(3), at=1)
         service.advance(1)
         resume()

@@ -11,6 +11,7 @@ from functools import partial
 
 import pytest
 
+from tests.machinery import probe
 from tests.machinery.levels import by_level
 from tests.raft.state.stored.ledgers import FullLedger, Ledger, SavedLedger
 from totora import (
@@ -22,6 +23,7 @@ from totora import (
     NotYet,
     OutcomeUnknown,
     QueryFailed,
+    RepairFailed,
     Settings,
     SnapshotFailed,
     SqliteMachine,
@@ -746,6 +748,26 @@ def test_quarantine_of_a_machine_without_snapshots_ends_with_its_data():
         assert await (await host.start()).query(None) == ["a", "b", "c"]
         assert not (await restart(host)).has_diverged
         assert "without the data of its machine" in why
+
+
+def test_start_does_not_complete_a_failed_repair():
+    @play(SavedLedger, size=3)
+    async def _(world, client):
+        await add(client, "ab")
+        source, host, held = await damage_follower(world), world.leader(), []
+        transfers = probe.engine(source.running).snapshots
+        transfers.asked = lambda *request: held.append(request)
+        repair = host.running.repair(source.id)
+        await world.until(lambda: held)
+        transfers.fetch = lambda *_: None
+        source.running.repair(min(world.hosts.keys() - {host.id, source.id}))
+        with pytest.raises(RepairFailed, match="cannot supply"):
+            await repair
+        del transfers.asked
+        for request in held:
+            source.gate.enter(partial(transfers.asked, *request))
+        await world.sleep(0.5)
+        assert await (await restart(host)).query(None) == ["a", "b"]
 
 
 def test_start_completes_an_interrupted_repair_once():

@@ -1,11 +1,12 @@
 """`Repair`: replaces the state of this node with that of another member. The log stays as it is.
 
 save a copy of the own state -> ask the member for a checkpoint -> download it -> restore it, or else the copy
+
+A download belongs to one repair, and ends with it. Otherwise a start would use the file of a repair that has failed.
 """
 
 from __future__ import annotations
 
-from collections import deque
 from collections.abc import Callable
 from functools import partial
 from typing import Final
@@ -26,8 +27,6 @@ from .saver import SaveJob
 COPIES_MAX: Final = 3
 """The number of replaced states that are kept."""
 
-OFFERS_MAX: Final = 16
-
 
 def restore_difference(local: LocalMachine) -> str | None:
     """A sentence about values that the last restore has changed. None: there are none."""
@@ -42,8 +41,8 @@ class Repair:
 
     done: called at the end of each one.
     source: the member that supplies the state; None: there is no repair.
-    wanted_index: its checkpoint must include this entry; 0: none is wanted at the moment.
-    offers: the files whose downloads belong to a repair.
+    wanted_index: its checkpoint must include this entry; 0: nothing is needed from it at the moment.
+    download: the file that this repair is fetching or verifying.
     was_undone: the last checkpoint could not be restored, so the node has returned to its own state.
     """
 
@@ -61,15 +60,13 @@ class Repair:
         self._done = done
         self._copies = CheckpointFiles(checkpoints.files.disk, "replaced")
         self._copy: Snapshot | None = None
-        self._offer: Snapshot | None = None
-        """The file that the source offers. The download of an earlier repair may still be running."""
         self._former: tuple[Snapshot, ...] = ()
         """The checkpoints of earlier programs that this repair keeps."""
         self._may_stop = self.was_undone = False
         self._refusal: ConfigurationError | None = None
         self.source: NodeId | None = None
         self.wanted_index: LogIndex = 0
-        self.offers = deque[Snapshot](maxlen=OFFERS_MAX)
+        self.download: Snapshot | None = None
 
     def start(
         self,
@@ -91,7 +88,7 @@ class Repair:
         kept_index: the state is not in doubt up to this entry, so the snapshots up to it stay in use.
         """
         self.source, self._may_stop, self._kept_index = source, may_stop, kept_index
-        self._refusal, self._offer = refusal, None
+        self._refusal = refusal
         self._former = () if was_served else self._checkpoints.former
         is_required = (was_served or may_be_right) and self._local.state.unrestored is None
         self._applier.at(0, partial(self._save_copy, is_required=is_required))
@@ -120,17 +117,27 @@ class Repair:
 
     def give_up(self, why: str) -> None:
         self.source, self.wanted_index = None, 0
+        self._end_download()
         self._done(RepairFailed(why))
+
+    def _end_download(self) -> None:
+        if self.download is not None:
+            self._context.engine.snapshots.end(self.download)
+            self.download = None
 
     def offered(self, peer: NodeId, checkpoint: Snapshot) -> None:
         """Download this file, or continue to, once the log of this node has reached it."""
         raft = self._context.raft
         reached_index = min(raft.commit_index, raft.log.durable_index)
         if peer == self.source and 0 < self.wanted_index <= checkpoint.last_included_index <= reached_index:
-            self._offer = checkpoint
-            if checkpoint not in self.offers:
-                self.offers.append(checkpoint)
+            if checkpoint != self.download:
+                self._end_download()
+                self.download = checkpoint
             self._context.engine.snapshots.fetch(peer, checkpoint)
+
+    def arrived(self) -> None:
+        """The whole file is here, and is about to get its name. So the loss of the source no longer ends the repair."""
+        self.wanted_index = 0
 
     def record_download(self, checkpoint: Snapshot) -> None:
         """Runs on the keeper before the file gets its name, because a start would use it from then on."""
@@ -139,14 +146,14 @@ class Repair:
     def downloaded(self, checkpoint: Snapshot) -> None:
         """The file is verified and durable."""
         context, index = self._context, checkpoint.last_included_index
-        if self.source is None or not self.wanted_index or checkpoint != self._offer:
-            return
+        assert self.source is not None, "a download ends with its repair"
+        self._end_download()
         if index < context.snapshot_index:  # The leader has sent a snapshot in the meantime.
             self.wanted_index = context.snapshot_index
             return
         copy = self._copy
         path = "no file" if copy is None else f"{self._copies.disk.path}/{self._copies.name_of(copy)}"
-        status, self.wanted_index = RepairStatus(source=self.source, index=index, copy=path), 0
+        status = RepairStatus(source=self.source, index=index, copy=path)
         fallback = None if self._may_stop or index_of(copy) < context.snapshot_index else copy
         former_index = self._progress.applied_index if fallback is None else index_of(fallback)
 

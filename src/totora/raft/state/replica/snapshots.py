@@ -219,7 +219,7 @@ class Snapshots:
 
     def keep_chunk(self, snapshot: Snapshot, offset: int, data: bytes) -> None:
         files = self._files
-        if self._replica is not None and snapshot in self._replica.auditor.repair.offers:
+        if self._replica is not None and snapshot == self._replica.auditor.repair.download:
             files = self._replica.checkpoints.files
 
         def keep() -> None:
@@ -240,7 +240,9 @@ class Snapshots:
 
     def keep_snapshot(self, snapshot: Snapshot) -> None:
         repair = None if self._replica is None else self._replica.auditor.repair
-        if repair is not None and snapshot not in repair.offers:
+        if repair is not None and snapshot == repair.download:
+            repair.arrived()
+        else:
             repair = None
 
         def keep() -> LogSummary:
@@ -254,7 +256,6 @@ class Snapshots:
             if error is not None:
                 self._corrupt(snapshot, error)
             elif repair is not None:
-                self._engine.snapshots.finish()
                 self._guard(repair.downloaded, snapshot)
             else:
                 self._guard(self._engine.snapshots.snapshot_kept, snapshot, summary)
@@ -267,7 +268,7 @@ class Snapshots:
             return
         self._log("warning", "snapshot_not_kept", index=snapshot.last_included_index, cause=str(error))
         self._guard(self._engine.snapshots.snapshot_kept, snapshot, None)
-        if self._replica is not None and snapshot in self._replica.auditor.repair.offers:
+        if self._replica is not None and snapshot == self._replica.auditor.repair.download:
             self._guard(self._replica.auditor.repair.give_up, str(error))
 
     # -- into the machine
