@@ -37,6 +37,7 @@ class Bug:
     tests: the names of tests that must fail, each of them. Whether they do must not depend on real time.
     unlikely: why random runs rarely find the bug.
     workload: what the clients do in the random runs. Default: the seed chooses.
+    faults: the kinds of faults in these runs, if the bug needs them more often than they happen among all kinds.
     """
 
     name: str
@@ -47,6 +48,7 @@ class Bug:
     tests: Sequence[str] = ()
     unlikely: str = ""
     workload: WorkloadName | None = None
+    faults: Sequence[str] = ()
 
     @contextmanager
     def insert(self) -> Generator[None]:

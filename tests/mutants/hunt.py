@@ -11,6 +11,7 @@ from typing import Final
 
 from tests.mutants import BUGS
 from tests.mutants.bug import InvalidPatch
+from totora.sim.faults import FAULTS
 from totora.sim.simulation import Plan, simulate
 
 __all__ = ["SEEDS_MAX", "Catch", "hunt", "plan_of", "runs_allowed"]
@@ -52,7 +53,9 @@ def runs_allowed(name: str) -> int:
 
 def plan_of(name: str, seed: int) -> Plan:
     """Unless the bug names a workload, clients append to the log with even seeds, and use keys and values with odd ones."""
-    return Plan(seed=seed, workload=BUGS[name].workload or ("kv" if seed % 2 else "log"))
+    bug = BUGS[name]
+    workload = bug.workload or ("kv" if seed % 2 else "log")
+    return Plan(seed=seed, workload=workload, faults=tuple(bug.faults or FAULTS))
 
 
 def hunt(name: str, seeds: Iterable[int] = range(SEEDS_MAX)) -> Catch:

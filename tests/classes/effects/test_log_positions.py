@@ -71,6 +71,7 @@ def test_new_leader_applies_its_log_before_it_executes_a_command():
     async def scenario(cluster):
         successor = cluster.hosts[cluster.follower]
         applier = probe.applier(successor.running)
+        await cluster.ledger(successor.id).pay(100)  # So it has the catalog, and lacks only the next command.
         applier.pause()
         await cluster.ledger(cluster.leader).pay(1)
         await cluster.hosts[cluster.leader].running.transfer(successor.id)
@@ -78,7 +79,7 @@ def test_new_leader_applies_its_log_before_it_executes_a_command():
         await cluster.world.sleep(0.5)
         applier.resume()
         await paid
-        assert await (await cluster.settled())[0].reached(0) == 11
+        assert await (await cluster.settled())[0].reached(0) == 111
 
     Ledgers().run(scenario)
 

@@ -141,7 +141,11 @@ BUGS: Final = (
                 "batches",
             )
         ],
-        violates=["all machines are in the state that the log leads to", "the history is not linearizable"],
+        violates=[
+            "all machines are in the state that the log leads to",
+            "the history is not linearizable",
+            "Equal Replicas",
+        ],
         tests=["test_restart_applies_committed_commands_once"],
         unlikely="It needs a rare sequence of faults.",
     ),

@@ -173,6 +173,8 @@ BUGS: Final = (
         violates=["a stale mismatch names N, N was there"],
         tests=["test_mismatch_with_a_committed_entry_still_waits_for_leadership"],
         unlikely="It needs a rare sequence of faults.",
+        workload="log",
+        faults=["depose", "pause", "hold"],
     ),
     Bug(
         "mismatch_told_before_it_is_certain",

@@ -85,9 +85,8 @@ BUGS: Final = (
             ),
             (Snapshots._begin, "self._machine.progress.applied_index != at.index", "False"),
         ],
-        violates=["the history is not linearizable"],
+        violates=["Restored State", "each entry is applied once, in the order of the log"],
         tests=["test_no_command_is_repeated_after_a_snapshot"],
-        unlikely="It needs a rare sequence of faults.",
     ),
     Bug(
         "snapshot_of_a_state_that_goes_on",
@@ -203,6 +202,7 @@ BUGS: Final = (
         violates=["Unavailable: unavailable"],
         tests=["test_damaged_snapshot_is_replaced"],
         unlikely="It needs a rare sequence of faults.",
+        faults=["bad-snapshot"],
     ),
     Bug(
         "batch_continued_during_a_snapshot",

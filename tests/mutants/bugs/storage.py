@@ -116,9 +116,8 @@ BUGS: Final = (
         "Truncated entries do not return after a restart.",
         "paper 5.3",
         [(WriteAheadLog._truncate_after, "self._put(RecordType.TRUNCATION, encode_index(index))", "pass")],
-        violates=["Restart"],
+        violates=["Restart", "Footer", "Log Matching"],
         tests=["test_truncation_within_the_newest_segment_is_a_record"],
-        unlikely="It needs a rare sequence of faults.",
     ),
     Bug(
         "vote_lost_in_a_new_segment",
@@ -200,6 +199,7 @@ BUGS: Final = (
         violates=["Restart"],
         tests=["test_midlog_corruption"],
         unlikely="It needs a rare sequence of faults.",
+        faults=["flip", "kill"],
     ),
     Bug(
         "damaged_segment_read_as_far_as_it_goes",
@@ -214,9 +214,13 @@ BUGS: Final = (
         "The checksum of each batch is verified.",
         "Protocol-Aware Recovery, FAST '18",
         [(Batch.parse, "if zlib.crc32(memoryview(data)[4:]) != checksum:", "if False:")],
-        violates=["not within N virtual seconds"],
+        violates=[
+            "not within N virtual seconds",
+            "a read of IndexRange(start_index=N, end_index=N) returned something else than the log holds",
+        ],
         tests=["test_flipped_batch_fails_a_checksum"],
         unlikely="It needs a rare sequence of faults.",
+        faults=["flip", "kill"],
     ),
     Bug(
         "checksum_of_a_record_not_checked",
@@ -229,9 +233,10 @@ BUGS: Final = (
                 "if False:",
             )
         ],
-        violates=["Restart"],
+        violates=["Restart", "Log Summary"],
         tests=["test_flipped_record_is_rejected"],
         unlikely="It needs a rare sequence of faults.",
+        faults=["flip", "kill"],
     ),
     Bug(
         "record_of_an_earlier_use_of_the_file",
@@ -264,6 +269,7 @@ BUGS: Final = (
         violates=["Election Safety"],
         tests=["test_wiped_node_returns"],
         unlikely="It needs a rare sequence of faults.",
+        faults=["wipe", "isolate", "partition"],
     ),
     Bug(
         "commit_index_stored_too_early",

@@ -50,6 +50,7 @@ BUGS: Final = (
         ["test_clocks_that_are_ahead_in_turn_are_no_majority"],
         "The remaining majority must execute a command while the second clock is ahead.",
         "timers",
+        faults=["wrong-in-turn"],
     ),
     Bug(
         "clock_reading_dated_by_its_arrival",
@@ -67,6 +68,7 @@ BUGS: Final = (
         ["test_pause_does_not_set_the_time_back"],
         "Reports of a majority must wait for a node that leads soon afterwards, and each restart renews them.",
         "timers",
+        faults=["comeback"],
     ),
     _bug(
         "timers_wait_until_idle",
@@ -139,7 +141,7 @@ BUGS: Final = (
         "timer_waits_for_a_write",
         "A timer runs even if there are no other commands.",
         (TimerRunner.check, "self._wait(max(WAIT_MIN_NS, min(due_ns - now_ns, WAIT_MAX_NS)))", "pass"),
-        ["each timer runs"],
+        ["each timer runs", "timers run while commands do"],
         "test_timer_runs_at_its_time",
     ),
     _bug(

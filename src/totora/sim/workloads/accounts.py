@@ -130,6 +130,7 @@ class Bank(Transactional):
                 case "cancel":
                     Context(self).cancel(order.cancels)
                 case "raise":
+                    list(self.accounts)  # A loop merges the changed keys into the rows, which must be a copy.
                     raise ValueError(order.number)
                 case "spoil":
                     self.accounts[name] = Account(cast(int, name))
