@@ -164,15 +164,17 @@ def test_recursive_type_has_few_checksums():
     assert len(checksums(root=(Folder | None, folder))) <= 10
 
 
-def digest(result):
-    alone = encode_with_digests([result], is_canonical=True)[1]
-    assert encode_with_digests([result, object()], is_canonical=True)[1][:1] == alone
+def digest(result, is_keyed):
+    alone = encode_with_digests([result], is_canonical=True, is_keyed=is_keyed)[1]
+    assert encode_with_digests([result, object()], is_canonical=True, is_keyed=is_keyed)[1][:1] == alone
     return alone
 
 
 @pytest.mark.parametrize("container", sorted(CONTAINERS.keys() - {"buckets"}))
-def test_digests_of_results(container):
+@pytest.mark.parametrize("is_keyed", [False, True])
+def test_digests_of_results(container, is_keyed):
     put, _ = CONTAINERS[container]
     for hint, one, other in [*EQUAL, (float, 203, 203.0)]:
-        assert digest(put(hint, one)[1]) == digest(put(hint, other)[1]), one
-    assert len({digest(put(int, number)[1]) for number in range(10)}) == 10
+        assert digest(put(hint, one)[1], is_keyed) == digest(put(hint, other)[1], is_keyed), one
+    # A keyed checksum is a hash of one byte, so two of ten may be equal.
+    assert len({digest(put(int, number)[1], is_keyed) for number in range(10)}) >= (9 if is_keyed else 10)

@@ -103,20 +103,25 @@ class Keys(Replicated):
         if is_key_first:
             self._add_key(key, fingerprint, moment.age_ns)
         try:
-            kept, encoded = self._encoded(outcome, call, escapes=False)
+            kept, encoded = self._encoded(outcome, call, moment.batch.rules, escapes=False)
         except Exception as error:
             if not is_key_first or is_local(error, moment.batch.rules, outer):
                 raise
             group_of(self).depend_on(Rule.KEY_BEFORE_OUTCOME)
-            kept, encoded = self._encoded(outcome, call, escapes=True)
+            kept, encoded = self._encoded(outcome, call, moment.batch.rules, escapes=True)
         if not is_key_first:
             self._add_key(key, fingerprint, moment.age_ns)
         self._add_outcome(key, encoded)
         return kept
 
-    def _encoded(self, outcome: object, call: bytes, *, escapes: bool) -> tuple[KeptOutcome, bytes]:
+    def _encoded(
+        self, outcome: object, call: bytes, rules: int, *, escapes: bool
+    ) -> tuple[KeptOutcome, bytes]:
         """The outcome for the caller, and for `outcomes`. Without `escapes`, this fails where release 0.3.0 does."""
-        results, digests = encode_with_digests([outcome], is_canonical=True, escapes=escapes)
+        is_keyed = rules >= Rule.KEYED_RESULTS
+        results, digests = encode_with_digests(
+            [outcome], is_canonical=True, is_keyed=is_keyed, escapes=escapes
+        )
         return KeptOutcome(results, digests[0]), self._with_type(results, name_of_call(call))
 
     def _with_type(self, results: Results, command: str) -> bytes:

@@ -26,7 +26,7 @@ from ...raft.machine.checksums import (
     STRICT,
 )
 from ...raft.schema.wide_values import encode_each
-from ...raft.wire.results import canonical_number
+from ...raft.wire.keyed import canonical_number
 from .hashed_keys import as_decoded, encoded_keys, key_fields
 from .layout import Access, Branch, Layout, Variant, positions_by_class
 

@@ -10,7 +10,7 @@ import msgspec
 
 from ...raft.schema.field_types import as_text
 from ...raft.schema.wide_values import encode_each
-from ...raft.wire.results import canonical_number
+from ...raft.wire.keyed import canonical_number
 from .layout import Access, Branch, Layout, Variant, positions_by_class
 from .unset_fields import class_defaults, decoded_default
 

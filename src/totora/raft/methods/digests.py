@@ -19,7 +19,7 @@ from ..schema.models import UNSET_KEY, encode, encode_member
 from ..schema.schema import Schema
 from ..schema.translation import ToStored
 from ..schema.type_info import SetField, set_any_field
-from ..wire.results import canonical_number
+from ..wire.keyed import canonical_number
 
 FINGERPRINT_BYTES: Final = 16
 

@@ -6,7 +6,6 @@ exception, and `DecodeFailed` if the entry was not a valid command.
 
 from __future__ import annotations
 
-import math
 import struct
 import zlib
 from collections.abc import Callable, Sequence
@@ -29,6 +28,7 @@ from ...types import LogIndex
 from ..schema.models import UNSET_KEY, encode
 from .exceptions import OWN_PROGRAM, Raised, decode_exception, encode_exception
 from .frames import FRAME_BYTES_MAX
+from .keyed import canonical_number, keyed_form
 from .texts import escaped
 
 
@@ -128,6 +128,7 @@ def encode_with_digests(
     *,
     has_arguments: bool = False,
     is_canonical: bool = False,
+    is_keyed: bool = False,
     escapes: bool = True,
 ) -> tuple[Results, bytes]:
     """Encode outcomes, and compute a digest of one byte for each. Replicas with the same outcome compute the same digest.
@@ -135,6 +136,7 @@ def encode_with_digests(
     has_arguments: the digest of an error includes its arguments, as in the first release. Otherwise it depends only on the type,
         because the texts of Python's errors differ between versions.
     is_canonical: the digest does not depend on the order of items or the module of an error, and 1.0 counts as 1.
+    is_keyed: like `is_canonical`, but each value is tied to its key or field.
     escapes: False: errors keep their lone surrogates, with which this function or the encoding of its result fails.
     """
     kinds = set(map(type, outcomes))
@@ -144,7 +146,7 @@ def encode_with_digests(
             return Results(len(numbers), _ENCODE(numbers)), bytes([number % _PRIME for number in numbers])
         except OverflowError:
             pass  # The general case below names the result that is too large.
-    digest = _canonical_digest if is_canonical else _digest
+    digest = _keyed_digest if is_keyed else _canonical_digest if is_canonical else _digest
     if kinds == {type(None)}:  # Commands that return nothing.
         count, nil = len(outcomes), _ENCODE(None)
         return Results(count, listed([nil] * count)), bytes([digest(None, nil)]) * count
@@ -170,7 +172,7 @@ def _one_by_one(
             try:
                 value = encode(outcome)
             except Exception as reason:  # The encoder may raise anything for an object of the user.
-                if isinstance(reason, MemoryError) and digest is _canonical_digest:
+                if isinstance(reason, MemoryError) and digest is not _digest:
                     raise  # The other replicas have a result.
                 # Replicas compare the kind of this error, but never its text.
                 text = f"the command or query succeeded, but its result cannot be sent: {reason}"
@@ -184,7 +186,7 @@ def _one_by_one(
         values.append(_ENCODE(None))
         arguments = error.arguments if has_arguments else None
         # The name of a module depends on how the program was started: it may be `__main__`.
-        kind = error.kind.rpartition(":")[2] if digest is _canonical_digest else error.kind
+        kind = error.kind if digest is _digest else error.kind.rpartition(":")[2]
         digests.append(zlib.crc32(kind.encode() + (arguments or b"")) & 0xFF)
     return Results(len(values), listed(values), tuple(raised)), bytes(digests)
 
@@ -209,7 +211,20 @@ def _type_name(outcome: object) -> str:
     return type(outcome).__name__
 
 
+def _keyed_digest(outcome: object, value: bytes) -> int:
+    if type(outcome) in _TEXTS:
+        return zlib.crc32(value) & 0xFF
+    if type(outcome) is KeptOutcome:
+        return outcome.digest
+    try:
+        form = outcome if type(outcome) is int else keyed_form(outcome)
+    except (TypeError, ValueError, RecursionError):
+        return _canonical_digest(outcome, value)
+    return form % _PRIME if type(form) is int else zlib.crc32(_ENCODE(form)) & 0xFF
+
+
 def _canonical_digest(outcome: object, value: bytes) -> int:
+    """Before `Rule.KEYED_RESULTS`. It does not change if values or bytes change their places."""
     if type(outcome) in _TEXTS:
         return zlib.crc32(value) & 0xFF
     if type(outcome) is KeptOutcome:
@@ -233,13 +248,6 @@ def _canonical(value: Any) -> Any:
     if type(value) is dict:
         return {_canonical(key): _canonical(inner) for key, inner in value.items() if key != UNSET_KEY}
     return tuple(map(_canonical, value)) if type(value) in (list, tuple) else value
-
-
-def canonical_number(value: float) -> float | str:
-    """The form of a float in checksums: equal numbers have equal encodings."""
-    if math.isnan(value):
-        return "nan"  # Its sign depends on the processor.
-    return int(value) if value.is_integer() and abs(value) < 1 << 63 else value
 
 
 def listed(values: Sequence[bytes | msgspec.Raw]) -> bytes:

@@ -181,7 +181,10 @@ class ExecutedBatches:
 def encode_outcomes(outcomes: Sequence[object], rules: int) -> tuple[Results, bytes]:
     """The results of a batch and their digests, as these rules define them."""
     return encode_with_digests(
-        outcomes, has_arguments=rules < Rule.COMPARE_ERROR_TYPES, is_canonical=rules >= Rule.MARKS
+        outcomes,
+        has_arguments=rules < Rule.COMPARE_ERROR_TYPES,
+        is_canonical=rules >= Rule.MARKS,
+        is_keyed=rules >= Rule.KEYED_RESULTS,
     )
 
 

@@ -1,0 +1,99 @@
+"""`keyed_form`: reduces a result to a form in which each value is tied to its key or field (`Rule.KEYED_RESULTS`).
+
+Each collection becomes the sum of the checksums of its items, so their order does not count. That includes lists and plain
+tuples, because a correct program may return `list(a_set)`. The sum is hashed again as an item of the outer collection, so values
+cannot move between the rows of a list either.
+
+This is a format: replicas with other releases must get the same form, so a change needs a new rule.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+import math
+from collections.abc import Iterable
+from functools import lru_cache
+from itertools import repeat
+from typing import Any, Final, NamedTuple
+from zlib import crc32
+
+import msgspec
+
+from ..schema.models import UNSET_KEY, encode, field_values, is_model
+
+_ENCODE: Final = msgspec.msgpack.Encoder().encode
+_DECODE: Final = msgspec.msgpack.Decoder().decode
+
+_EXACT: Final = frozenset((int, str, bytes, bool, type(None)))
+"""Equal values of these types have equal encodings."""
+_UNORDERED: Final = frozenset((list, tuple, set, frozenset))
+
+
+class _Layout(NamedTuple):
+    """The fields of a class of records.
+
+    keys: their encoded names, or their positions. attributes: their names in Python. tag: the pair that names the class, if any.
+    """
+
+    keys: tuple[str | int, ...]
+    attributes: tuple[str, ...]
+    tag: tuple[tuple[object, object], ...] = ()
+
+
+def keyed_form(value: Any) -> object:
+    """A scalar for a scalar, and a short tuple for a collection or a record. The value must be one that can be encoded.
+
+    Raises TypeError or ValueError if a part is known only by its encoding, and that cannot be decoded.
+    """
+    kind: Any = type(value)
+    pairs: Iterable[tuple[Any, Any]]
+    total = 0
+    if kind in _UNORDERED:
+        for item in value:
+            total += crc32(_ENCODE(item if type(item) in _EXACT else keyed_form(item)))
+        return "items", total
+    if kind is float:
+        return canonical_number(value)
+    if issubclass(kind, dict):
+        pairs = dict[Any, Any].items(value)
+    elif (layout := _layout_of(kind)) is not None:
+        values = map(getattr, repeat(value), layout.attributes, repeat(msgspec.UNSET))
+        pairs = *layout.tag, *zip(layout.keys, values, strict=True)
+    elif kind is not msgspec.Raw and is_model(kind):
+        pairs = field_values(value).items()
+    else:  # For example an enum, a time, or a value that is encoded already.
+        data = _DECODE(encode(value))
+        return keyed_form(data) if type(data) in (dict, list, float) else data
+    for key, item in pairs:
+        # Equal models may differ in `model_fields_set`.
+        if item is not msgspec.UNSET and key != UNSET_KEY:
+            key_form = key if type(key) in _EXACT else keyed_form(key)
+            total += crc32(_ENCODE((key_form, item if type(item) in _EXACT else keyed_form(item))))
+    return "pairs", total
+
+
+@lru_cache(maxsize=1_024)
+def _layout_of(kind: Any) -> _Layout | None:
+    """None: the class is not a record, or only its encoding shows which fields it has.
+
+    Records are read directly, because the encoding of some is a list, in which the order would not count.
+    """
+    if issubclass(kind, msgspec.Struct):
+        config, names = kind.__struct_config__, kind.__struct_fields__
+        tag = () if config.tag is None else ((config.tag_field, config.tag),)
+        if config.array_like:
+            return _Layout(tuple(range(len(names))), names, tag)
+        return None if config.omit_defaults else _Layout(kind.__struct_encode_fields__, names, tag)
+    if issubclass(kind, tuple) and (names := getattr(kind, "_fields", None)) is not None:
+        return _Layout(tuple(range(len(names))), names)
+    if dataclasses.is_dataclass(kind):
+        names = tuple(field.name for field in dataclasses.fields(kind))
+        return _Layout(names, names)
+    return None
+
+
+def canonical_number(value: float) -> float | str:
+    """The form of a float in checksums: equal numbers have equal encodings."""
+    if math.isnan(value):
+        return "nan"  # Its sign depends on the processor.
+    return int(value) if value.is_integer() and abs(value) < 1 << 63 else value

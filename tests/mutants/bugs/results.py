@@ -1,0 +1,29 @@
+"""Bugs in what the checksums of results and snapshots are taken to show."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from tests.mutants.bug import Bug
+from totora.raft.state.apply.batches import encode_outcomes
+
+__all__ = ["BUGS"]
+
+BUGS: Final = (
+    Bug(
+        "values_not_tied_to_their_keys",
+        "The checksum of a result ties each value to its key or field.",
+        "totora 0.8.0",
+        [(encode_outcomes, "rules >= Rule.KEYED_RESULTS", "False")],
+        tests=["test_exchanged_values_change_the_checksum"],
+        unlikely="No workload has an edit that only exchanges values.",
+    ),
+    Bug(
+        "old_results_get_keyed_checksums",
+        "The result of an old entry keeps the checksum that the log has for it.",
+        "docs/design/rules.md",
+        [(encode_outcomes, "rules >= Rule.KEYED_RESULTS", "True")],
+        tests=["test_checksums_are_a_format"],
+        unlikely="All nodes of a run have the same release of totora.",
+    ),
+)
