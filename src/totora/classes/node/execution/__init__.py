@@ -3,21 +3,17 @@
 - `answers`: lets the leader answer a client as soon as its calls are committed, and apply them afterwards.
 - `appender`: appends effects with their calls.
 - `bypass`: decides which proposals are appended at once, without waiting for the commands before them.
-- `deadlines`: decides whether a call that has waited at the leader can still be answered in time.
 - `executor`: takes the proposals of a leader through their execution into the log.
 - `job`: the commands that are executed at a time.
 - `migration`: the leader alone runs the migrations of an upgrade, and appends their effects with the new version.
-- `order`: chooses the proposals that the leader executes next.
 - `range_writer`: decides when the leader appends what belongs to no call.
 - `runner`: runs the jobs of a leader, most of them in a thread, and abandons a job at the time limit.
 - `short_commands`: the commands that the leader executes on its event loop, which saves two changes of thread.
 - `stages`: the stages of the `Executor`, one class each.
-- `usage`: which clients and commands have had the leader's time lately, for the status.
-- `waiting`: counts the proposals that the leader has not appended yet, and keeps their retries.
 - `wakeups`: calls a function again, in the next iteration of the event loop or after some time.
-- `work`: a proposal that waits at the leader, with the effects of the calls that are executed so far.
 
-A call passes `Executor.add`, `CallOrder.take_group`, `Runner.run`, `Recorder.record` and `Appender.step`.
+A call passes `Executor.add`, `CallOrder.take_group`, `Runner.run`, `Recorder.record` and `Appender.step`. The
+queue is in `raft.state.supervision`, because SQLite methods use it too.
 
 At `command_timeout_s`, `Executor._timed_out` notes the failure and drops the leader's state. It neither kills the
 thread nor waits for it: the thread's next access to the state raises `CallInterrupted`. The calls that were not

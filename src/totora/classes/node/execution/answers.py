@@ -9,9 +9,9 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final
 
+from ....raft.state.supervision.work import Part
 from ....types import LogIndex, Term
 from ...effects.applying import known_outcomes
-from .work import Part
 
 EFFECTS_BYTES_MAX: Final = 16 << 10
 """Larger effects are not decoded twice. Their caller waits until they are applied."""

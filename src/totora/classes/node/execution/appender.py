@@ -15,10 +15,10 @@ from ....raft.core.proposals import can_continue
 from ....raft.core.roles import Leader
 from ....raft.session.engine import Engine
 from ....raft.session.groups import LENGTH_BYTES
+from ....raft.state.supervision.work import Part
 from ....types import LogIndex, Term
 from ...store.effects import RangeItem, encode_effects, is_last_piece, pieces_of
 from .answers import Answers
-from .work import Part
 
 PIECE_BYTES: Final = 256 << 10
 STEP_BYTES: Final = 1 << 20

@@ -14,11 +14,11 @@ from ....raft.core.rules import Rule
 from ....raft.core.version_numbers import library_of
 from ....raft.core.versions import needs_migration
 from ....raft.state.replica.context import Context
+from ....raft.state.supervision.work import Work
 from ...effects.recorder import Role, roles_of
 from ...program.program import Program
 from ...store.effects import is_renewal
 from .appender import Appender
-from .work import Work
 
 
 class Bypass:

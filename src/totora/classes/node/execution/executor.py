@@ -29,6 +29,10 @@ from ....raft.core.version_numbers import library_of
 from ....raft.node.peers import Peers
 from ....raft.state.observers import Observer
 from ....raft.state.replica.context import Context
+from ....raft.state.supervision.order import CONFIRMATION_NS, CallOrder
+from ....raft.state.supervision.usage import Usage
+from ....raft.state.supervision.waiting import Waiting
+from ....raft.state.supervision.work import Failure, Work
 from ....raft.wire.object_entries import GROUP_MAX
 from ....types import LogIndex, Term
 from ...effects.leader_state import LeaderState
@@ -38,14 +42,10 @@ from ...objects import Objects
 from ..replica.confirmation import Confirmation
 from .appender import Appender
 from .bypass import Bypass
-from .order import CONFIRMATION_NS, CallOrder
 from .range_writer import RangeWriter
 from .runner import Runner
 from .stages import RENEW_BYTES, CatchingUp, Executing, NoState, Origin, Ready, Stage
-from .usage import Usage
-from .waiting import Waiting
 from .wakeups import Wakeups
-from .work import Failure, Work
 
 REPORT_NS: Final = 250_000_000
 """At this interval, clients whose calls wait learn that the leader is executing. Otherwise they would leave their node."""

@@ -10,13 +10,13 @@ from ....errors import CommandInterrupted
 from ....ports import Clock
 from ....raft.machine.moment import Moment
 from ....raft.state.supervision.attempts import Attempts, Call, why_blocking
+from ....raft.state.supervision.deadlines import Deadlines
+from ....raft.state.supervision.work import Spent, Work
 from ...caller.execution import Execution
 from ...effects.leader_state import EFFECTS_BYTES_MAX
 from ...effects.recorder import Recorder, TimerSuspected
 from ...transactions.running import CurrentCall
 from ..user_code.passive import passive_error
-from .deadlines import Deadlines
-from .work import Spent, Work
 
 SLICE_NS: Final = 2_500_000
 """A job begins no call after this time. So the calls before it are appended, and the next ones get a new time."""

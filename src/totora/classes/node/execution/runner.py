@@ -13,17 +13,17 @@ from ....raft.core.roles import Leader
 from ....raft.machine.moment import Moment
 from ....raft.state.apply.progress import SLOW_NS
 from ....raft.state.replica.context import Context
+from ....raft.state.supervision.deadlines import Deadlines
 from ....raft.state.supervision.naming import Activity
+from ....raft.state.supervision.order import CallOrder
 from ....raft.state.supervision.supervisor import ABANDONED_MAX, SupervisedCall, Terms
+from ....raft.state.supervision.usage import Usage
+from ....raft.state.supervision.work import Failure, Spent
 from ...objects import Objects
 from ...transactions.running import CurrentCall
-from .deadlines import Deadlines
 from .job import Job
-from .order import CallOrder
 from .short_commands import ShortCommands
 from .stages import Executing
-from .usage import Usage
-from .work import Failure, Spent
 
 __totora_calls_user__ = True  # `place_in` looks for the user's line only inside the calls of this module.
 

@@ -14,10 +14,10 @@ from typing import ClassVar, Final, TypeAlias
 
 from msgspec import Struct
 
+from ....raft.state.supervision.work import Work
 from ....types import LogIndex
 from ...effects.recorder import Recorder
 from .appender import Basis
-from .work import Work
 
 RENEW_CALLS: Final = 16_384
 RENEW_BYTES: Final = 16 << 20

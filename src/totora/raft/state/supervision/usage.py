@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections import Counter
 from typing import Final
 
-from ....raft.links.interface import Client
-from ....raft.session.forwarded import ClientRef
 from ....types import NodeId, TimeUsed
-from ...declaring.timers import TIMERS
+from ...links.interface import Client
+from ...session.forwarded import ClientRef
+from ...wire.object_entries import TIMERS
 from .work import Spent, Work
 
 PERIOD_NS: Final = 30_000_000_000

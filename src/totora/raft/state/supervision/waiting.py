@@ -7,8 +7,8 @@ from collections.abc import Iterable
 from typing import Final
 
 from ....ports import Clock
-from ....raft.core.events import Proposed
-from ....raft.core.summary import HOLDER_MASK
+from ...core.events import Proposed
+from ...core.summary import HOLDER_MASK
 from .order import CallOrder
 from .work import Part, Work
 
@@ -32,12 +32,12 @@ ABSENT_NS: Final = 1_000_000_000
 
 
 class Waiting:
-    """A proposal is in the `CallOrder`, then in `Executing.group`, and then in `parts`. It counts until `forget`.
+    """A proposal is in the `CallOrder`, then in a group, and then in `parts`. It counts until `forget`.
 
     A retry is a proposal that its sender has sent again, with the same session and sequence number.
 
     calls: the number of calls in all proposals, without the retries.
-    parts: the finished calls that the `Appender` has got.
+    parts: the finished calls that are being appended.
     """
 
     def __init__(self, order: CallOrder, clock: Clock) -> None:

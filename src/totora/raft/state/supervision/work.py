@@ -7,11 +7,11 @@ from typing import Final, NamedTuple
 from msgspec import Struct
 from msgspec.structs import replace
 
-from ....raft.core.batch import join_payloads, split_payloads
-from ....raft.core.events import Proposed
-from ....raft.core.summary import HOLDER_MASK
-from ....raft.session.groups import LENGTH_BYTES
-from ....raft.wire.object_entries import name_of_call
+from ...core.batch import join_payloads, split_payloads
+from ...core.events import Proposed
+from ...core.summary import HOLDER_MASK
+from ...session.groups import LENGTH_BYTES
+from ...wire.object_entries import name_of_call
 
 
 class Failure(NamedTuple):

@@ -9,7 +9,7 @@ from typing import Final
 
 from msgspec import Struct
 
-from ....raft.core.events import Proposed
+from ...core.events import Proposed
 
 ANSWER_NS: Final = 250_000_000
 """The time that is kept for the commit and the answer, but at most half of the time that the call has waited."""

@@ -29,8 +29,8 @@ from heapq import heappop, heappush
 from itertools import count
 from typing import Final
 
-from ....raft.core.proposals import is_new
-from ....raft.core.state import State
+from ...core.proposals import is_new
+from ...core.state import State
 from .work import Work
 
 TURN_NS: Final = 10_000_000
