@@ -15,6 +15,7 @@ from support.waiting import HANG_S, eventually_in_thread, run
 from tests.machinery.nodes import QUICK
 from tests.raft.channels.pairs import blocked
 from tests.raft.entrances.states import has_methods
+from tests.raft.links.own.connections import NAMES, Servers
 from totora import Client, Node, RaftNode, Service, Settings, append_request, index_range
 from totora.sim import Cluster
 
@@ -94,8 +95,13 @@ def elected(statuses):
     return eventually_in_thread("there is a leader", lambda: agreed_leader(statuses(), (1, 2, 3))).id
 
 
-def real_settings(transport):
-    return replace(QUICK, transport=transport, request_timeout_s=HANG_S)
+def real_network(stack: ExitStack, transport):
+    """The addresses, the options of nodes and clients, and a dictionary for the nodes, by ID."""
+    settings = replace(QUICK, transport="udp" if transport == "udp" else "tcp", request_timeout_s=HANG_S)
+    if transport != "own":
+        return free_addresses(3), {"settings": settings}, {}
+    servers = stack.enter_context(Servers())
+    return NAMES, {"settings": settings, **servers.options}, servers.nodes
 
 
 def simulated(stack: ExitStack, hint, machine, transport, folder):
@@ -110,7 +116,7 @@ def simulated(stack: ExitStack, hint, machine, transport, folder):
     for role, id in roles(cluster.start().leader()):
         yield Entrance(f"node at the {role}", partial(call, awaited, id, None))
         yield Entrance(f"run at the {role}", partial(call, as_coroutine, id, None))
-        if transport == "tcp":  # Clients have no other transport.
+        if transport == "tcp":  # Clients do not use UDP.
             ports = partial(world.client_ports, world.fork())
             own = for_caller(machine)
             client = Client({id: world.addresses[id]}, entry_type=hint, machine=own, ports=ports)
@@ -122,18 +128,16 @@ def simulated(stack: ExitStack, hint, machine, transport, folder):
 
 
 def real(stack: ExitStack, hint, machine, transport, folder):
-    addresses = free_addresses(3)
-    options = {"entry_type": hint, "settings": real_settings(transport)}
+    addresses, options, nodes = real_network(stack, transport)
+    options["entry_type"] = hint
     machines = {id: machine and machine() for id in addresses}
-    nodes = {
-        id: stack.enter_context(
+    for id in addresses:
+        nodes[id] = stack.enter_context(
             Node(id, addresses, machine=machines[id], data_dir=folder / str(id), **options)
         )
-        for id in addresses
-    }
     for role, id in roles(elected(lambda: {each: node.wait(node.status) for each, node in nodes.items()})):
         apis = {"node": (nodes[id], machines[id])}
-        if transport == "tcp":
+        if transport != "udp":
             own = for_caller(machine)
             apis["client"] = stack.enter_context(Client({id: addresses[id]}, machine=own, **options)), own
         for name, (api, own) in apis.items():
@@ -150,10 +154,11 @@ def real(stack: ExitStack, hint, machine, transport, folder):
 
 
 def channels(stack: ExitStack, hint, machine, transport, folder):
-    addresses, pairs = free_addresses(3), {}
+    addresses, options, served = real_network(stack, transport)
+    pairs = {}
     for id in addresses:
-        pairs[id] = RaftNode.start(id, addresses, entry_type=hint, settings=real_settings(transport))
-        stack.enter_context(pairs[id][0])
+        pairs[id] = RaftNode.start(id, addresses, entry_type=hint, **options)
+        served[id] = stack.enter_context(pairs[id][0])
     for role, id in roles(elected(lambda: {each: pair[0].status() for each, pair in pairs.items()})):
         for name in "send", "send_async":
             call = partial(through_channels, *pairs[id], name == "send_async")

@@ -23,9 +23,11 @@ SAMPLE = {
 
 
 def rows():
-    for row in product(CLUSTERS, ("tcp", "udp"), STATES, VALUES):
+    for row in product(CLUSTERS, ("tcp", "udp", "own"), STATES, VALUES):
         cluster, transport, state, annotation = row
-        if cluster != "simulated" and transport == "udp" and annotation not in ("bytes", "dict"):
+        if cluster == "simulated" and transport == "own":
+            continue  # The simulator has a network of its own.
+        if cluster != "simulated" and transport != "tcp" and annotation not in ("bytes", "dict"):
             continue  # Each real election takes seconds, and a transport sees only bytes.
         if cluster != "simulated" and state == "methods" and annotation not in ("dict", "struct"):
             continue  # Real entrances add only the copies between threads, which mutable values show.

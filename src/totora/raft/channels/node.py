@@ -26,6 +26,7 @@ from typing import Any, Final, Generic, NamedTuple, TypeAlias, TypeVar
 
 from ...config import Settings
 from ...errors import NodeStopped, Overloaded, RaftError
+from ...ports import Connection, Dial
 from ...types import Address, Entry, NodeId, NodeStatus
 from ..api.appends import EncodedAppend, entries_in
 from ..api.callers import Callers
@@ -77,6 +78,7 @@ class _Pair(Generic[T]):
         self._discarded: Final[list[Response[T]]] = []
         self.channel: Channel[_Fixed[T], Response[T]] = Channel(_is_read, on_discard=self._discarded.append)
         self.appends: Final = node._appends
+        self.serving: Final = node._serving
         self._id: Final = node._id
         self._has_receiver = True
         self._is_channel_final = False
@@ -365,6 +367,11 @@ class Requests(Generic[T]):
         self._pair.check_alive()
         return self._pair.status()
 
+    @must_be_awaited(instead="`await` on the event loop of the connection")
+    async def serve(self, connection: Connection, peer: str = "?") -> Exception | None:
+        """Serve a connection that your program has accepted and checked (see `Node.serve`). It works on any event loop."""
+        return await self._pair.serving.serve(connection, peer)
+
     def leading(self) -> Leading:
         """Return a block that runs while the node leads (see `Node.leading`). It works in any thread and on any event loop."""
         return Leading(self._pair.leader_feed)
@@ -483,9 +490,11 @@ class RaftNode:
         entry_type: type[T],
         data_dir: str | os.PathLike[str] | None = None,
         join: bool = False,
-        bind: Address | None = None,
+        bind: Address | str | None = None,
         tls: tuple[ssl.SSLContext, ssl.SSLContext] | None = None,
         insecure_plaintext: bool = False,
+        dial: Dial | None = None,
+        authenticated: bool = False,
         settings: Settings | None = None,
         use_uvloop: bool = True,
     ) -> tuple[Requests[T], Responses[T]]:
@@ -505,6 +514,8 @@ class RaftNode:
             bind=bind,
             tls=tls,
             insecure_plaintext=insecure_plaintext,
+            dial=dial,
+            authenticated=authenticated,
             settings=settings,
         )
         pair = _Pair(node)

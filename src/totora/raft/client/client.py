@@ -7,12 +7,13 @@ import ssl
 import warnings
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import AbstractContextManager
+from dataclasses import replace
 from types import MethodType, UnionType
 from typing import TYPE_CHECKING, Any, Final, NoReturn, TypeVar
 
 from ...config import Settings, checked_nodes, require_safety
 from ...errors import ConfigurationError, NodeStopped, RaftError
-from ...ports import Ports, StateMachine
+from ...ports import Dial, Ports, StateMachine
 from ...stored import StoredMachine
 from ...types import Address, NodeId, NodeStatus, RepairStatus, SnapshotStatus, UpgradeStatus
 from ..api.leadership import no_member
@@ -26,6 +27,7 @@ from ..machine.signature import Described, signature_of
 from ..methods.binding import NOT_SENT
 from ..system.native_threads import is_own_thread
 from ..system.network import AsyncioNetwork
+from ..system.own_network import OwnNetwork, check_dial
 from ..system.real import real_ports
 from ..wire.entries import EntryCodec
 from .client_link import ClientLink
@@ -70,6 +72,8 @@ class Client(MachineApi[T, ResultT_co, QueryT_contra, AnswerT_co]):
         the members: reading it here gives a RuntimeWarning.
     tls: a client context, see `totora.tls_contexts`. The certificates of the members are for `node-<id>`.
     insecure_plaintext: allow unencrypted traffic to other hosts.
+    dial: opens the connections to the members instead of TCP (`ports.Dial`), if they have `dial` too.
+    authenticated: states that your program checks who is at the other end of each connection. `dial` requires it.
     settings: only `request_timeout_s` and the sizes of entries matter for a client.
     ports: clock, network and random numbers, for simulations. Default: the real ones.
 
@@ -90,6 +94,8 @@ class Client(MachineApi[T, ResultT_co, QueryT_contra, AnswerT_co]):
         objects: Iterable[Listed] | Described | None = None,
         tls: ssl.SSLContext | None = None,
         insecure_plaintext: bool = False,
+        dial: Dial | None = None,
+        authenticated: bool = False,
         settings: Settings | None = None,
         ports: Callable[[], Ports] | None = None,
     ) -> None:
@@ -105,12 +111,13 @@ class Client(MachineApi[T, ResultT_co, QueryT_contra, AnswerT_co]):
                 warn=None if signature.has_objects else warn_at_users_line,
             )
         self._nodes = checked_nodes(nodes)
-        if ports is None:
+        check_dial(dial, authenticated, self._settings, ports=ports, tls=tls)
+        if ports is None and dial is None:
             require_safety(
                 self._nodes.values(), self._settings, encrypted=tls is not None, allowed=insecure_plaintext
             )
         self._open_ports: Ports
-        self._ports = ports or (lambda: _client_ports(tls, self._nodes))
+        self._ports = ports or (lambda: _client_ports(tls, self._nodes, dial))
         self._link: ClientLink | None = None
         self._own_io: OwnIo | None = None
 
@@ -164,6 +171,8 @@ class Client(MachineApi[T, ResultT_co, QueryT_contra, AnswerT_co]):
             if self._own_io is not None:
                 self._own_io.drop_reader()
             await self._link.close()
+            if isinstance(self._open_ports.network, OwnNetwork):
+                await self._open_ports.network.finish()
 
     def _bind_objects(self, objects: CallerObjects, *, is_starting: bool) -> None:
         super()._bind_objects(objects, is_starting=is_starting)
@@ -284,9 +293,10 @@ def _warn(message: str) -> None:
     warnings.warn(message, RuntimeWarning, stacklevel=3)
 
 
-def _client_ports(tls: ssl.SSLContext | None, nodes: Mapping[NodeId, Address]) -> Ports:
+def _client_ports(tls: ssl.SSLContext | None, nodes: Mapping[NodeId, Address], dial: Dial | None) -> Ports:
     # A client listens nowhere, so the server's half of the pair is never used.
-    return real_ports(None, None if tls is None else (tls, tls), nodes)
+    ports = real_ports(None, None if tls is None else (tls, tls), nodes)
+    return ports if dial is None else replace(ports, network=OwnNetwork(dial))
 
 
 def stay_at_node(client: Client[Any]) -> None:

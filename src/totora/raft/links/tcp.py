@@ -17,6 +17,7 @@ from ...errors import ProtocolError
 from ...ports import Clock, Listener, Network, Ports, StreamHandler, Timer
 from ...types import Address, NodeId
 from ..core.messages import AppendEntries, ChunkAccepted, Message
+from ..system.own_network import DialFailed
 from ..system.rate_limit import RateLimiter
 from ..system.tls import TlsFailed
 from ..wire import codec
@@ -532,6 +533,10 @@ class Links:
                 self.counters.refused += 1
                 host = end.error.peer.rpartition(":")[0]
                 self._log_limited(("tls", host), end.error.peer, f"was refused: it {end.error}")
+            elif isinstance(end.error, ProtocolError) and not self._closed:
+                self.counters.garbage += 1
+                host = str(end.error.peer).rpartition(":")[0]
+                self._log_limited(("garbage", host), "a connection", f"was closed: {end.error}")
             if hello is not None and not self._closed:
                 self._accepted_lost(end, hello)
 
@@ -552,16 +557,10 @@ class Links:
             peer.attempt_failed(end.address)
         if isinstance(end.error, TlsFailed) and not end.welcomed:
             self._report_refusal(peer, Refusal("certificate", f"node {peer.id} {end.error}"))
-        elif end.opened and not end.answered:
+        elif (why := _why_unanswered(end)) is not None:
             peer.unanswered += 1
             if peer.unanswered >= UNANSWERED_MAX:
-                self._report_refusal(
-                    peer,
-                    Refusal(
-                        "address",
-                        f"node {peer.id} accepts connections but does not answer: does it use tls, or is it another program?",
-                    ),
-                )
+                self._report_refusal(peer, Refusal("address", f"node {peer.id} {why}"))
         if peer.retry is None:
             self._dial_soon(peer)
 
@@ -590,6 +589,15 @@ class Links:
         if self._logged.allows(cause, self._clock.now_ns()):
             fields = {"node": self._observer.local().node_id, "peer": who, "why": why}
             self._log("warning", "peer_trouble", fields)
+
+
+def _why_unanswered(end: Dialled) -> str | None:
+    """What to say if this happens repeatedly; None: the peer has answered, or is down."""
+    if isinstance(end.error, DialFailed):
+        return str(end.error)
+    if end.opened and not end.answered:
+        return "accepts connections but does not answer: does it use tls, or is it another program?"
+    return None
 
 
 def _repeats_start(before: Hello, hello: Hello) -> bool:

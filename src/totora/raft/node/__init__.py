@@ -14,8 +14,10 @@
 - `plugin`: chooses the parts of a node for its kind of state machine.
 - `requests`: requests of this process and of clients, on their way to the engine and the state machine.
 - `runtime`: carries out the effects of the engine through the ports.
+- `serving`: passes the connections that the program accepts to its node, from any event loop.
 - `status`: the status report of a node.
 - `upgrader`: compares the replicas and runs the migrations before a version comes into force.
+- `used_machines`: warns when a second node gets a state machine in memory.
 
 The *writer*, the *reader* and the *keeper* are the threads that write the log, read it, and handle snapshots and
 checkpoints.

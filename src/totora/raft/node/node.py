@@ -5,15 +5,16 @@ from __future__ import annotations
 import asyncio
 import ssl
 from collections.abc import Callable, Iterable, Mapping
+from dataclasses import replace
 from functools import partial
 from os import PathLike, fsdecode
 from os.path import abspath, expanduser
 from types import TracebackType, UnionType
 from typing import TYPE_CHECKING, Final, Literal, Self, TypeVar
 
-from ...config import Settings, checked_member, require_safety, with_execute_on
+from ...config import Settings, checked_host_port, checked_member, require_safety, with_execute_on
 from ...errors import ConfigurationError, NodeStopped, RaftError
-from ...ports import Ports, StateMachine
+from ...ports import Connection, Dial, Ports, StateMachine
 from ...stored import StoredMachine
 from ...types import Address, Membership, NodeId, NodeStatus, RepairStatus, SnapshotStatus, parse_address
 from ..api.body import Body
@@ -34,6 +35,7 @@ from ..state.apply.applier import Applier
 from ..state.apply.local_machine import LocalMachine
 from ..state.replica.opening import close_workers, open_node, with_snapshots
 from ..system.own_name import warn_if_loopback
+from ..system.own_network import OwnNetwork, check_dial
 from ..system.real import node_ports, release_abandoned
 from .discovery import BootstrapRunner
 from .health.delays import Second
@@ -44,6 +46,8 @@ from .machine_runtime import restore_of
 from .plugin import local_machine_of, node_side
 from .requests.requests import Requests
 from .runtime import Runtime
+from .serving import Serving
+from .used_machines import note_machine
 
 if TYPE_CHECKING:
     from ..api.machine_api import AnswerT_co, QueryT_contra, ResultT_co, T
@@ -76,9 +80,12 @@ class Node(MachineApi[T, ResultT_co, QueryT_contra, AnswerT_co]):
     objects: instead of a state machine, new replicated objects (see `Replicated`), the same on every member and client.
     join: wait to be added to an existing cluster (`Members.add`). Ignored once the data directory belongs to a cluster.
     data_dir: the directory of the log. None: the log is only in memory, and the cluster rejects this node after a restart.
-    bind: the address to listen on, if it differs from the one in `nodes`.
+    bind: the address to listen on, if it differs from the one in `nodes`. It may be text: `host:port`.
     tls: the contexts of the server and the client, see `totora.tls_contexts`. The certificate of a node is for `node-<id>`.
     insecure_plaintext: allow unencrypted traffic to other hosts.
+    dial: opens the connections to the other members instead of TCP (`ports.Dial`). Pass those that arrive to `serve`.
+        The node then opens a port only if it has `bind`. `tls` and `insecure_plaintext` concern only that port.
+    authenticated: states that your program checks who is at the other end of each connection. `dial` requires it.
     cancel_on_stop: if the node stops because of an error, cancel the body of `async with Node(...)` and raise NodeStopped there.
         Otherwise the body continues, and its requests raise NodeStopped.
     ports: clock, disk, network and random numbers, for simulations. Default: the real ones.
@@ -102,9 +109,11 @@ class Node(MachineApi[T, ResultT_co, QueryT_contra, AnswerT_co]):
         objects: Iterable[Listed] | Described | None = None,
         data_dir: str | PathLike[str] | None = None,
         join: bool = False,
-        bind: Address | None = None,
+        bind: Address | str | None = None,
         tls: tuple[ssl.SSLContext, ssl.SSLContext] | None = None,
         insecure_plaintext: bool = False,
+        dial: Dial | None = None,
+        authenticated: bool = False,
         settings: Settings | None = None,
         cancel_on_stop: bool = False,
         ports: Callable[[], Ports] | None = None,
@@ -123,9 +132,15 @@ class Node(MachineApi[T, ResultT_co, QueryT_contra, AnswerT_co]):
         elif signature is not None and not signature.is_stored:
             require_runnable_hooks(described)
         super().__init__(entry_type, signature, settings, whole, machine=machine)
+        if dial is not None and isinstance(nodes, Discovery):
+            raise ConfigurationError("discovery does not work with dial=: list the nodes")
+        check_dial(dial, authenticated, self._settings, ports=ports, tls=None if bind else tls)
+        self._dial: Final = dial
+        self._serving: Final = Serving(has_dial=dial is not None)
+        self._has_port: Final = dial is None or bool(bind)
         self._id = id
-        self.is_encrypted: Final = tls is not None
-        """Whether the traffic between nodes is encrypted."""
+        self.is_encrypted: Final = tls is not None and dial is None
+        """Whether totora encrypts the traffic between nodes."""
         self.tls: Final = tls
         """The TLS contexts of its own port; None: there are none."""
         self.metric_sources: Final[dict[str, Callable[[list[Metric]], Iterable[Metric]]]] = {}
@@ -142,14 +157,17 @@ class Node(MachineApi[T, ResultT_co, QueryT_contra, AnswerT_co]):
             bind = bind or nodes.listens_at()
             nodes = {id: nodes.own_address()}
         self._nodes = checked_member(id, nodes)
-        self._bind = bind or self._nodes[id]
+        self._bind = checked_host_port(bind) if bind else self._nodes[id]
         # Discovery writes the list of members to the directory before the node starts, or joins a cluster.
         self._join = join or self._discovery is not None
         if ports is None:
             _warn_of_tilde(data_dir)
-            addresses += self._bind, *self._nodes.values()
+            if self._has_port:
+                addresses.append(self._bind)
+            if dial is None:
+                addresses += self._nodes.values()
             require_safety(addresses, self._settings, encrypted=tls is not None, allowed=insecure_plaintext)
-        self._has_real_network = ports is None
+        self._has_real_network = ports is None and dial is None
         self._name_check: asyncio.Task[None] | None = None
         self._ports = ports or (lambda: node_ports(data_dir, tls))
         self._start_body: Body | None = None
@@ -165,6 +183,8 @@ class Node(MachineApi[T, ResultT_co, QueryT_contra, AnswerT_co]):
             self._local_machine = local_machine_of(
                 described, self._codec, signature, is_dry_run=self._is_dry_run
             )
+            if machine is not None and not signature.is_stored:
+                note_machine(machine)
 
     # -- life
 
@@ -187,7 +207,9 @@ class Node(MachineApi[T, ResultT_co, QueryT_contra, AnswerT_co]):
             self._has_failed = True
             self._end_name_check()
             self._leader_feed.close(error)
-            if self._start_body.ended_by_cancel(error):
+            was_stopped = self._start_body.ended_by_cancel(error)
+            await self._serving.finish()
+            if was_stopped:
                 raise NodeStopped(None) from None
             raise
         finally:
@@ -217,6 +239,10 @@ class Node(MachineApi[T, ResultT_co, QueryT_contra, AnswerT_co]):
 
     async def _start(self) -> None:
         ports = self._ports()
+        if self._dial is not None:
+            network = OwnNetwork(self._dial, ports.network if self._has_port else None)
+            ports = replace(ports, network=network)
+            self._serving.start(network)
         if self._has_real_network:
             self._begin_name_check(ports)
         if self._discovery is not None:
@@ -278,6 +304,20 @@ class Node(MachineApi[T, ResultT_co, QueryT_contra, AnswerT_co]):
         self._end_name_check()
         if self._runtime is not None:
             await self._runtime.stop()
+        await self._serving.finish()
+
+    @must_be_awaited()
+    async def serve(self, connection: Connection, peer: str = "?") -> Exception | None:
+        """Serve a connection that the `dial` of a member or client has opened, until it ends. Then close it.
+
+        **It can read and change all data, so check first who has opened it.** Call this on the event loop that the connection
+        belongs to, which need not be that of the node. Before the start and after the stop, it is closed at once.
+
+        peer: where it comes from, as `host:port`, for log messages.
+
+        Returns the error that ended it; None: one side has closed it. Raises ConfigurationError.
+        """
+        return await self._serving.serve(connection, peer)
 
     def _has_ended(self) -> bool:
         return self._has_failed or (self._runtime is not None and self._runtime.has_ended)
@@ -420,7 +460,7 @@ class Node(MachineApi[T, ResultT_co, QueryT_contra, AnswerT_co]):
 
     @property
     def address(self) -> Address:
-        """The address that this node listens on."""
+        """The address that this node listens on. With `dial` and without `bind`, it is the one in `nodes`."""
         return self._started().address
 
     def _find_backend(self) -> Requests:

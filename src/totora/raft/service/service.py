@@ -98,6 +98,7 @@ class Service(Generic[CommandT, ResultT, QueryT, AnswerT]):
     settings: for the clients and the node.
     execute_on: "leader", or "all" for every node, which needs deterministic commands. Default: the leader, if all your
         classes are transactional.
+    dial, authenticated: are refused, because only `Node` and `Client` can use your own connections.
 
     Calls raise ConfigurationError if no cluster is configured. So does reading or assigning the state of an
     object outside of its commands and queries.
@@ -122,7 +123,13 @@ class Service(Generic[CommandT, ResultT, QueryT, AnswerT]):
         insecure_plaintext: bool | None = None,
         settings: Settings | None = None,
         execute_on: Literal["leader", "all"] | None = None,
+        dial: None = None,
+        authenticated: Literal[False] = False,
     ) -> None:
+        if dial or authenticated:
+            raise ConfigurationError(
+                "a Service and `totora run` use only TCP: pass dial= to a Node or a Client"
+            )
         self.objects: Final = objects
         """The objects, for `Node(..., objects=service.objects)`. Their calls then go to that node."""
         self._leader_task: Final = _checked_task(leader_task)

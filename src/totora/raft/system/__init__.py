@@ -22,6 +22,8 @@
 - `network`: TCP streams, optionally with TLS, and UDP datagrams.
 - `node_disk`: the data directory of a running node, which notices when another program deletes its files.
 - `own_name`: warns about a node that listens on loopback by mistake.
+- `own_network`: streams over connections that the program opens with `dial`, and passes to `serve`.
+- `own_stream`: makes a connection of the program as dependable as a TCP stream.
 - `platforms`: which operating system this is, and the refusal of what Windows cannot do.
 - `process_identity`: tells a process from those that it was forked from.
 - `processes`: how signals reach child processes, or are kept from them.

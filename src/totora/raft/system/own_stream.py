@@ -1,0 +1,216 @@
+"""`OwnStream`: makes a `Connection` of the program as dependable as the links expect a TCP stream to be.
+
+A connection may stall, accept any amount of data, or drop a message, all without an error. So the bytes travel in
+*records*, whose header says how many bytes their sender has sent and received before:
+
+* The first number reveals data that was lost, repeated or reordered.
+* The second one limits the data that the connection holds to `WINDOW_BYTES_MAX`.
+* Each side sends a record every second, so silence means that the connection or the other side has vanished.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections import deque
+from collections.abc import Awaitable, Callable, Sequence
+from inspect import isawaitable
+from struct import Struct
+from typing import Final, TypeVar
+
+from ...errors import ConfigurationError, ProtocolError
+from ...ports import Connection, StreamHandler
+from .dialling import task_of
+from .log_messages import log_event
+
+T = TypeVar("T")
+
+_HEADER: Final = Struct("!BQQH")
+"""The format of the record, the bytes that were sent and received before it, and the size of its data."""
+
+_FORMAT: Final = 1
+
+RECORD_BYTES_MAX: Final = 64 << 10
+"""Of one `Connection.send`. Servers for WebSockets and gRPC refuse large messages, and slow lines must not look silent."""
+
+WINDOW_BYTES_MAX: Final = 4 << 20
+"""Of the data that was passed to a connection, and that the other side has not confirmed."""
+
+TICK_S: Final = 1.0
+
+SILENT_TICKS_MAX: Final = 5
+"""Ticks are counted instead of seconds, so that a pause of this event loop is not blamed on the other side."""
+
+CLOSE_TIMEOUT_S: Final = 2.0
+"""For sending the rest of a closed stream, and again for `Connection.close`."""
+
+
+def awaitable(result: Awaitable[T], name: str) -> Awaitable[T]:
+    """Raises ConfigurationError if this function of the program was not asynchronous."""
+    if not isawaitable(result):
+        raise ConfigurationError(f"`{name}` must be asynchronous, but returned {type(result).__name__}")
+    return result
+
+
+class OwnStream:
+    """`ports.Stream` over a connection. It does not close the connection, which may belong to another event loop."""
+
+    peer_names = None
+
+    def __init__(self, connection: Connection, peer: str) -> None:
+        self._connection: Final = connection
+        self.peer: Final = peer
+        self._loop: Final = asyncio.get_running_loop()
+        self._ended: Final[asyncio.Future[Exception | None]] = self._loop.create_future()
+        self._tasks: list[asyncio.Task[None]] = []
+        self._close_timer: asyncio.TimerHandle | None = None
+        self._silent_ticks = 0
+
+        self._unsent: Final[deque[memoryview]] = deque()
+        self._may_send: Final = asyncio.Event()
+        self._owes_record = False
+        self.buffered_bytes = self._sent_bytes = self._confirmed_bytes = 0
+
+        self._header: Final = bytearray()
+        self._missing_bytes = 0
+        """Of the data of the record that is arriving."""
+        self.received_bytes = self._reported_bytes = 0
+
+    # -- ports.Stream
+
+    def write(self, parts: Sequence[bytes]) -> None:
+        if self._close_timer is None and not self._ended.done():
+            self._unsent.extend(map(memoryview, parts))
+            self.buffered_bytes += sum(map(len, parts))
+            self._may_send.set()
+
+    def close(self) -> None:
+        if self._close_timer is None and not self._ended.done():
+            self._close_timer = self._loop.call_later(CLOSE_TIMEOUT_S, self.abort)
+            self._may_send.set()
+
+    def abort(self) -> None:
+        self._end(None)
+
+    # -- life
+
+    async def run(self, handler: StreamHandler) -> Exception | None:
+        """Carry the stream until it ends. Returns the reason; None: one side has closed it.
+
+        Its caller tells the handler that it is lost.
+        """
+        jobs = self._send, lambda: self._receive(handler), self._tick
+        self._tasks = [task_of(self._end_after(job)) for job in jobs]
+        try:
+            self._call(handler.connected, self)
+            return await self._ended
+        finally:
+            self.abort()
+
+    async def _end_after(self, job: Callable[[], Awaitable[None]]) -> None:
+        try:
+            await job()
+        except Exception as error:  # Each library has its own errors for a broken connection.
+            self._end(error)
+        finally:
+            self.abort()
+
+    def _end(self, error: Exception | None) -> None:
+        if not self._ended.done():
+            self._ended.set_result(error)
+        tasks, self._tasks = self._tasks, []
+        for task in tasks:
+            task.cancel()
+        if self._close_timer is not None:
+            self._close_timer.cancel()
+        self._unsent.clear()
+        self.buffered_bytes = 0
+
+    def _call(self, callback: Callable[[T], None], argument: T) -> None:
+        """An error in a handler is a bug, so it must not pass for an error of the connection."""
+        try:
+            callback(argument)
+        except Exception as error:
+            log_event(logging.ERROR, "stream_failed", {"peer": self.peer}, error=error)
+            self.abort()
+
+    async def _tick(self) -> None:
+        while self._silent_ticks <= SILENT_TICKS_MAX:
+            await asyncio.sleep(TICK_S)
+            self._silent_ticks += 1
+            self._owe_record()
+        raise TimeoutError(f"nothing has arrived for {SILENT_TICKS_MAX * TICK_S:g} s")
+
+    # -- sending
+
+    def _owe_record(self) -> None:
+        self._owes_record = True
+        self._may_send.set()
+
+    async def _send(self) -> None:
+        while not self._ended.done() and (self._unsent or self._close_timer is None):
+            room_bytes = WINDOW_BYTES_MAX - (self._sent_bytes - self._confirmed_bytes)
+            if self._owes_record or (self._unsent and room_bytes):
+                await awaitable(self._connection.send(self._next_record(room_bytes)), "send")
+            else:
+                self._may_send.clear()
+                await self._may_send.wait()
+
+    def _next_record(self, room_bytes: int) -> bytes:
+        size_bytes = min(self.buffered_bytes, room_bytes, RECORD_BYTES_MAX - _HEADER.size)
+        parts: list[bytes | memoryview] = [
+            _HEADER.pack(_FORMAT, self._sent_bytes, self.received_bytes, size_bytes)
+        ]
+        left_bytes = size_bytes
+        while self._unsent and len(self._unsent[0]) <= left_bytes:
+            left_bytes -= len(self._unsent[0])
+            parts.append(self._unsent.popleft())
+        if left_bytes:
+            parts.append(self._unsent[0][:left_bytes])
+            self._unsent[0] = self._unsent[0][left_bytes:]
+        self.buffered_bytes -= size_bytes
+        self._sent_bytes += size_bytes
+        self._reported_bytes, self._owes_record = self.received_bytes, False
+        return b"".join(parts)
+
+    # -- receiving
+
+    async def _receive(self, handler: StreamHandler) -> None:
+        while not self._ended.done() and (data := await awaitable(self._connection.recv(), "recv")):
+            self._silent_ticks = 0
+            rest = self._view_of(data)
+            while rest and not self._ended.done():
+                rest = self._take_data(rest, handler) if self._missing_bytes else self._take_header(rest)
+            if self.received_bytes - self._reported_bytes >= WINDOW_BYTES_MAX // 4:
+                self._owe_record()
+
+    def _view_of(self, data: bytes) -> memoryview:
+        try:
+            return memoryview(data)
+        except TypeError:
+            raise ProtocolError(self.peer, f"`recv` returned {type(data).__name__}, not bytes") from None
+
+    def _take_data(self, arrived: memoryview, handler: StreamHandler) -> memoryview:
+        """Returns the bytes after this record."""
+        data = arrived[: self._missing_bytes]
+        self._missing_bytes -= len(data)
+        self.received_bytes += len(data)
+        self._call(handler.received, data)
+        return arrived[len(data) :]
+
+    def _take_header(self, arrived: memoryview) -> memoryview:
+        """Returns the bytes after it. Raises ProtocolError."""
+        needed_bytes = _HEADER.size - len(self._header)
+        self._header.extend(arrived[:needed_bytes])
+        if self._header[0] != _FORMAT:
+            raise ProtocolError(self.peer, "these bytes do not come from `dial` or `serve` of totora")
+        if len(self._header) == _HEADER.size:
+            _, offset, confirmed_bytes, self._missing_bytes = _HEADER.unpack(self._header)
+            self._header.clear()
+            is_in_order = self._confirmed_bytes <= confirmed_bytes <= self._sent_bytes
+            if offset != self.received_bytes or not is_in_order:
+                raise ProtocolError(self.peer, "the connection has lost, repeated or reordered data")
+            self._confirmed_bytes = confirmed_bytes
+            if self._unsent:
+                self._may_send.set()
+        return arrived[needed_bytes:]

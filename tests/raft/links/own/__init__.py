@@ -1,0 +1,1 @@
+"""Connections that the program opens with `dial`, and passes to `serve`."""
