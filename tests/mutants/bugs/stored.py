@@ -124,7 +124,7 @@ BUGS: Final = (
     _bug(
         "unverified_replay_not_reported",
         "A node reports a replay that nothing can be compared with.",
-        (StoredAuditor._review_unknown, "self._report_unverified()", "pass"),
+        (StoredAuditor._review_held, "self._report_unconfirmed()", "pass"),
         [REPORTED],
         "test_rebuild_that_nothing_confirms_is_reported",
     ),

@@ -299,9 +299,7 @@ class Upgrader(Observer):
         """Whether a migration on the state of this node says something about the other members."""
         if self._replica is None:
             return True
-        auditor = self._replica.auditor
-        is_replaced = auditor.is_wrong or auditor.repair.source is not None
-        return not (is_replaced or auditor.refuses_calls or self._replica.context.progress.is_unusable)
+        return self._replica.auditor.may("migrate") and not self._replica.context.progress.is_unusable
 
     def _begin_upgrade(self) -> None:
         """Otherwise an upgrade begins only with a term, and each change of the role registers all observers."""

@@ -146,7 +146,7 @@ class Handover:
 
     @property
     def _is_quarantined(self) -> bool:
-        return self._auditor is not None and self._auditor.refuses_calls
+        return self._auditor is not None and not self._auditor.may("admit")
 
     @property
     def _is_too_slow(self) -> bool:
@@ -166,7 +166,7 @@ class Handover:
         penalty_ns = self._penalty_delay_ns if self._clock.now_ns() < self._penalty.until_ns else 0
         if self._supervisor.lingering:  # It may hold a lock that commands need, so any delay is possible.
             penalty_ns = NUMBER_MAX
-        is_wrong = self._is_quarantined or (self._auditor is not None and self._auditor.is_wrong)
+        is_wrong = self._auditor is not None and not self._auditor.may("lead")
         is_healthy = not (is_wrong or penalty_ns or self._delays.slow)
         yields, executor = self._yields(), None
         if self._executors is not None:

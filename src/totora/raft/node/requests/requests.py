@@ -461,7 +461,7 @@ class Requests:
                 self.describe_backup(resolve)
             elif not self._replica.auditor.prepare_backup():
                 try_later(outcome)
-            elif self._replica.auditor.is_wrong:
+            elif not self._replica.auditor.may("send"):
                 resolve(Unavailable(str(self._replica.auditor.difference)))
             elif self._replica.auditor.audit.lacks_snapshot:
                 # A restored node would send the rejected one to new members.

@@ -73,7 +73,7 @@ class Salvage:
         """Include the last checkpoint, or a restore would execute the commands of earlier programs again."""
         self._copying.add(client)
         describe = partial(self._requests.describe_backup, partial(_send_started, client, request_id))
-        if self._replica is None or self._replica.auditor.is_wrong:
+        if self._replica is None or not self._replica.auditor.may("send"):
             describe()
         else:
             self._replica.checkpoints.request_stored(describe)

@@ -14,6 +14,7 @@
 - `replica`: runs the checkpoints, the checksum entries and the auditor of a node, from its start to its stop.
 - `reports`: what the members know about their states.
 - `restoring`: chooses the checkpoint or the snapshot from which a node starts, and restores it.
+- `rights`: what a node may do with its state.
 - `saver`: writes the state to a snapshot or a checkpoint, one at a time.
 - `skipped`: compares a replay with the newest checkpoint, which this program cannot restore.
 - `snapshots`: takes and restores snapshots, and reads and stores their chunks for transfers.

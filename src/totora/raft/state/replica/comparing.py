@@ -168,7 +168,7 @@ class Comparer:
         if is_outdated or is_occupied or not local.takes_snapshots:
             return
 
-        may_save = not (must_wait or self._has_failed or self._checkpoints.awaits_removal)
+        takes_checkpoint = not (must_wait or self._has_failed or self._checkpoints.awaits_removal)
         began_ns = self._context.clock.now_ns()
         self._is_computing = True
 
@@ -178,7 +178,7 @@ class Comparer:
             if must_wait:
                 applier.resume()
             self._has_failed = job.failure is not None and not job.checksums
-            if self._has_failed and not may_save:
+            if self._has_failed and not takes_checkpoint:
                 self.failed_point_index = index
             if self.point_index == index:
                 self.checksums, self.has_loss = job.checksums, self._context.saver.loss is not None
@@ -188,7 +188,7 @@ class Comparer:
 
         if must_wait:  # The result of a replay is neither read nor saved before this comparison.
             applier.pause()
-        if may_save:
+        if takes_checkpoint:
             self._checkpoints.take(taken)
         else:
             self._context.saver.start(SaveJob(None, taken))

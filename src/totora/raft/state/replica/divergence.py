@@ -26,6 +26,7 @@ from ...core.rules import Rule
 from ...session.differences import CHOOSE_A_STATE, NO_MAJORITY, describe_unacknowledged
 from ...storage.audit import Found
 from ...storage.checkpoints import JOINED
+from ..apply.checksum_entries import ChecksumEntry
 from ..fingerprint.program import LIBRARY_ONLY
 from .audit_keeper import AuditKeeper
 from .checkpoints import Checkpoints
@@ -34,6 +35,7 @@ from .context import Context
 from .opening import Opened
 from .repair import Repair
 from .reports import Reports
+from .rights import Right, may
 from .verdict import decide
 
 RETRY_NS: Final = 60_000_000_000
@@ -71,16 +73,18 @@ class _Check:
 
 @dataclass(slots=True)
 class Mismatch:
-    """A replay had another outcome. Calls wait for the state of a member until `deadline_ns`; None: that time is over.
+    """A replay had another outcome. Calls wait for the state of a member until `deadline_ns`.
 
+    is_reported: that time is over, so the node serves and reports the difference.
     error: the state can never be used, so the node stops with this if it gets no other.
     asked: the members that were asked for their state. While calls wait, each other one is asked without a pause.
     """
 
     difference: str
     is_fatal: bool
-    deadline_ns: int | None
+    deadline_ns: int
     error: ConfigurationError | None = None
+    is_reported: bool = False
     asked: list[NodeId] = field(default_factory=list[NodeId])
     is_remembered: bool = False
 
@@ -102,9 +106,8 @@ class _Request:
 class Auditor:
     """The judgement of one node about its state.
 
-    A state that is known to be wrong reaches nobody: calls are refused or wait, and the node writes no checksum entries and
-    supplies no snapshots (`is_wrong`). Otherwise one wrong replica would spread to callers, backups and new members.
-    The state of a changed program is not saved while it is in doubt (`may_save`), so that the previous program can
+    A state that is known to be wrong reaches nobody (`rights`), or it would spread to callers, backups and new members.
+    The state of a changed program is not saved while it is in doubt, so that the previous program can
     still start. A program that has gone back is first compared with the checkpoint of the later one (`awaits_skipped`).
     Until then no repair begins that could return to the own state, because that would cancel the comparison.
 
@@ -126,8 +129,8 @@ class Auditor:
         self._gate, self._local, self._progress = context.gate, context.local, context.progress
         self._checkpoints = checkpoints
         self.audit = AuditKeeper(context, checkpoints, opened, self._announce)
-        # The entry at which the node was outvoted, until the first attempt to record that has ended.
-        self._unannounced_index: LogIndex | None = None
+        self._recording_index: LogIndex | None = None
+        """The entry at which the node was outvoted, until the first attempt to record that has ended."""
         origin = opened.origin
         last_program = None if origin.label is None else origin.label.program
         self._has_gone_back = origin.skipped is not None
@@ -140,16 +143,20 @@ class Auditor:
         """Whether the replay is still to be compared with the checkpoint of that program."""
         self.comparer = self._new_comparer(is_changed=is_changed)
         self.repair = Repair(context, checkpoints, self.audit, self._repaired)
-        self._reports = Reports(context, checkpoints, self.repair, send, lambda: self.is_wrong)
+        self._reports = Reports(context, checkpoints, self.repair, send, lambda: not self.may("send"))
         self._check: _Check | None = None
         self._mismatch = (
             None
             if checkpoints.mismatch is None
-            else Mismatch(checkpoints.mismatch, False, None, is_remembered=True)
+            else Mismatch(checkpoints.mismatch, False, 0, is_reported=True, is_remembered=True)
         )
         self._request: _Request | None = None
-        self._difference = self._undecided = self._unranked = ""
-        """How this node differs from a checksum entry; how the members differ; how it differs from one of an earlier release."""
+        self._difference = ""
+        """How this node differs from a checksum entry, until the members have judged that."""
+        self._dispute = ""
+        """How the members differ, if no majority agrees."""
+        self._legacy_difference = ""
+        """How this node differs from a leader whose release knows no majorities."""
         self._retry_ns = 0
         """No automatic repair is repeated before this time."""
         self._accepted_index = context.settings.accept_replay
@@ -165,7 +172,7 @@ class Auditor:
         """Of the last comparison of the states."""
         self._has_own_checksums = False
         """This program ran before the one that it may contradict. It must be possible to go back to it."""
-        self.uncopied_index: LogIndex = 0
+        self.before_catalog_index: LogIndex = 0
         """The last checksum entry that is older than this start, and that the copy for the first catalog may follow."""
         self.wrote_last_checksums = False
         """Whether the last checksum entry in the log at the start is of this program."""
@@ -204,9 +211,24 @@ class Auditor:
 
     # -- what the node may do
 
-    @property
-    def may_write_checksums(self) -> bool:
-        return not self.is_wrong
+    def may(self, right: Right) -> bool:
+        return may(right, self._conditions())
+
+    def _conditions(self) -> dict[str, object]:
+        is_durable = self.audit.is_durable
+        return {
+            "unchecked": self._check,
+            "unchecked edit": self._check and self.comparer.is_changed,
+            "gone back": self.awaits_skipped,
+            "contradicted": self.is_contradicted,
+            "reported": self._mismatch and self._mismatch.is_reported,
+            "outvoted": self._is_outvoted,
+            "quarantined": self._is_outvoted and is_durable,
+            "recording": not is_durable,
+            "unusable": self._gate.unusable,
+            "repairing": self.repair.source is not None,
+            "without checkpoints": not self._has_checkpoints or self._checkpoints.awaits_removal,
+        }
 
     @property
     def _is_outvoted(self) -> bool:
@@ -216,11 +238,6 @@ class Auditor:
     def quarantine(self) -> str | None:
         """Why the node answers no calls. None: it does, or they wait because a restart would still forget the quarantine."""
         return self._explain_quarantine() if self._is_outvoted and self.audit.is_durable else None
-
-    @property
-    def refuses_calls(self) -> bool:
-        """Whether it is quarantined, or its release cannot use the state."""
-        return self.quarantine is not None or self._gate.unusable is not None
 
     def _explain_quarantine(self) -> str:
         id = self._context.raft.id
@@ -243,7 +260,7 @@ class Auditor:
     @property
     def diverged(self) -> str | None:
         """A sentence about the known difference, for the operator. None: there is none, or it is still being recorded."""
-        return self.difference if self._unannounced_index is None else None
+        return self.difference if self._recording_index is None else None
 
     @property
     def difference(self) -> str | None:
@@ -252,19 +269,21 @@ class Auditor:
             return self._explain_quarantine()
         if self._mismatch is not None:
             return f"the replay of the log differs from what was acknowledged: {self._mismatch.difference}"
-        if self._undecided:
-            return f"the members differ, and {NO_MAJORITY}: {self._undecided}"
-        return f"this node differs from a leader: {self._unranked}" if self._unranked else None
+        if self._dispute:
+            return f"the members differ, and {NO_MAJORITY}: {self._dispute}"
+        return (
+            f"this node differs from a leader: {self._legacy_difference}" if self._legacy_difference else None
+        )
 
     @property
     def code_disagrees(self) -> bool:
         """Whether this program is the likely cause of a present difference, or of one that no operator has seen."""
         is_recorded = any(each.program == self._context.program for each in self.audit.found)
-        return is_recorded or (bool(self._undecided) and self._has_newest_program)
+        return is_recorded or (bool(self._dispute) and self._has_newest_program)
 
     def acknowledge(self, resolve: Callable[[tuple[str, ...] | RaftError], None]) -> None:
         """Forget the recorded differences, unless that would make the node ready while its program still causes one."""
-        is_present = self._undecided or self._mismatch or self._checkpoints.is_disputed
+        is_present = self._dispute or self._mismatch or self._checkpoints.is_disputed
         if is_present and self.code_disagrees and not self._is_outvoted:
             found = self.difference or _DISPUTED
             resolve(ConfigurationError(f"the difference still exists ({found}): {CHOOSE_A_STATE}"))
@@ -274,22 +293,12 @@ class Auditor:
     @property
     def is_contradicted(self) -> bool:
         """Whether the node waits for the state of a member, because its replay had another outcome."""
-        return self._mismatch is not None and self._mismatch.deadline_ns is not None
+        return self._mismatch is not None and not self._mismatch.is_reported
 
     @property
     def is_verifying(self) -> bool:
         """Whether calls wait."""
-        return (
-            self._check is not None
-            or self.is_contradicted
-            or self.awaits_skipped
-            or not self.audit.is_durable
-        )
-
-    @property
-    def is_wrong(self) -> bool:
-        """Whether the state must not be passed on, in checksum entries or snapshots."""
-        return self._checkpoints.quarantine is not None or self.is_contradicted
+        return not self.may("answer")
 
     @property
     def is_in_doubt(self) -> bool:
@@ -307,7 +316,7 @@ class Auditor:
         """The entry after which this node needs a comparison point. 0: it needs none."""
         if self._check is not None:
             return self._check.index
-        if self._mismatch is not None and self.repair.was_undone:
+        if self._mismatch is not None and self.repair.restore_has_failed:
             return self._progress.restored_index + 1
         is_due = self._local.takes_snapshots and self._recheck_index > self.comparer.point_index
         return self._recheck_index if is_due else 0
@@ -331,11 +340,6 @@ class Auditor:
         may_have_taken = self._has_checkpoints and bool(self._context.raft.link_peers)
         return self.wrote_last_checksums and not (may_have_taken or self._has_gone_back)
 
-    def may_save(self) -> bool:
-        """Whether the state may become the one that the next start begins with."""
-        is_suspect = self.awaits_skipped or (self._check is not None and self.comparer.is_changed)
-        return not (is_suspect or self.is_contradicted or self.repair.source is not None)
-
     def _gate_calls(self) -> None:
         self._gate.restrict(refusal=self.quarantine, is_held=self.is_verifying)
 
@@ -348,8 +352,7 @@ class Auditor:
         """The applier begins a batch of commands that are older than this start."""
         if self._mismatch is not None:
             # A node that joins may not know the present members yet.
-            if self._mismatch.deadline_ns is not None:
-                self._mismatch.deadline_ns = max(self._mismatch.deadline_ns, self._after(1))
+            self._mismatch.deadline_ns = max(self._mismatch.deadline_ns, self._after(1))
         elif self._checkpoints.is_disputed:
             # The state differed from the checksums before, so they cannot judge a replay. The node keeps its state and its vote.
             self._progress.replayed_index = 0
@@ -438,26 +441,26 @@ class Auditor:
         if self.repair.source is not None:
             return
         if self.awaits_skipped and not mismatch.is_fatal:
-            mismatch.deadline_ns = None if mismatch.deadline_ns is None else self._after(1)
+            mismatch.deadline_ns = self._after(1)
             return
         may_repeat = now >= self._retry_ns and mismatch.error is None
-        may_repair = (may_repeat or mismatch.deadline_ns is not None) and not self.repair.was_undone
+        may_repair = (may_repeat or not mismatch.is_reported) and not self.repair.restore_has_failed
         if may_repair and (source := self._best_source(() if may_repeat else mismatch.asked)) is not None:
             if source not in mismatch.asked:
                 mismatch.asked.append(source)
-            was_served = mismatch.deadline_ns is None
+            was_served = mismatch.is_reported
             # No declaration lets a program read the state of a later one, although the error of the restore suggests that.
             refusal = self._refusal(mismatch) if self._has_gone_back and mismatch.error is None else None
             may_stop = mismatch.is_fatal and not was_served
             self._remember_mismatch(mismatch)
             self.repair.start(source, was_served=was_served, may_stop=may_stop, refusal=refusal)
-        elif mismatch.deadline_ns is not None and now >= mismatch.deadline_ns:
+        elif not mismatch.is_reported and now >= mismatch.deadline_ns:
             if mismatch.error is not None:
                 self._context.fail(mismatch.error)
             elif mismatch.is_fatal and not self._has_replayed_before:
                 self._context.fail(self._refusal(mismatch))
             else:
-                mismatch.deadline_ns, self._checkpoints.mismatch = None, mismatch.difference
+                mismatch.is_reported, self._checkpoints.mismatch = True, mismatch.difference
                 self._remember_mismatch(mismatch)
                 self.audit.write()
                 self._gate_calls()
@@ -501,15 +504,15 @@ class Auditor:
             self.audit.remember(Found(difference, is_dispute=True))
             return
         if not entry.program:
-            if difference is not None and not self._unranked:
-                self._unranked = difference
+            if difference is not None and not self._legacy_difference:
+                self._legacy_difference = difference
                 self.audit.remember(Found(difference, is_dispute=True))
                 self._context.log("error", "diverged", index=view.index, why=self.diverged)
             return
-        is_uncopied = 0 < entry.point_index <= self.uncopied_index
+        is_before_catalog = 0 < entry.point_index <= self.before_catalog_index
         if (
             difference is not None
-            and is_uncopied
+            and is_before_catalog
             and self.comparer.is_foreign(entry)
             and not view.is_replayed
         ):
@@ -520,11 +523,8 @@ class Auditor:
         if entry.point_index:
             self._compared_states(finding)
         if self._accepted_index < view.index <= self._context.raft.commit_index:
-            self._reports.add_view(
-                view if self._mismatch is None else StateView(view.index, view.checksum, True)
-            )
-        self._has_own_checksums |= not (self.comparer.is_foreign(entry) or self._has_gone_back)
-        is_fatal = self.comparer.is_foreign(entry) and not (self._is_unchanged or self._has_own_checksums)
+            self._reports.add_view(view if self.may("count") else replace(view, is_replayed=True))
+        is_fatal = self._is_refusable(entry)
         if finding.lost_difference is not None and is_fatal and not self._has_replayed_before:
             self.contradicted(view.index, finding.lost_difference, is_fatal=True)
         elif difference is None:
@@ -536,6 +536,14 @@ class Auditor:
             self._reports.ask_all(self._report())
         if self._reports.latest:
             self._decide()
+
+    def _is_refusable(self, entry: ChecksumEntry) -> bool:
+        """Whether a replay that contradicts this entry keeps the node from starting. An unchanged program always starts."""
+        if self.comparer.is_foreign(entry):
+            return not (self._is_unchanged or self._has_own_checksums)
+        if not self._has_gone_back:  # Otherwise the checkpoint of the later program decides.
+            self._has_own_checksums = True
+        return False
 
     def _confirmed(self, finding: Finding) -> None:
         if finding.may_differ and self._mismatch is None and not self._is_outvoted:
@@ -549,14 +557,14 @@ class Auditor:
             self._gate_calls()
 
     def _report(self) -> StateReport:
-        views, can_save = self._reports.views, self._has_checkpoints and not self._checkpoints.awaits_removal
+        views = self._reports.views
         id, found = self._context.raft.id, self.audit.found
         return StateReport(
             views=tuple(views[index] for index in sorted(views)),
             difference=self._difference,
             is_quarantined=self._is_outvoted,
-            is_trusted=self._check is None and self._mismatch is None,
-            can_supply=can_save and not self.is_wrong and self.repair.source is None,
+            is_trusted=self.may("vouch"),
+            can_supply=self.may("supply"),
             unconfirmed_index=self.unconfirmed_index,
             diverged=self.difference or (_DISPUTED if self._checkpoints.is_disputed else ""),
             unacknowledged=describe_unacknowledged(id, found[0].difference) if found else "",
@@ -604,14 +612,14 @@ class Auditor:
 
     def _decide(self) -> None:
         raft, reports = self._context.raft, self._reports
-        if self.is_wrong:
+        if self._is_outvoted or self.is_contradicted:
             return
         all_reports = {raft.id: self._report(), **reports.latest}
         verdict = decide(raft.id, all_reports, raft.configuration)
         if verdict is None:
             if self._checkpoints.is_disputed:
                 self._review_dispute()
-            self._undecided = ""
+            self._dispute = ""
             if all(self._has_passed(member.id) for member in raft.link_peers):
                 self._difference = ""
             return
@@ -619,28 +627,24 @@ class Auditor:
         difference = (
             self._mismatch.difference if self._mismatch else next(differences, f"see entry {verdict.index:,}")
         )
-        if (
-            reports.views[verdict.index].is_replayed
-            and self._mismatch is None
-            and verdict.kind != "undecided"
-        ):
+        if reports.views[verdict.index].is_replayed and self._mismatch is None and verdict.kind != "disputed":
             self.contradicted(verdict.index, difference, is_fatal=False)
         elif verdict.kind == "outvoted":
             self._checkpoints.quarantine, self._check = difference, None
-            self._unannounced_index = verdict.index
+            self._recording_index = verdict.index
             self.audit.remember(Found(difference))
             self.audit.write()
             if self.audit.is_durable:
                 self._announce()
             self._gate_calls()
             self._checkpoints.tick()
-        elif verdict.kind == "undecided" and not self._undecided:
-            self._undecided, reports.disputed_index = difference, verdict.index
-            self._context.clock.call_at(self._after(1), lambda: self._context.guard(self._log_undecided))
+        elif verdict.kind == "disputed" and not self._dispute:
+            self._dispute, reports.disputed_index = difference, verdict.index
+            self._context.clock.call_at(self._after(1), lambda: self._context.guard(self._log_dispute))
 
     def _announce(self) -> None:
         """An attempt to write the audit file has ended. After a failure the operator is told, but calls still wait."""
-        index, self._unannounced_index = self._unannounced_index, None
+        index, self._recording_index = self._recording_index, None
         if index is not None and self._is_outvoted:
             self._context.log("error", "diverged", index=index, why=self.diverged)
         self._gate_calls()
@@ -648,7 +652,7 @@ class Auditor:
     def _review_dispute(self) -> None:
         """No views differ. That alone settles nothing, because a restart drops the views of a member."""
         raft, view = self._context.raft, self._state_view
-        if self._undecided:
+        if self._dispute:
             self._state_view, self._recheck_index = None, self._progress.applied_index
         elif view is not None and has_quorum(
             raft.configuration, lambda id: id == raft.id or self._reports.view_of(id, view.index) == view
@@ -670,12 +674,12 @@ class Auditor:
         own = came_at.pop(program)
         return bool(came_at) and 0 < own < JOINED and own >= max(came_at.values())
 
-    def _log_undecided(self) -> None:
+    def _log_dispute(self) -> None:
         """Called after a while, because the deciding report usually follows at once."""
-        if self._undecided and not self._is_outvoted:
+        if self._dispute and not self._is_outvoted:
             self._checkpoints.is_disputed |= self._local.takes_snapshots and not self.comparer.is_replayed
             program = self._context.program if self._has_newest_program else None
-            self.audit.remember(Found(self._undecided, program, is_dispute=True))
+            self.audit.remember(Found(self._dispute, program, is_dispute=True))
             self.audit.write()
             self._context.log("error", "diverged", index=self._reports.disputed_index, why=self.diverged)
 
@@ -689,8 +693,8 @@ class Auditor:
             self._review_request(self._request)
         if self._mismatch is not None:
             self._review_mismatch(self._mismatch)
-        differs = self._mismatch or self._difference or self._undecided or self._checkpoints.is_disputed
-        if self.is_busy or self.is_wrong or differs or self.unconfirmed_index:
+        differs = self._mismatch or self._difference or self._dispute or self._checkpoints.is_disputed
+        if self.is_busy or self._is_outvoted or differs or self.unconfirmed_index:
             self._reports.ask_all(self._report())
 
     # -- repairs
@@ -765,9 +769,9 @@ class Auditor:
         self.end_request(outcome)
 
     def _reset(self) -> None:
-        self._check = self._mismatch = self._unannounced_index = self._state_view = None
+        self._check = self._mismatch = self._recording_index = self._state_view = None
         self._retry_ns = self._recheck_index = self._outvoted_recheck_index = 0
-        self._difference = self._undecided = self._unranked = ""
+        self._difference = self._dispute = self._legacy_difference = ""
         self._reports.views.clear()
         self.comparer.reset()
         self._gate_calls()

@@ -43,7 +43,7 @@ class Repair:
     source: the member that supplies the state; None: there is no repair.
     wanted_index: its checkpoint must include this entry; 0: nothing is needed from it at the moment.
     download: the file that this repair is fetching or verifying.
-    was_undone: the last checkpoint could not be restored, so the node has returned to its own state.
+    restore_has_failed: the last checkpoint could not be restored, so the node has returned to its own state.
     """
 
     def __init__(
@@ -62,7 +62,7 @@ class Repair:
         self._copy: Snapshot | None = None
         self._former: tuple[Snapshot, ...] = ()
         """The checkpoints of earlier programs that this repair keeps."""
-        self._may_stop = self.was_undone = False
+        self._may_stop = self.restore_has_failed = False
         self._refusal: ConfigurationError | None = None
         self.source: NodeId | None = None
         self.wanted_index: LogIndex = 0
@@ -161,7 +161,7 @@ class Repair:
             if error is not None:
                 context.fail(error)
             elif failure is not None:
-                context.guard(self._undone, former_index, failure)
+                context.guard(self._returned, former_index, failure)
             else:
                 context.guard(self._restored, checkpoint, status)
 
@@ -209,14 +209,14 @@ class Repair:
         if checkpoint in (found := files.found()):
             files.keep_only(set(found) - {checkpoint})
 
-    def _undone(self, index: LogIndex, failure: str) -> None:
-        self.was_undone = True
+    def _returned(self, index: LogIndex, failure: str) -> None:
+        self.restore_has_failed = True
         self._applier.restored(index)
         self._checkpoints.save_again()  # The download has replaced any checkpoint with the same index.
         self.give_up(f"this node cannot use the state of node {self.source}: {failure}")
 
     def _restored(self, checkpoint: Snapshot, status: RepairStatus) -> None:
-        self.source, self.was_undone = None, False
+        self.source, self.restore_has_failed = None, False
         self._checkpoints.replaced(checkpoint, self._former)
         self._applier.restored(status.index)
         self._context.log("warning", "repaired", peer=status.source, index=status.index, copy=status.copy)

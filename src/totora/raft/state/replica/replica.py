@@ -55,7 +55,7 @@ class Replica(Observer):
         self._is_expedited = self._is_stopped = False
 
     def _may_save(self) -> bool:
-        return self.auditor.may_save()
+        return self.auditor.may("save")
 
     # -- the start
 
@@ -143,7 +143,7 @@ class Replica(Observer):
             if not self.is_old(batch):
                 self.auditor.reached_new_entry(batch.first_index)
             elif not self._local.has_catalog and self._local.runs_once(self.context.settings):
-                self.auditor.uncopied_index = batch.first_index
+                self.auditor.before_catalog_index = batch.first_index
             self.auditor.comparer.compare(batch.first_index, entry)
             self.expedite()
         elif self._local.is_in_memory and not self._local.state.is_canonical and skips_to(batch) is not None:
@@ -170,7 +170,7 @@ class Replica(Observer):
         self.expedite()
 
     def _write_checksums(self) -> None:
-        if self.auditor.may_write_checksums and not self._is_stopped:
+        if self.auditor.may("log") and not self._is_stopped:
             self.writer.write()
 
     def expedite(self) -> None:

@@ -76,7 +76,7 @@ class Snapshots:
             return
         if self._machine is not None and self._machine.progress.applied_index != at.index:
             self._give_up(at, "the state was replaced")
-        elif self._replica is not None and not self._replica.auditor.may_save():
+        elif self._replica is not None and not self._replica.auditor.may("save"):
             self._give_up(at, "the state is being verified or repaired")
         else:
             job = SaveJob(
@@ -152,7 +152,7 @@ class Snapshots:
                 self._guard(self._check, snapshot)
 
         replica = self._replica
-        if replica is not None and replica.auditor.is_wrong:
+        if replica is not None and not replica.auditor.may("send"):
             refusal = SnapshotFailed(str(replica.auditor.difference))
             replica.context.clock.call_soon(partial(done, None, refusal))
         elif replica is not None and replica.checkpoints.is_pinned(snapshot):

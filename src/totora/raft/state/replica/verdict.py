@@ -18,10 +18,10 @@ class Verdict:
 
     outvoted: a majority agrees on something else.
     outranked: the node has replayed the commands, and differs from all members that have not.
-    undecided: members differ, and no majority agrees.
+    disputed: members differ, and no majority agrees.
     """
 
-    kind: Literal["outvoted", "outranked", "undecided"]
+    kind: Literal["outvoted", "outranked", "disputed"]
     index: LogIndex
 
 
@@ -36,7 +36,7 @@ def decide(id: NodeId, reports: Mapping[NodeId, StateReport], configuration: Con
         for member, report in reports.items()
         if not report.is_quarantined
     }
-    undecided = None
+    dispute = None
     for view in reports[id].views:
         groups: dict[int, set[NodeId]] = {}
         for member, checksums in votes.items():
@@ -52,5 +52,5 @@ def decide(id: NodeId, reports: Mapping[NodeId, StateReport], configuration: Con
         if winner is not None:
             votes = {member: each for member, each in votes.items() if each.get(view.index, winner) == winner}
         elif len(groups) > 1:
-            undecided = undecided or Verdict("undecided", view.index)
-    return undecided
+            dispute = dispute or Verdict("disputed", view.index)
+    return dispute

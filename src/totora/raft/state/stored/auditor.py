@@ -63,7 +63,7 @@ class StoredAuditor(Auditor):
         saved = opened.origin.checkpoint or opened.recovered.snapshot
         self._history.inherit(state.saved_replayed_index, index_of(saved))
         state.replayed_index = lambda: self._history.record.replayed_index
-        self._unverified: str | None = None
+        self._unconfirmed_warning: str | None = None
         """A sentence about a replay since the start that nothing could be compared with."""
         self._new_index: LogIndex = 0
         """The first entry that is younger than this start. 0: the applier has not reached it."""
@@ -107,29 +107,25 @@ class StoredAuditor(Auditor):
         """Whether the state is known to differ, so that the checksums say nothing about a replay."""
         return self._mismatch is not None or self._is_outvoted or self._checkpoints.is_disputed
 
-    @property
-    def is_verifying(self) -> bool:
-        return self._is_holding or super().is_verifying
+    def _conditions(self) -> dict[str, object]:
+        return super()._conditions() | {
+            "unchecked edit": not self._history.record.may_serve,
+            "unchecked results": self._history.unchecked_index,
+            "held data": self._is_holding,
+        }
 
     @property
     def awaits_members(self) -> bool:
         return self._blocked_index > 0
 
     @property
-    def may_write_checksums(self) -> bool:
-        return super().may_write_checksums and not self._history.unchecked_index
-
-    def may_save(self) -> bool:
-        return super().may_save() and self._history.record.may_serve
-
-    @property
     def warning(self) -> str | None:
         """A sentence about a replay of code that may have changed."""
         history = self._history
         if not (history.unconfirmed_index and (self._comparer.is_changed or history.is_inherited)):
-            return self._unverified
+            return self._unconfirmed_warning
         replay = f"edited code may have executed the commands from entry {history.unconfirmed_index:,} on"
-        return f"{self._unverified or replay}; {NO_VOTE} until {self._awaited_evidence}"
+        return f"{self._unconfirmed_warning or replay}; {NO_VOTE} until {self._awaited_evidence}"
 
     @property
     def _awaited_evidence(self) -> str:
@@ -211,7 +207,7 @@ class StoredAuditor(Auditor):
             return
         self._blocked_index = 0
         if self.repair.source is not None:  # A repair that has failed returns to the node's own data.
-            history.mark_unknown(history.take_unchecked(self._context.raft.commit_index))
+            history.hold_unchecked(self._context.raft.commit_index)
         elif self._mismatch is None:
             history.forget()
         history.inherit(self._state.saved_replayed_index, progress.restored_index)
@@ -232,13 +228,8 @@ class StoredAuditor(Auditor):
             unlogged_index=progress.digests.first_index if progress.digests else progress.applied_index + 1,
             derived_difference=self._comparer.derived_difference,
         )
-        return replace(
-            report,
-            # A comparison must be able to confirm unconfirmed data, so only `original_index` shows that.
-            is_trusted=report.is_trusted and not self._is_holding,
-            can_supply=report.can_supply and not self._is_holding,
-            data=data,
-        )
+        # A comparison must be able to confirm unconfirmed data, so only `original_index` shows that.
+        return replace(report, data=data)
 
     @property
     def _first_index(self) -> LogIndex:
@@ -358,7 +349,7 @@ class StoredAuditor(Auditor):
         elif history.unchecked_index:
             self._review_unchecked()
         elif self._is_holding:
-            self._review_unknown()
+            self._review_held()
         elif history.unconfirmed_index and not self._is_judged:
             self._review_unconfirmed()
         # A release that is refused before it executes anything must not replace the record of the previous one.
@@ -370,8 +361,8 @@ class StoredAuditor(Auditor):
         is_caught_up = self._new_index > 0 or progress.applied_index >= self._context.raft.commit_index
         if progress.applied_index < progress.replayed_index or not is_caught_up or self._awaits_results():
             return
-        history.mark_unknown(history.take_unchecked(progress.replayed_index))
-        if history.unknown_index:  # As a leader, this node must not log them as the acknowledged results.
+        history.hold_unchecked(progress.replayed_index)
+        if history.held_index:  # As a leader, this node must not log them as the acknowledged results.
             progress.digests.forget(progress.replayed_index + 1)
 
     def _awaits_results(self) -> bool:
@@ -393,12 +384,12 @@ class StoredAuditor(Auditor):
         self._results_ns = min(self._results_ns, context.clock.now_ns() + RESULTS_NS)
         return context.clock.now_ns() < self._results_ns
 
-    def _review_unknown(self) -> None:
-        """Decide about unknown commands, or about those that an empty node has before it."""
+    def _review_held(self) -> None:
+        """Decide about the commands for which calls are held, or about those that an empty node has before it."""
         history = self._history
-        index = history.unknown_index or self._blocked_index
+        index = history.held_index or self._blocked_index
         if not history.is_inherited and self._is_own_at_member(index):
-            history.own_index, history.unknown_index = index - 1, 0
+            history.own_index, history.held_index = index - 1, 0
             self._end_hold()
         elif not self._knows_members:
             self._absent_ns = FAR_NS
@@ -415,31 +406,31 @@ class StoredAuditor(Auditor):
             self._absent_ns = min(self._absent_ns, self._after(ABSENT_TIMEOUTS))
             if not self._lacks_member or self._context.clock.now_ns() >= self._absent_ns:
                 self._must_replay = True
-                if history.unknown_index:
-                    self._report_unverified()
+                if history.held_index:
+                    self._report_unconfirmed()
                 self._end_hold()
 
     def _end_hold(self) -> None:
         history = self._history
         history.mark_unconfirmed(history.replayed_index)
-        history.take_unchecked(self._progress.replayed_index)
+        history.end_unchecked(self._progress.replayed_index)
         if not self.is_contradicted:
-            history.unknown_index = 0
+            history.held_index = 0
         self._absent_ns = FAR_NS
         if self._blocked_index:
             self._blocked_index = 0
             self._context.applier.wake()
 
-    def _report_unverified(self) -> None:
-        index = self._history.unknown_index
-        self._unverified = (
+    def _report_unconfirmed(self) -> None:
+        index = self._history.held_index
+        self._unconfirmed_warning = (
             f"the commands from entry {index:,} on were executed after a start with code that may have changed, "
             "and no member could confirm their effect: check the data that they have written"
         )
-        self._context.log("warning", "replay_unverified", index=index, why=self._unverified)
+        self._context.log("warning", "replay_unverified", index=index, why=self._unconfirmed_warning)
         # Otherwise these are the last commands before a stop, which have seldom been acknowledged.
         if self._history.is_empty and self._comparer.is_changed and index > self._accepted_index:
-            self.audit.remember(Found(self._unverified))
+            self.audit.remember(Found(self._unconfirmed_warning))
 
     def _review_unconfirmed(self) -> None:
         """The node serves without a vote."""
@@ -477,7 +468,9 @@ class StoredAuditor(Auditor):
         if self._context.clock.now_ns() < self._evidence_ns:
             return
         if not self._can_compare:
-            if not self.repair.was_undone:  # Each further restore would make calls wait, and fail again.
+            if (
+                not self.repair.restore_has_failed
+            ):  # Each further restore would make calls wait, and fail again.
                 self._take_state(was_served=True)
         elif self._comparer.can_compare_beside_commands and self._sees_original:
             self._ask_for_comparison()
@@ -524,7 +517,7 @@ class StoredAuditor(Auditor):
         history = self._history
         # The results of accepted commands may have been logged after the refusal that named the index.
         is_accepted = 0 < self._progress.replayed_index <= self._accepted_index
-        is_fatal = history.unknown_index > 0 and self._comparer.is_changed and not is_accepted
+        is_fatal = history.held_index > 0 and self._comparer.is_changed and not is_accepted
         if is_fatal and index > self._accepted_index and not self._is_judged:
             history.contradiction = Contradiction(index, difference)
         self._update()
@@ -534,8 +527,8 @@ class StoredAuditor(Auditor):
         if mismatch.is_fatal and not self.audit.has_history:  # A restart must repeat the refusal.
             return
         # The member may still check its own replay, or a download from another one may have failed.
-        is_waiting = mismatch.is_fatal and self.repair.source is None and not self.repair.was_undone
-        if is_waiting and mismatch.deadline_ns is not None and self._expects_state:
+        is_waiting = mismatch.is_fatal and self.repair.source is None and not self.repair.restore_has_failed
+        if is_waiting and not mismatch.is_reported and self._expects_state:
             if self._next_source() is not None:
                 self._retry_ns = 0
             mismatch.deadline_ns = max(mismatch.deadline_ns, self._after(1))
@@ -553,7 +546,7 @@ class StoredAuditor(Auditor):
         if isinstance(outcome, RaftError):
             self._attempt_failed(str(outcome))
         else:
-            self._unverified = None
+            self._unconfirmed_warning = None
             self._failed_attempts = self._download_pause_ns = 0
             self._history.forget()
             self._history.inherit(self._state.saved_replayed_index, outcome.index)

@@ -83,15 +83,15 @@ class StoredComparer(Comparer):
         last_index = entry.first_index + len(entry.digests) - 1
         # Results are logged in their order, so those of earlier commands will never come.
         compared_index = max(entry.first_index, digests.first_index) if digests else last_index + 1
-        history.mark_unknown(history.take_unchecked(min(compared_index - 1, last_index)))
-        replayed_index = history.take_unchecked(last_index)
+        history.hold_unchecked(min(compared_index - 1, last_index))
+        replayed_index = history.end_unchecked(last_index)
         wrong, mine = digests.compare(entry)
         if replayed_index and self.is_foreign(entry):
             self._replayed_foreign(replayed_index)
         has_other_type = bool(differing_names(self._local.signature.result_types, entry.result_types))
         replay_differs = 0 < wrong <= self._progress.replayed_index
         if replay_differs and (has_other_type or self.is_foreign(entry)):
-            history.mark_unknown(replayed_index)
+            history.hold(replayed_index)
         # A new field may explain another result. Then that is no evidence against the data, just as it is none for it.
         may_hide_field = self.is_foreign(entry) and self._hides_fields
         if has_other_type or (wrong and may_hide_field and self._may_have_fields(wrong)):
@@ -104,7 +104,7 @@ class StoredComparer(Comparer):
         """Equal results of two programs do not show that their data is equal."""
         self.is_changed = True
         if self._history.is_empty:
-            self._history.mark_unknown(index)
+            self._history.hold(index)
         self._history.mark_unconfirmed(index)
 
     def _may_have_fields(self, index: LogIndex) -> bool:

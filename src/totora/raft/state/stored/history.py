@@ -8,7 +8,7 @@ The invariant: data that may have the effect of a replay has a replay flag, in e
 
     a replayed command is unchecked -> this program has logged the same result: it is original
                                     -> another program has logged the same result: it is unconfirmed
-                                    -> the result is missing, or differs for any reason: it is unknown
+                                    -> the result is missing, or differs for any reason: it is unconfirmed, and calls are held
 
 Each index is that of the first command of its kind, because all later data depends on that command. 0: there is none.
 """
@@ -22,7 +22,7 @@ from ....types import LogIndex
 from ...storage.audit import Contradiction, HistoryRecord
 
 RANGES_MAX: Final = 1_024
-"""Further ranges of unchecked commands are joined. At worst, the entries between them then count as unknown commands."""
+"""Further ranges of unchecked commands are joined. At worst, calls are then held for the entries between them."""
 
 
 def _earliest(*indexes: LogIndex) -> LogIndex:
@@ -47,11 +47,11 @@ class History:
         self.own_index = record.own_index if record.program == program else None
         self.is_inherited = 0 < record.replayed_index <= passed_index
         self.unconfirmed_index: LogIndex = 0
-        self.unknown_index: LogIndex = 0
+        self.held_index: LogIndex = 0
         self.contradiction: Contradiction | None = None
         if self.is_inherited:
             self.unconfirmed_index = record.replayed_index
-            self.unknown_index = 0 if record.may_serve else record.replayed_index
+            self.held_index = 0 if record.may_serve else record.replayed_index
             self.contradiction = record.contradiction
         self._confirmed_index = record.confirmed_index
         self._has_other_program = record.program != program
@@ -63,7 +63,7 @@ class History:
 
     @property
     def may_serve(self) -> bool:
-        return not (self.unchecked_index or self.unknown_index)
+        return not (self.unchecked_index or self.held_index)
 
     @property
     def has_vote(self) -> bool:
@@ -80,8 +80,8 @@ class History:
 
     @property
     def _doubted_index(self) -> LogIndex:
-        """The first command that is unconfirmed or unknown."""
-        return _earliest(self.unconfirmed_index, self.unknown_index)
+        """The first command that is unconfirmed, whether calls are held or not."""
+        return _earliest(self.unconfirmed_index, self.held_index)
 
     @property
     def replayed_index(self) -> LogIndex:
@@ -96,7 +96,7 @@ class History:
             self._program,
             self.own_index,
             _earliest(self._doubted_index, unchecked_index),
-            may_serve=not (self.unknown_index or unchecked_index),
+            may_serve=not (self.held_index or unchecked_index),
             contradiction=self.contradiction,
             confirmed_index=self._confirmed_index,
         )
@@ -107,7 +107,7 @@ class History:
             commands = range(ranges.pop().start, commands.stop)
         ranges.append(commands)
 
-    def take_unchecked(self, last_index: LogIndex) -> LogIndex:
+    def end_unchecked(self, last_index: LogIndex) -> LogIndex:
         """Remove the unchecked commands up to this one, and return the first. They are original unless they are flagged."""
         ranges = self._unchecked
         first_index = self.unchecked_index
@@ -116,13 +116,18 @@ class History:
                 ranges.appendleft(rest)
         return first_index if first_index <= last_index else 0
 
+    def hold_unchecked(self, last_index: LogIndex) -> None:
+        """The log has no results for the unchecked commands up to this one, so calls go on waiting for them."""
+        if first_index := self.end_unchecked(last_index):
+            self.hold(first_index)
+
     def mark_unconfirmed(self, index: LogIndex) -> None:
         self.unconfirmed_index = _earliest(self.unconfirmed_index, index)
 
-    def mark_unknown(self, index: LogIndex) -> None:
+    def hold(self, index: LogIndex) -> None:
         """This does not apply to an unchanged program, which must always restart."""
         if not self.is_own(index):
-            self.unknown_index = _earliest(self.unknown_index, index)
+            self.held_index = _earliest(self.held_index, index)
 
     def inherit(self, replayed_index: LogIndex, last_index: LogIndex) -> None:
         """The data includes a saved state with this flag, which ends at `last_index`."""
@@ -138,6 +143,6 @@ class History:
         """There is evidence that all data is original. last_index: the entry that the node has reached."""
         self._confirmed_index = last_index
         self._unchecked.clear()
-        self.unconfirmed_index = self.unknown_index = 0
+        self.unconfirmed_index = self.held_index = 0
         self.contradiction = None
         self.is_inherited = False

@@ -1,0 +1,58 @@
+"""`may`: what a node may do with its state. This is the only place that decides it, and it knows no node.
+
+A node is in any number of conditions at once. It has each right that none of them denies.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Final, Literal, TypeAlias
+
+Right: TypeAlias = Literal[
+    "admit", "answer", "lead", "count", "log", "vouch", "send", "supply", "save", "migrate"
+]
+"""
+admit: take calls, instead of refusing them. Without this right, a leader hands over.
+answer: let the calls that it has taken end, instead of holding them.
+lead: offer itself as the successor of the leader.
+count: have a vote in a comparison.
+log: append checksum entries.
+vouch: tell the members that nothing speaks against its replay.
+send: pass the files that it has to a follower or a backup.
+supply: be the source of a repair.
+save: write a snapshot or a checkpoint, with which the next start would begin.
+migrate: try a migration for the cluster.
+"""
+
+_DENIED: Final[dict[str, tuple[Right, ...]]] = {
+    # A replay is not compared yet.
+    "unchecked": ("answer", "vouch"),
+    # The previous program must still be able to start.
+    "unchecked edit": ("save",),
+    # As a leader, it would log its own results as the acknowledged ones.
+    "unchecked results": ("log",),
+    # A replay is not compared yet with the checkpoint of a later program.
+    "gone back": ("answer", "save"),
+    # Data on disk is unchecked, or calls wait for the original.
+    "held data": ("answer", "vouch", "supply"),
+    # A replay had another outcome, and calls wait for the state of a member.
+    "contradicted": ("answer", "lead", "count", "log", "vouch", "send", "supply", "save", "migrate"),
+    # No member has supplied one, so it serves.
+    "reported": ("count", "vouch"),
+    # A majority has another state. `decide` ends its vote.
+    "outvoted": ("lead", "log", "send", "supply", "migrate"),
+    # A restart would know that too.
+    "quarantined": ("admit",),
+    # A restart would forget a difference.
+    "recording": ("answer",),
+    # Its release cannot use the state, or it is halted.
+    "unusable": ("admit", "lead", "migrate"),
+    # Its state is about to be replaced.
+    "repairing": ("supply", "save", "migrate"),
+    "without checkpoints": ("supply",),
+}
+
+
+def may(right: Right, conditions: Mapping[str, object]) -> bool:
+    """conditions: each has a true value if the node is in it."""
+    return not any(holds and right in _DENIED[name] for name, holds in conditions.items())
