@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from itertools import product
 from typing import Any
 
 import msgspec
@@ -198,6 +199,29 @@ def test_margin_and_unfinished_replacement(roles, removed, spare, remedy):
     found = {1: status(1, "leader", peers=peers, removed=removed)}
     assert describe_margins(found)[0].startswith(f"the cluster survives {spare} more")
     assert [remedy in each for each in diagnose(found)] == ([True] if remedy else [])
+
+
+@pytest.mark.parametrize("size", [1, 3, 4, 5])
+def test_only_voters_that_can_answer_count_for_the_margin(size):
+    for conditions in product(("well", "halted", "stopped"), repeat=size):
+        if conditions[0] == "stopped":  # Node 1 leads.
+            continue
+        peers = tuple(
+            PeerStatus(id=id, address="a:1", linked=each != "stopped")
+            for id, each in enumerate(conditions[1:], 2)
+        )
+        found = {id: REFUSED for id in range(1, size + 1)}
+        for id, each in enumerate(conditions, 1):
+            if each != "stopped":
+                role = {"role": "leader", "peers": peers} if id == 1 else {}
+                found[id] = status(
+                    id, unusable="it cannot repeat entry 7" * (each == "halted") or None, **role
+                )
+        spare = conditions.count("well") - (size // 2 + 1)
+        expected = f"the cluster survives {spare} more" if spare >= 0 else "no majority is known to work"
+        assert describe_margins(found)[0].startswith(expected), conditions
+        names_stopped = any(": start node" in line for line in diagnose(found))
+        assert names_stopped == (0 < conditions.count("stopped") < size / 2), conditions
 
 
 def test_two_voters_are_a_problem_while_a_third_node_is_listed():

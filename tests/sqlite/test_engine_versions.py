@@ -145,7 +145,7 @@ async def halt_followers(world, start):
 def test_nodes_that_cannot_repeat_a_record_vote_until_they_are_repaired(start):
     async def scenario(world):
         leader, old, _ = await halt_followers(world, start)
-        for part in "recent()", "3.40", "3.54":
+        for part in "recent()", "3.40", "3.54", "Upgrade its engine":
             assert part in old.running.status().why
         with pytest.raises(Unavailable, match="cannot repeat"):
             await words(old)

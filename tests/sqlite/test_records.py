@@ -110,6 +110,29 @@ def test_later_format_is_not_applied(nodes):
     assert nodes[0].applied_index() == 0
 
 
+@pytest.mark.parametrize("work", ["record", "migration"])
+@pytest.mark.parametrize(
+    ("leader", "is_older"),
+    [("3.100.0", True), ("3.45.2", True), ("3.45.1", False), ("3.9.2", False), ("", False)],
+)
+def test_only_an_older_sqlite_is_told_to_upgrade(tmp_path, monkeypatch, work, leader, is_older):
+    """A later version may lack a feature of the leader's build."""
+    monkeypatch.setattr("sqlite3.sqlite_version", "3.45.1")
+    sql = "DELETE FROM p WHERE optional_feature()"
+    record = msgspec.msgpack.encode(
+        ["(recorded)", 1, leader, b"", b"\xc0", None, [[sql, [], 0, 1, None, b""]]]
+    )
+    with closing(RecordedData(type("Anything", (Anything,), {"migrations": {2: sql}})())) as node:
+        node.open(tmp_path)
+        repeat = {
+            "record": lambda: node.execute(Run([Commands(1, [record])], RULES)),
+            "migration": lambda: node.repeat_migrations(2, RULES, Stamp(1, b"seed", leader)),
+        }
+        with pytest.raises(UnrepeatableRecord, match="optional_feature") as raised:
+            repeat[work]()
+    assert raised.value.remedy.startswith("Upgrade" if is_older else "Restart it with a build")
+
+
 def test_comments_in_migrations_change_no_random_value(tmp_path):
     """The checksum of the scripts ignores comments, so they may differ between nodes."""
     contents = []

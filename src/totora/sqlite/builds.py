@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import sqlite3
 import sys
 from contextlib import closing
@@ -44,6 +45,11 @@ def version_number() -> int:
     """In the form of SQLITE_VERSION_NUMBER."""
     major, minor, patch = map(int, sqlite3.sqlite_version.split(".")[:3])
     return major * 1_000_000 + minor * 1_000 + patch
+
+
+def is_older(version: str, other: str) -> bool:
+    """Both are like `sqlite3.sqlite_version`. other: empty: it is unknown."""
+    return list(map(int, re.findall(r"[0-9]+", version))) < list(map(int, re.findall(r"[0-9]+", other)))
 
 
 def set_pragmas_of(rules: int, connection: sqlite3.Connection) -> None:

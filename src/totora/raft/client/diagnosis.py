@@ -280,12 +280,17 @@ def describe_margins(found: Statuses) -> list[str]:
 
 
 def spare_voters(found: Statuses) -> int | None:
-    """How many more voters may fail, as the leader or else a voter sees it. None: it reaches no majority."""
+    """How many more voters may fail, as the leader or else a voter sees it. None: no majority works.
+
+    A node that cannot use its data still votes, but does not count, because it cannot answer in place of another one.
+    """
     voters = (each for each in _answered(found) if each.member == "voter")
     if (status := leader_of(found) or max(voters, key=lambda each: each.commit_index, default=None)) is None:
         return None
     others = _other_voters(status)
-    spare = sum(peer.linked for peer in others) - (1 + len(others)) // 2
+    reached = {status.id, *(peer.id for peer in others if peer.linked)}
+    working = reached - {each.id for each in _answered(found) if each.unusable}
+    spare = len(working) - ((1 + len(others)) // 2 + 1)
     return spare if spare >= 0 else None
 
 
@@ -331,7 +336,9 @@ def _stopped_voters(found: Statuses, leader: NodeStatus) -> Iterator[str]:
     emptied = [peer.id for peer in voters if not peer.linked and peer.id in empty]
     remedies = [f"start {' and '.join(stopped)}"] if stopped else []
     remedies += [f"remove node {id} with `totora members remove {id}`, and add it again" for id in emptied]
-    if remedies and spare is not None:  # Otherwise the leader reports that it has no quorum.
+    others = _other_voters(leader)
+    has_quorum = 2 * (1 + sum(peer.linked for peer in others)) > 1 + len(others)
+    if remedies and has_quorum:  # Otherwise the leader reports that it has none.
         margin = f"can lose only {spare} more of its voters" if spare else "cannot lose another voter"
         yield f"the cluster {margin}: {'; '.join(remedies)}"
 

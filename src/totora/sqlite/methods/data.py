@@ -35,6 +35,7 @@ from ...raft.wire.object_entries import KEYS, KeyedCall, name_of_call
 from ...raft.wire.recorded import FORMAT, Recorded, Stamp
 from ...raft.wire.results import encode_results
 from ...types import LogIndex
+from ..builds import is_older
 from ..failures import code_of, stopping_at_errors
 from .declared import Declared, MethodType, executing
 from .draws import new_stamp
@@ -134,7 +135,8 @@ class RecordedData(StoredData):
             self._store.migrate(version)
         except ConfigurationError as error:
             leader = f" (the leader had {stamp.engine})" if stamp.engine else ""
-            raise UnrepeatableRecord(f"with SQLite {self._sqlite_version}{leader}, {error}") from error
+            why = f"with SQLite {self._sqlite_version}{leader}, {error}"
+            raise UnrepeatableRecord(why, is_older=is_older(self._sqlite_version, stamp.engine)) from error
 
     def try_version(self, version: int, rules: int, is_abandoned: Callable[[], bool]) -> str | None:
         self._store.stamp = self.tried_stamp = replace(

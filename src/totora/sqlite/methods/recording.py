@@ -20,6 +20,7 @@ from ...raft.machine.local_failures import is_shortage
 from ...raft.state.stored.failures import UnrepeatableRecord
 from ...raft.wire.recorded import Stamp, Step, with_texts
 from ..authorizer import COMMAND_SAVEPOINT
+from ..builds import is_older
 from ..commands import CommandConnection
 from ..failures import code_of, is_local_to_command
 from ..own_tables import OWN, OwnTables
@@ -72,6 +73,7 @@ class RecordingConnection(CommandConnection):
         self._row_trials: Final = RowTrials(connection, self._is_row_in_doubt, self._refuse_in_function)
         super().__init__(connection, path)
         self._watchdog: Final = Watchdog(connection)
+        self._sqlite_version: Final = sqlite3.sqlite_version
         self._record: _Record | None = None
         self._loss: str | None = None
         """The text for TransactionLost, until `rolled_back`."""
@@ -194,7 +196,8 @@ class RecordingConnection(CommandConnection):
                     if (difference := self._repeat_step(sql, step)) is not None:
                         raise UnrepeatableRecord(
                             f"{sql!r:.200} {_describe(step.rowcount)} at the leader, with SQLite {engine}, but "
-                            f"{difference} here, with SQLite {sqlite3.sqlite_version}"
+                            f"{difference} here, with SQLite {self._sqlite_version}",
+                            is_older=is_older(self._sqlite_version, engine),
                         )
         finally:
             self._draws.is_checked = True

@@ -206,8 +206,7 @@ class StoredApplier(Applier):
             return
         self.progress.stage = BETWEEN_BATCHES
         self.local.unrepeatable = (
-            f"this node cannot repeat entry {index:,}: {error}. Upgrade its engine and restart it, "
-            "or run `totora repair` for it"
+            f"this node cannot repeat entry {index:,}: {error}. {error.remedy}, or run `totora repair` for it"
         )
         self.review_release()
         self.wake()  # A repair may wait for the end of the run.

@@ -14,7 +14,21 @@ _OF_THE_DATA: Final = frozenset(("IntegrityError", "DataError"))
 
 @encoded_as("totora.raft.state.stored.failures:UnrepeatableRecord")
 class UnrepeatableRecord(LocalFailure):
-    """A statement that a leader has recorded has another outcome here. Its transaction is undone, and the data is intact."""
+    """A statement that a leader has recorded has another outcome here. Its transaction is undone, and the data is intact.
+
+    is_older: the engine of this node is known to be older than that of the leader.
+    """
+
+    def __init__(self, why: str, *, is_older: bool = False) -> None:
+        super().__init__(why)
+        self.is_older = is_older
+
+    @property
+    def remedy(self) -> str:
+        """A later version need not have a feature that depends on the build."""
+        if self.is_older:
+            return "Upgrade its engine and restart it"
+        return "Restart it with a build of its engine that has all features of the leader's"
 
 
 def may_be_of_storage(error: Exception) -> bool:

@@ -142,7 +142,7 @@ class StoredState(MachineState):
             self.restore(pieces)
         except UnrepeatableRecord as error:
             self._refusal = (
-                f"this node cannot restore its snapshot: {error}. Upgrade its engine and restart it, "
+                f"this node cannot restore its snapshot: {error}. {error.remedy}, "
                 "or correct the tables and run `totora repair` for it"
             )
             self._data.is_outdated = True
