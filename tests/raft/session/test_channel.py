@@ -5,6 +5,7 @@ for earlier reads, and all queues are limited.
 from __future__ import annotations
 
 from collections import deque
+from itertools import takewhile
 
 import pytest
 from hypothesis import settings
@@ -16,60 +17,68 @@ from totora.errors import Overloaded
 from totora.raft.session.channel import Channel, Ticket
 
 
-def is_read(request: str) -> bool:
-    return request.startswith("r")
+class Read(str):
+    __slots__ = ()
+
+
+def request_of(name: str) -> str:
+    return Read(name) if name.startswith("r") else name
 
 
 def channel(requests_max: int = 8, responses_max: int = 16) -> Channel[str, str]:
-    return Channel(is_read, requests_max=requests_max, responses_max=responses_max)
+    return Channel(Read, requests_max=requests_max, responses_max=responses_max)
 
 
-def take(pair: Channel[str, str], expected: str) -> Ticket[str]:
+def take(pair: Channel[str, str], *expected: str) -> list[Ticket[str]]:
     taken = pair.take()
-    assert taken is not None, f"{expected} may be taken"
-    ticket, request = taken
-    assert request == expected
-    return ticket
+    assert [request for _, request in taken] == list(expected)
+    return [ticket for ticket, _ in taken]
 
 
 def test_responses_come_in_the_order_of_the_requests() -> None:
     pair = channel()
     for request in ("a1", "a2", "a3"):
         assert pair.offer(request)
-    tickets = [take(pair, request) for request in ("a1", "a2", "a3")]
-    assert pair.take() is None
-    assert not pair.answer(tickets[1], "2")
-    assert not pair.answer(tickets[2], "3")
+    tickets = take(pair, "a1", "a2", "a3")
+    assert not pair.take()
+    assert not pair.answer(tickets[1:], ["2", "3"])
     assert pair.poll() is None, "the first one is not there yet"
-    assert pair.answer(tickets[0], "1")
+    assert pair.answer(tickets[:1], ["1"])
     assert [pair.poll() for _ in range(4)] == ["1", "2", "3", None]
 
 
 def test_reads_and_appends_keep_order() -> None:
     pair = channel()
-    for request in ("a1", "a2", "r3", "r4", "a5"):
+    for request in ("a1", "a2", Read("r3"), Read("r4"), "a5"):
         pair.offer(request)
-    one, two = take(pair, "a1"), take(pair, "a2")
-    assert pair.take() is None
-    pair.answer(two, "2")
-    assert pair.take() is None, "one append is still under way"
-    pair.answer(one, "1")
-    three, four = take(pair, "r3"), take(pair, "r4")
-    assert pair.take() is None
-    pair.answer(three, "3")
-    assert pair.take() is None
-    pair.answer(four, "4")
+    one, two = take(pair, "a1", "a2")
+    assert not pair.take()
+    pair.answer([two], ["2"])
+    assert not pair.take(), "one append is still under way"
+    pair.answer([one], ["1"])
+    three, four = take(pair, "r3", "r4")
+    assert not pair.take()
+    pair.answer([three], ["3"])
+    assert not pair.take()
+    pair.answer([four], ["4"])
     take(pair, "a5")
+
+
+def test_append_waits_for_a_read_although_the_queue_was_empty_between_them() -> None:
+    pair = channel()
+    pair.offer(Read("r1"))
+    take(pair, "r1")
+    assert not pair.take()
+    pair.offer("a2")
+    assert not pair.take()
 
 
 def test_queue_of_requests_is_bounded() -> None:
     pair = channel(requests_max=2)
     assert pair.offer("a1")
-    assert not pair.full
     assert pair.offer("a2")
-    assert pair.full
     assert not pair.offer("a3"), "it waits for the node, which is not overload"
-    take(pair, "a1")
+    take(pair, "a1", "a2")
     assert pair.offer("a3")
 
 
@@ -77,7 +86,7 @@ def test_unread_responses_cause_overload() -> None:
     """The limit includes all future responses: of queued requests, of requests in progress, and responses that are ready."""
     pair = channel(responses_max=3)
     pair.offer("a1")
-    pair.answer(take(pair, "a1"), "1")
+    pair.answer(take(pair, "a1"), ["1"])
     pair.offer("a2")
     take(pair, "a2")
     pair.offer("a3")
@@ -92,18 +101,18 @@ def test_close_drains_pending_requests() -> None:
     assert not pair.wants_node
     pair.offer("a1")
     assert pair.wants_node
-    pair.offer("r2")
+    pair.offer(Read("r2"))
     pair.close()
     assert pair.closed
     with pytest.raises(AssertionError, match="a closed sender sends nothing"):
         pair.offer("a3")
     assert not pair.drained
     one = take(pair, "a1")
-    pair.answer(one, "1")
+    pair.answer(one, ["1"])
     assert not pair.drained
     two = take(pair, "r2")
     assert not pair.drained, "it has no answer yet"
-    pair.answer(two, "2")
+    pair.answer(two, ["2"])
     assert pair.drained
     assert pair.wants_node, "the node may stop"
     assert [pair.poll(), pair.poll()] == ["1", "2"]
@@ -112,21 +121,22 @@ def test_close_drains_pending_requests() -> None:
 def test_requests_continue_when_responses_are_discarded() -> None:
     pair = channel(responses_max=2)
     pair.offer("a1")
+    one = take(pair, "a1")
     pair.offer("a2")
-    pair.answer(take(pair, "a1"), "1")
+    pair.answer(one, ["1"])
     pair.discard()
     assert pair.poll() is None
-    assert not pair.answer(take(pair, "a2"), "2"), "nobody is to be woken"
+    assert not pair.answer(take(pair, "a2"), ["2"]), "nobody is to be woken"
     assert pair.poll() is None
     assert pair.offer("a3"), "they fill nothing"
 
 
 def test_each_discarded_response_is_reported_once() -> None:
     discarded: list[str] = []
-    pair: Channel[str, str] = Channel(is_read, on_discard=discarded.append)
+    pair: Channel[str, str] = Channel(Read, on_discard=discarded.append)
     pair.offer("a1")
+    pair.answer(take(pair, "a1"), ["1"])
     pair.offer("a2")
-    pair.answer(take(pair, "a1"), "1")
     assert pair.unread == ["1"]
     pair.discard()
     pair.abandon("stopped")
@@ -136,15 +146,15 @@ def test_each_discarded_response_is_reported_once() -> None:
 
 def test_abandon_answers_queued_requests_in_order() -> None:
     pair = channel()
-    for request in ("a1", "r2", "a3"):
+    for request in ("a1", Read("r2"), "a3"):
         pair.offer(request)
     one = take(pair, "a1")
     pair.abandon("stopped")
     assert pair.closed
-    assert pair.take() is None
+    assert not pair.take()
     assert pair.poll() is None, "the first one is still under way"
     assert not pair.drained
-    pair.answer(one, "1")
+    pair.answer(one, ["1"])
     assert [pair.poll() for _ in range(4)] == ["1", "stopped", "stopped", None]
     assert pair.drained
 
@@ -179,7 +189,7 @@ class AgainstAModel(RuleBasedStateMachine):
     @rule(kind=st.sampled_from("ar"))
     def offer(self, kind: str) -> None:
         self.number += 1
-        request = f"{kind}{self.number}"
+        request = request_of(f"{kind}{self.number}")
         if len(self.order) >= self.RESPONSES_MAX:
             with pytest.raises(Overloaded):
                 self.pair.offer(request)
@@ -192,23 +202,24 @@ class AgainstAModel(RuleBasedStateMachine):
 
     @rule()
     def take(self) -> None:
-        other = "a" if self.queued and self.queued[0][0] == "r" else "r"
-        expected = self.queued and not any(request[0] == other for request, _ in self.taken)
-        taken = self.pair.take()
-        assert (taken is not None) == bool(expected)
-        if taken is not None:
-            ticket, request = taken
-            assert request == self.queued.popleft()
+        requests = [request for request, _ in self.taken] + list(self.queued)
+        expected = list(takewhile(lambda each: each[0] == requests[0][0], requests))[len(self.taken) :]
+        for request, ticket in zip(expected, take(self.pair, *expected), strict=True):
+            self.queued.popleft()
             self.taken.append((request, ticket))
 
     @precondition(lambda self: self.taken)
     @rule(data=st.data())
     def answer(self, data: st.DataObject) -> None:
-        request, ticket = self.taken.pop(data.draw(st.integers(0, len(self.taken) - 1)))
+        start = data.draw(st.integers(0, len(self.taken) - 1))
+        stop = data.draw(st.integers(start + 1, len(self.taken)))
+        requests, tickets = zip(*self.taken[start:stop], strict=True)
+        del self.taken[start:stop]
         before = self.ready
-        self.answers[request] = f"answer to {request}"
+        responses = [f"answer to {request}" for request in requests]
+        self.answers.update(zip(requests, responses, strict=True))
         rose = self.ready > before
-        assert self.pair.answer(ticket, self.answers[request]) == (rose and not self.discarded)
+        assert self.pair.answer(tickets, responses) == (rose and not self.discarded)
         self.drop_if_nobody_reads()
 
     @rule()

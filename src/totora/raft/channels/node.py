@@ -60,10 +60,6 @@ _Fixed: TypeAlias = IndexRange | EncodedAppend[T] | _Refused
 """A request that its sender can no longer change."""
 
 
-def _is_read(request: _Fixed[T]) -> bool:
-    return isinstance(request, IndexRange)
-
-
 class _Pair(Generic[T]):
     """The state that `Requests`, `Responses` and the thread of the node share.
 
@@ -76,7 +72,7 @@ class _Pair(Generic[T]):
 
     def __init__(self, node: Node[T]) -> None:
         self._discarded: Final[list[Response[T]]] = []
-        self.channel: Channel[_Fixed[T], Response[T]] = Channel(_is_read, on_discard=self._discarded.append)
+        self.channel: Channel[_Fixed[T], Response[T]] = Channel(IndexRange, on_discard=self._discarded.append)
         self.appends: Final = node._appends
         self.serving: Final = node._serving
         self._id: Final = node._id
@@ -93,7 +89,7 @@ class _Pair(Generic[T]):
         self._callers: Callers[T] | None = None
         self._loop: asyncio.AbstractEventLoop | None = None
         self._done: asyncio.Future[None] | None = None
-        self._pump_scheduled = False
+        self.is_pump_scheduled = False
         self._questions: list[Future[NodeStatus]] = []
 
     # -- called by Requests and Responses, in any thread
@@ -104,7 +100,7 @@ class _Pair(Generic[T]):
         return os.getpid() != self.pid
 
     def check_alive(self) -> None:
-        if self.forked:
+        if os.getpid() != self.pid:  # It repeats `forked`, to save two calls for each request.
             raise NodeStopped(
                 RuntimeError("this process was forked from the node's: start a node after the fork")
             )
@@ -115,8 +111,8 @@ class _Pair(Generic[T]):
 
     def wake_node(self) -> None:
         """Make the node process the channel. The caller must hold the lock."""
-        if not self._pump_scheduled and self._loop is not None and self.stopped is None:
-            self._pump_scheduled = True
+        if not self.is_pump_scheduled and self._loop is not None and self.stopped is None:
+            self.is_pump_scheduled = True
             self._loop.call_soon_threadsafe(self._pump)
 
     def close_sender(self) -> None:
@@ -187,36 +183,35 @@ class _Pair(Generic[T]):
 
     def _pump(self) -> None:
         """Pass the requests that can be executed now to the node."""
-        taken: list[tuple[Ticket[Response[T]], _Fixed[T]]] = []
         with self.lock:
-            self._pump_scheduled = False
-            while (next_one := self.channel.take()) is not None:
-                taken.append(next_one)
+            self.is_pump_scheduled = False
+            taken = self.channel.take()
             if taken:
                 self._notify_all()
             if self.channel.drained:
                 self._finish()
+        if taken:
+            self._submit(taken)
+
+    def _submit(self, taken: list[tuple[Ticket[Response[T]], _Fixed[T]]]) -> None:
+        node, wake = self._node, self._resolve_group
+        assert node is not None, "requests are taken only while the node runs"
         for ticket, request in taken:
             try:
-                self._submit(request, ticket)
+                if isinstance(request, EncodedAppend):
+                    # A group has no condition, and may be divided between any two entries.
+                    if len(request.payloads) > 1 or request.condition is not None:
+                        node._append_encoded(request, None, partial(self._resolve, ticket))
+                    else:
+                        self._callers = node._add_to_group(
+                            self._callers, request.values[0], request.payloads[0], None, ticket, wake
+                        )
+                elif isinstance(request, IndexRange):
+                    node._read(request, None, None, partial(self._resolve, ticket))
+                else:
+                    self._resolve(ticket, request.error)
             except RaftError as error:
                 self._resolve(ticket, error)
-
-    def _submit(self, request: _Fixed[T], ticket: Ticket[Response[T]]) -> None:
-        """Raises the errors that the node knows at once."""
-        node = self._node
-        assert node is not None, "requests are taken only while the node runs"
-        if isinstance(request, _Refused):
-            self._resolve(ticket, request.error)
-        elif isinstance(request, IndexRange):
-            node._read(request, None, None, partial(self._resolve, ticket))
-        elif len(request.payloads) > 1 or request.condition is not None:
-            # A group has no condition, and may be divided between any two entries.
-            node._append_encoded(request, None, partial(self._resolve, ticket))
-        else:
-            self._callers = node._add_to_group(
-                self._callers, request.values[0], request.payloads[0], None, ticket, self._resolve_group
-            )
 
     def _resolve(self, ticket: Ticket[Response[T]], outcome: Sequence[Any] | RaftError) -> None:
         self._answer([ticket], [Err(outcome) if isinstance(outcome, RaftError) else Ok(outcome)])
@@ -231,8 +226,7 @@ class _Pair(Generic[T]):
 
     def _answer(self, tickets: list[Ticket[Response[T]]], responses: list[Response[T]]) -> None:
         with self.lock:
-            became_ready = list(map(self.channel.answer, tickets, responses))
-            if any(became_ready):
+            if self.channel.answer(tickets, responses):
                 self._notify_all()
             if self.channel.wants_node:
                 self.wake_node()
@@ -329,8 +323,9 @@ class Requests(Generic[T]):
         """Encode the entries, because the caller may change them before the node reads them. Raises InvalidRequest."""
         if isinstance(request, AppendRequest):
             entries = entries_in(request)
+            condition = None if request.prev_log_index is None else request.condition
             try:
-                return self._pair.appends.encode(entries, request.condition)
+                return self._pair.appends.encode(entries, condition)
             except RaftError as error:
                 return _Refused(_without_frames(error))
         if isinstance(request, IndexRange | EncodedAppend | _Refused):
@@ -358,7 +353,8 @@ class Requests(Generic[T]):
         if pair.channel.closed:
             raise NodeStopped(RuntimeError("the sender was closed"))
         if pair.channel.offer(request):
-            pair.wake_node()
+            if not pair.is_pump_scheduled:
+                pair.wake_node()
             return True
         return False
 

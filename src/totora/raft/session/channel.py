@@ -9,7 +9,7 @@ every earlier read.
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import Final, Generic, TypeVar
 
 import msgspec
@@ -29,34 +29,34 @@ Resp = TypeVar("Resp")
 class Ticket(msgspec.Struct, Generic[Resp], eq=False):
     """The position of a request in the order of responses."""
 
-    is_read: bool
     response: Resp | None = None
 
 
 class Channel(Generic[Req, Resp]):
     """The queues of one pair of channels. Not thread-safe: callers with threads use a lock.
 
+    read_type: the class of the requests that are reads. All others are appends.
     on_discard: gets each response that nobody will receive.
     """
 
     def __init__(
         self,
-        is_read: Callable[[Req], bool],
+        read_type: type,
         *,
         requests_max: int = REQUESTS_MAX,
         responses_max: int = RESPONSES_MAX,
         on_discard: Callable[[Resp], None] = lambda _: None,
     ) -> None:
-        self._is_read = is_read
+        self._read_type = read_type
         self._on_discard = on_discard
         self._requests_max = requests_max
         self._responses_max = responses_max
         self._queued: deque[Req] = deque()
         self._tickets: deque[Ticket[Resp]] = deque()
         self._ready: deque[Resp] = deque()
-        self._reads_in_flight = 0
-        self._appends_in_flight = 0
-        self._closed = False
+        self._in_flight = 0
+        self._are_reads_in_flight = False
+        self.closed = False
         self._discard = False
 
     # -- the sender's end
@@ -68,7 +68,7 @@ class Channel(Generic[Req, Resp]):
 
     def offer(self, request: Req) -> bool:
         """Add a request. Returns False if the queue is full. Raises Overloaded if the queue of unread responses is full."""
-        assert not self._closed, "a closed sender sends nothing"
+        assert not self.closed, "a closed sender sends nothing"
         if len(self._ready) + len(self._tickets) + len(self._queued) >= self._responses_max:
             raise Overloaded(self._responses_max, "responses")
         if self.full:
@@ -78,36 +78,32 @@ class Channel(Generic[Req, Resp]):
 
     def close(self) -> None:
         """No more requests will be sent. Those that were sent are still answered."""
-        self._closed = True
-
-    @property
-    def closed(self) -> bool:
-        return self._closed
+        self.closed = True
 
     # -- the node's end
 
-    def take(self) -> tuple[Ticket[Resp], Req] | None:
-        """The next request that can be executed now; None: there is none, or it must wait for earlier ones."""
-        if not self._queued:
-            return None
-        is_read = self._is_read(self._queued[0])
-        if self._appends_in_flight if is_read else self._reads_in_flight:
-            return None
-        if is_read:
-            self._reads_in_flight += 1
-        else:
-            self._appends_in_flight += 1
-        ticket: Ticket[Resp] = Ticket(is_read)
-        self._tickets.append(ticket)
-        return ticket, self._queued.popleft()
+    def take(self) -> list[tuple[Ticket[Resp], Req]]:
+        """The next reads or the next appends. There are none while they must wait for requests of the other kind."""
+        queued, read_type = self._queued, self._read_type
+        if not queued:
+            return []
+        is_read = isinstance(queued[0], read_type)
+        if self._in_flight and is_read != self._are_reads_in_flight:
+            return []
+        taken: list[tuple[Ticket[Resp], Req]] = []
+        while queued and isinstance(queued[0], read_type) == is_read:
+            ticket: Ticket[Resp] = Ticket()
+            self._tickets.append(ticket)
+            taken.append((ticket, queued.popleft()))
+        self._in_flight += len(taken)
+        self._are_reads_in_flight = is_read
+        return taken
 
-    def answer(self, ticket: Ticket[Resp], response: Resp) -> bool:
-        """The response to a request. Returns whether there are new responses to read."""
-        ticket.response = response
-        if ticket.is_read:
-            self._reads_in_flight -= 1
-        else:
-            self._appends_in_flight -= 1
+    def answer(self, tickets: Sequence[Ticket[Resp]], responses: Sequence[Resp]) -> bool:
+        """The responses to some requests that were taken. Returns whether there are new responses to read."""
+        for ticket, response in zip(tickets, responses, strict=True):
+            ticket.response = response
+        self._in_flight -= len(tickets)
         return self._release()
 
     def _release(self) -> bool:
@@ -124,20 +120,18 @@ class Channel(Generic[Req, Resp]):
     @property
     def drained(self) -> bool:
         """Whether the sender is closed and everything was answered, so that the node can stop."""
-        return self._closed and not self._queued and not self._tickets
+        return self.closed and not self._queued and not self._tickets
 
     @property
     def wants_node(self) -> bool:
         """Whether there may be a request for the node, or the node can stop."""
-        return bool(self._queued) or self._closed
+        return bool(self._queued) or self.closed
 
     def abandon(self, response: Resp) -> None:
         """The node stops. Requests that it has not taken get `response`, each in its turn."""
-        self._closed = True
-        while self._queued:
-            ticket: Ticket[Resp] = Ticket(self._is_read(self._queued.popleft()))
-            ticket.response = response
-            self._tickets.append(ticket)
+        self.closed = True
+        self._tickets += [Ticket(response) for _ in self._queued]
+        self._queued.clear()
         self._release()
 
     # -- the receiver's end

@@ -170,7 +170,7 @@ class LogWorkload:
             return None
         host = pick(self._rng, up)
         self._channels += 1
-        channel: _Channel = Channel(lambda request: isinstance(request, IndexRange))
+        channel: _Channel = Channel(IndexRange)
         self._connections[client] = _Connection(self._channels, host, host.gate, channel)
         return self._connections[client]
 
@@ -193,8 +193,7 @@ class LogWorkload:
         channel, host = connection.channel, connection.host
         if connection.gate is not host.gate or not host.up:
             return
-        while (taken := channel.take()) is not None:
-            ticket, request = taken
+        for ticket, request in channel.take():
             self._submit(host, request, self._rng.random(), self._responder(connection, ticket))
         self._collect(connection)
 
@@ -226,7 +225,7 @@ class LogWorkload:
 
     def _responder(self, connection: _Connection, ticket: Ticket[Response[str]]) -> Respond:
         def respond(response: Response[str]) -> None:
-            connection.channel.answer(ticket, response)
+            connection.channel.answer([ticket], [response])
             self._collect(connection)
             self.world.loop.call_soon(connection.gate.enter, lambda: self._pump(connection))
 
