@@ -80,10 +80,15 @@ class AppendEncoder(Generic[T]):
         """Raises InvalidRequest, EntryTooLarge, and the other errors of the codec."""
         values: Sequence[Any]
         payloads: Sequence[bytes]
-        if (
-            type(entries) is list and len(entries) == 1
-        ):  # The loops below would cost more than one entry does.
-            return self._encode_one(entries[0], condition)
+        # The loops below would cost more than one entry does.
+        if type(entries) is list and len(entries) == 1:
+            if self._codec.must_read_back:
+                payload, value = self._codec.encode_with_copy(entries[0])
+            else:
+                payload = self._codec.encode(value := entries[0])
+            if len(payload) > self.single_max_bytes:
+                self.check_size((payload,))
+            return EncodedAppend((value,), (payload,), condition)
         if self._codec.are_encoded(entries):
             values = payloads = cast("tuple[bytes, ...]", tuple(entries))
         else:
@@ -92,13 +97,6 @@ class AppendEncoder(Generic[T]):
         if self._codec.must_read_back:
             values = [self._codec.read_back(payload) for payload in payloads]
         return EncodedAppend(values, payloads, condition)
-
-    def _encode_one(self, entry: T, condition: tuple[LogIndex, Term] | None) -> EncodedAppend[T]:
-        payload = self._codec.encode(entry)
-        if len(payload) > self.single_max_bytes:
-            self.check_size((payload,))
-        value = self._codec.read_back(payload) if self._codec.must_read_back else entry
-        return EncodedAppend((value,), (payload,), condition)
 
     def _encode_each(self, entries: Iterable[T]) -> tuple[Sequence[T], Sequence[bytes]]:
         """It stops early, because the entries may be endless, or many references to one large value."""

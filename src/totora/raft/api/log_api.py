@@ -107,8 +107,10 @@ class LogApi(Lifecycle, Generic[T]):
         A thread without an event loop can send an entry too. It needs `wait` to get the outcome.
         """
         try:
-            payload = self._encode(entry)
-            value = self._codec.read_back(payload) if self._codec.must_read_back else entry
+            if self._codec.must_read_back:
+                payload, value = self._codec.encode_with_copy(entry)
+            else:
+                payload, value = self._encode(entry), entry
             need_bytes = len(payload) + LENGTH_BYTES
             waiters = self._waiters
             if (

@@ -1,6 +1,7 @@
 """`checked_size`: refuses a value that is far too large, before it is encoded or copied.
 
 The encoder of msgspec has no limit, and a small list may refer to one large text many times.
+`encode_small` gives it a limit, and so needs no walk over the value in Python.
 """
 
 from __future__ import annotations
@@ -25,8 +26,21 @@ ENCODED_BYTES_MAX: Final = 2 * BATCH_BYTES_MAX + ENTRY_BYTES_MAX
 It is above all limits, also that of a query, so that the error for a small excess has the exact size.
 """
 
+SMALL_BYTES_MAX: Final = 8 << 10
+"""`encode_small` fills a new buffer of this size, so a larger one would slow down the usual values."""
+
+_ENCODE_INTO: Final = msgspec.msgpack.Encoder().encode_into
 _COLLECTIONS: Final = (list, tuple, set, frozenset)
 _TEXTS: Final = (str, bytes, bytearray, memoryview, msgspec.Raw)
+
+
+def encode_small(value: object) -> bytes:
+    """Encode a value whose size was not checked. Raises BufferError beyond SMALL_BYTES_MAX, and the errors of msgspec."""
+    buffer = bytearray(SMALL_BYTES_MAX)
+    view = memoryview(buffer)  # Python refuses to enlarge a buffer while it has a view.
+    _ENCODE_INTO(value, buffer)
+    del view
+    return bytes(buffer)
 
 
 def checked_size(value: object) -> int:

@@ -25,7 +25,7 @@ from ..schema.exact import exact_test, never
 from ..schema.lossless import LossCheck, Losses, losses_of
 from ..schema.schema import Schema
 from ..schema.schema_reader import schema_of, unsupported
-from ..schema.sizes import ENCODED_BYTES_MAX, checked_size
+from ..schema.sizes import ENCODED_BYTES_MAX, checked_size, encode_small
 from ..schema.translation import FromStored, ToStored
 from ..schema.type_info import has_models
 
@@ -74,7 +74,7 @@ class EntryCodec(EntryReader[T]):
     name: the name of the type in error messages.
     warn: is given for the new values of a log or a custom state machine. It gets a sentence about a record that would change
         its class. Such values also have a limited depth and size.
-    must_read_back: a caller may change its entry, so the response must have the result of `read_back`.
+    must_read_back: a caller may change its entry, so the response must have the copy that `encode_with_copy` gives.
     schema: the schema of the whole type.
     stored: the catalog of the data directory, once a node has opened one that has a catalog.
     types: the entry types that members, clients and data directories compare.
@@ -101,6 +101,8 @@ class EntryCodec(EntryReader[T]):
         self._since, self._is_partial = since, is_partial
         self._removed = removed
         self._version = 1
+        self._is_plain = False
+        """Whether an entry needs no further check if it equals its decoded copy, and its size and depth are allowed."""
         self._sent_since = {
             kind: joined(since.get(kind, 1), sent_since.get(kind, 1)) for kind in (*since, *sent_since)
         }
@@ -129,7 +131,10 @@ class EntryCodec(EntryReader[T]):
                 schema = (first and schema_of(first, name)) if since else self.schema
                 commands = commands_of(schema, since, name)
                 self.types = EntryTypes(json_schema_digest(first), commands, version)
-                self.encode = self._make_encoder(losses_of(entry_type, are_calls=are_calls), are_members)
+                losses = losses_of(entry_type, are_calls=are_calls)
+                self._is_plain = self.must_read_back and losses.rest is None and is_plain_data(entry_type)
+                self._encode_any = self._make_encoder(losses, are_members)
+                self.encode = self._encode_plain if self._is_plain else self._encode_any
         except (TypeError, NotImplementedError, NameError) as error:
             raise unsupported(name, entry_type, error) from error
 
@@ -239,6 +244,36 @@ class EntryCodec(EntryReader[T]):
                 )
 
         return check_new
+
+    def _try_plain(self, entry: T) -> tuple[bytes, T] | None:
+        """`encode_with_copy` for a small dictionary or list, which only msgspec walks.
+
+        It only accepts. None: `_encode_any` must decide, and explain a refusal.
+        """
+        if type(entry) is not dict and type(entry) is not list:
+            return None
+        try:
+            payload = encode_small(entry)
+            if len(payload) > DEPTH_MAX and is_too_deep(payload):
+                return None
+            copy = self.read(payload)
+            return (payload, copy) if copy == entry else None
+        except Exception:  # The `__eq__` of a user's type may raise anything.
+            return None
+
+    def _encode_plain(self, entry: T) -> bytes:
+        found = self._try_plain(entry)
+        return self._encode_any(entry) if found is None else found[0]
+
+    def encode_with_copy(self, entry: T) -> tuple[bytes, T]:
+        """`encode` and `read_back`, for a codec with `must_read_back`. One decoding of plain data is both check and copy."""
+        if self._is_plain and (found := self._try_plain(entry)) is not None:
+            return found
+        payload = self._encode_any(entry)
+        try:  # It repeats `read_back`, to save a call for each entry.
+            return payload, self.read(payload)
+        except Exception as error:
+            raise self._unreadable(error) from error
 
     def read_back(self, payload: bytes) -> T:
         """A new entry as the readers of the log will get it. Raises InvalidRequest."""
