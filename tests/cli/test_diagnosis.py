@@ -210,7 +210,7 @@ def test_only_voters_that_can_answer_count_for_the_margin(size):
             PeerStatus(id=id, address="a:1", linked=each != "stopped")
             for id, each in enumerate(conditions[1:], 2)
         )
-        found = {id: REFUSED for id in range(1, size + 1)}
+        found = dict.fromkeys(range(1, size + 1), REFUSED)
         for id, each in enumerate(conditions, 1):
             if each != "stopped":
                 role = {"role": "leader", "peers": peers} if id == 1 else {}
