@@ -136,8 +136,28 @@ class Load:
         eventually_in_thread("writes are acknowledged", lambda: len(self.notes) >= wanted)
 
 
+def deploy_migration(hosts, page, load, wait_for_all):
+    first = hosts[0]
+    for host in hosts:
+        (host.folder / "store.py").write_text(
+            patched(Path("store.py").read_text(), block(page, "diff", "migrations"))
+        )
+        if host is first:
+            assert "starts with the same state" in first.follow("check-upgrade")
+        with load.on(set(hosts) - {host}):
+            host.stop()
+            host.start()
+            wait_for_all()
+
+    def is_migrated():
+        return "done" in first.run("totora export --sqlite now.db --force; sqlite3 now.db .schema")
+
+    eventually_in_thread("the migration has run", is_migrated)
+
+
 @pytest.mark.ci
-def test_service_moves_in_and_leaves_with_equal_rows(tmp_path, monkeypatch):
+@pytest.mark.parametrize("has_migration", [False, True], ids=["new", "migrated"])
+def test_service_moves_in_and_leaves_with_equal_rows(has_migration, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     with ExitStack() as stack:
         network = Network()
@@ -161,6 +181,10 @@ def test_service_moves_in_and_leaves_with_equal_rows(tmp_path, monkeypatch):
             stack.callback(host.kill)
         wait_for_all()
 
+        load.add(first)
+        first.run("totora export --sqlite new.db")  # The cluster has had no restart yet.
+        assert select(first.folder / "new.db", "SELECT * FROM notes") == load.notes
+
         (leader,) = (
             hosts[int(row[0]) - 1]
             for row in map(str.split, first.statuses().splitlines())
@@ -174,21 +198,8 @@ def test_service_moves_in_and_leaves_with_equal_rows(tmp_path, monkeypatch):
             wait_for_all()
         load.killed = None
 
-        for host in hosts:
-            (host.folder / "store.py").write_text(
-                patched(Path("store.py").read_text(), block(page, "diff", "migrations"))
-            )
-            if host is first:
-                assert "starts with the same state" in first.follow("check-upgrade")
-            with load.on(set(hosts) - {host}):
-                host.stop()
-                host.start()
-                wait_for_all()
-
-        def is_migrated():
-            return "done" in first.run("totora export --sqlite now.db --force; sqlite3 now.db .schema")
-
-        eventually_in_thread("the migration has run", is_migrated)
+        if has_migration:
+            deploy_migration(hosts, page, load, wait_for_all)
         first.follow("totora backup notes.backup")
         assert first.request("POST", "/notes?text=lost")
         for host in hosts:
@@ -205,7 +216,7 @@ def test_service_moves_in_and_leaves_with_equal_rows(tmp_path, monkeypatch):
 
         hosts[-1].follow("plain.db")
         rows = select(hosts[-1].folder / "plain.db", "SELECT * FROM notes")
-        assert len({text for _, text, _ in rows}) == len(rows)
+        assert len({text for _, text, *_ in rows}) == len(rows)
         answered = [row for row in rows if row[1] not in load.unanswered]
-        assert answered == [(id, text, 0) for id, text in sorted(load.notes)]
+        assert answered == [(*note, 0) if has_migration else note for note in sorted(load.notes)]
         assert (first.folder / "notes.db").read_bytes() == Path("notes.db").read_bytes()

@@ -33,12 +33,14 @@ class Kind(NamedTuple):
     has_methods: callers use the methods of an instance, and not `apply` and `query`.
     runs_at_leader: only the leader executes a command.
     bad_migration: further lines of the class, with a migration that fails once something was added.
+    migration: the same with one that succeeds, and keeps the total.
     """
 
     source: str
     has_methods: bool = False
     runs_at_leader: bool = False
     bad_migration: str = ""
+    migration: str = ""
 
 
 MEMORY = """
@@ -116,7 +118,7 @@ class Account(SqliteMachine):
         return self.db.execute("SELECT coalesce(sum(cents), 0) FROM payments").fetchone()[0]
 
     def apply(self, amount: int) -> int:
-        self.db.execute("INSERT INTO payments VALUES (?)", (price(amount),))
+        self.db.execute("INSERT INTO payments (cents) VALUES (?)", (price(amount),))
         return self.read() if amount else 0
 
     def query(self, minimum: int) -> int:
@@ -132,7 +134,7 @@ class Account(SqliteMachine):
 
     @command
     def add(self, amount: int) -> int:
-        self.db.execute("INSERT INTO payments VALUES (?)", (price(amount),))
+        self.db.execute("INSERT INTO payments (cents) VALUES (?)", (price(amount),))
         return self.read() if amount else 0
 
     @query
@@ -172,10 +174,32 @@ CLASSES_MIGRATION = """
             raise ValueError("cents is not empty")
 """
 
+SQLITE_ADDITION = """
+    migrations = {2: "ALTER TABLE payments ADD COLUMN note"}
+"""
+
+CLASSES_ADDITION = """
+    @migration(2)
+    def convert(self) -> None:
+        self.cents = int(self.cents)
+"""
+
 KINDS = {
     "memory": Kind(MEMORY),
     "stored": Kind(STORED),
-    "sqlite": Kind(SQLITE, bad_migration=SQLITE_MIGRATION),
-    "methods": Kind(METHODS, has_methods=True, runs_at_leader=True, bad_migration=SQLITE_MIGRATION),
-    "classes": Kind(CLASSES, has_methods=True, runs_at_leader=True, bad_migration=CLASSES_MIGRATION),
+    "sqlite": Kind(SQLITE, bad_migration=SQLITE_MIGRATION, migration=SQLITE_ADDITION),
+    "methods": Kind(
+        METHODS,
+        has_methods=True,
+        runs_at_leader=True,
+        bad_migration=SQLITE_MIGRATION,
+        migration=SQLITE_ADDITION,
+    ),
+    "classes": Kind(
+        CLASSES,
+        has_methods=True,
+        runs_at_leader=True,
+        bad_migration=CLASSES_MIGRATION,
+        migration=CLASSES_ADDITION,
+    ),
 }

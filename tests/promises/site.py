@@ -1,10 +1,11 @@
 """`Site`: three simulated nodes with one kind of state, and the decorator that makes a row of the table."""
 
+import sqlite3
 import sys
 import threading
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import AsyncExitStack
+from contextlib import AsyncExitStack, closing
 from contextvars import copy_context
 from functools import partial
 from types import ModuleType
@@ -20,29 +21,49 @@ from totora.raft.client.backup import back_up
 from totora.raft.client.diagnosis import diagnose
 from totora.raft.storage import restoring
 from totora.raft.storage.backup import BackupWriter, open_backup
+from totora.raft.storage.segment import opened
 from totora.sim import World
 from totora.sim.env.clock import EPOCH_NS
 from totora.sim.env.disk import MemoryDisk
 from totora.sim.env.gate import Gate
 from totora.sim.env.machine_thread import VirtualMachineThread
 from totora.sim.env.sleepers import Sleepers
+from totora.sqlite.plain_file import saved_rows, write_plain_file
 
 SEGMENT_BYTES = 1 << 16
 
 
 def promise(**reasons):
     """Make a test for each kind of state from a scenario. reasons: why the promise does not apply, by kind."""
-    assert reasons.keys() < KINDS.keys()
-    assert all(reasons.values())
 
     def decorate(scenario):
-        @pytest.mark.parametrize("kind", [name for name in KINDS if name not in reasons])
+        @pytest.mark.parametrize("kind", _kinds_without(reasons))
         def test(kind, tmp_path, monkeypatch):
             Site(KINDS[kind], tmp_path, monkeypatch).run(scenario)
 
         return test
 
     return decorate
+
+
+def procedure(**reasons):
+    """Like `promise`, on a new cluster and on an old one, because they have different files."""
+
+    def decorate(scenario):
+        @pytest.mark.parametrize("age", ["new", "old"])
+        @pytest.mark.parametrize("kind", _kinds_without(reasons))
+        def test(kind, age, tmp_path, monkeypatch):
+            Site(KINDS[kind], tmp_path, monkeypatch).run(scenario, is_old=age == "old")
+
+        return test
+
+    return decorate
+
+
+def _kinds_without(reasons):
+    assert reasons.keys() < KINDS.keys()
+    assert all(reasons.values())
+    return [name for name in KINDS if name not in reasons]
 
 
 def on_call(call):
@@ -146,7 +167,9 @@ class Site:
         exec(compile(path.read_text(), str(path), "exec"), vars(module))  # noqa: S102
         self._program = module.Account
 
-    def run(self, scenario):
+    def run(self, scenario, *, is_old=False):
+        """is_old: the cluster first gets a migration, snapshots and restarts. Otherwise it has had none of them."""
+
         async def main(world):
             await self.start(1, 2, 3)
             await (await world.elected()).running.transfer(1)
@@ -154,6 +177,10 @@ class Site:
                 self.caller = await self.connect()
                 assert await self.caller.add(10) == 10
                 await self.expect_total(10)
+                if is_old:
+                    await self._age()
+                else:
+                    assert not any(self.hosts[id].raft.snapshot for id in self.running)
                 self.runs.clear()
                 await scenario(self)
 
@@ -162,6 +189,21 @@ class Site:
         finally:
             for thread in self.machine_threads.values():
                 thread.shutdown()
+
+    async def _age(self):
+        self.kind = self.kind._replace(source=self.kind.source + self.kind.migration)
+        self.edit()
+        await self.deploy()
+        await self.node(1).transfer(1)
+        if self.kind.migration:
+            await self.until(lambda: self.node(1).status().upgrade.version_in_force == 2, 60)
+        for _ in range(2):
+            await self.at[1].add(0)
+            await self.expect_total(10)
+            for id in self.running:
+                await self.node(id).snapshot()
+        self.caller = await self.connect()
+        await self.until(lambda: not self.problems())
 
     def current_host(self):
         return next(host for host in self.hosts.values() if host.gate is Gate.inside())
@@ -198,12 +240,24 @@ class Site:
         await self.start(id)
         await self.node(1).members.add(id, self.hosts[id].address)
 
-    async def back_up(self, **options):
+    async def back_up(self, id=None, **options):
         folder, ports = MemoryDisk(), self.world.client_ports(self.world.fork())
-        await back_up(
-            list(self.world.nodes.values()), ports, partial(BackupWriter, folder, "backup"), 30, **options
-        )
+        addresses = list(self.world.nodes.values()) if id is None else [self.hosts[id].address]
+        await back_up(addresses, ports, partial(BackupWriter, folder, "backup"), 30, **options)
         return folder
+
+    def export(self, folder):
+        """The rows that `totora export --sqlite` finds in a backup without the program."""
+        backup, plain = self._folder / "backup", self._folder / "plain.db"
+        with opened(folder, "backup") as file:
+            backup.write_bytes(file.pread(file.size(), 0))
+        plain.unlink(missing_ok=True)
+        with saved_rows(backup) as rows:
+            assert rows is not None
+            assert not rows.lacks_entries
+            write_plain_file(rows, str(plain), lambda size_bytes: None)
+        with closing(sqlite3.connect(plain)) as db:
+            return db.execute("SELECT * FROM payments WHERE cents").fetchall()
 
     async def restore(self, folder, index=None):
         """Lose all nodes, and follow the page on backups."""

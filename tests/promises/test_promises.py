@@ -9,7 +9,7 @@ import pytest
 
 from tests.machinery import probe
 from tests.promises.kinds import KINDS, MEMORY, NAMED_FILE, SKIP_NUMBERS, VARYING_SNAPSHOTS, Kind
-from tests.promises.site import SEGMENT_BYTES, Site, on_call, promise
+from tests.promises.site import SEGMENT_BYTES, Site, on_call, procedure, promise
 from totora import (
     CommandFailed,
     ConfigurationError,
@@ -23,6 +23,7 @@ from totora import (
     Unavailable,
 )
 from totora.raft.state.apply.machine_state import MachineState
+from totora.raft.storage.backup import open_backup
 from totora.raft.storage.rescue import rescue
 from totora.sim.env.clock import EPOCH_NS
 from totora.sim.world import Host
@@ -33,6 +34,8 @@ pytestmark = pytest.mark.ci
 AT_LEADER = "Only the leader executes a command, and the others store its changes."
 ONLY_RESULTS = "Equal states may have different snapshots, so only results are compared."
 ON_DISK = "A machine on disk cannot have this method."
+IN_MEMORY = "Its state is in memory."
+NO_TABLES = "It has no tables that totora knows."
 ON_LOOP = "Its calls block the event loop, so the node answers nothing meanwhile, and counts as unreachable."
 
 
@@ -421,9 +424,8 @@ async def test_skipped_command_has_no_effect(site):
 # -- backups
 
 
-@promise()
+@procedure()
 async def test_backup_has_every_acknowledged_write(site):
-    await site.node(1).snapshot()
     await site.caller.add(1)
     backup = await site.back_up()
     await site.caller.add(100)
@@ -434,6 +436,74 @@ async def test_backup_has_every_acknowledged_write(site):
     assert site.node(1).status().last_index > former.last_index + 1_000
     await asyncio.sleep(3)
     assert not site.problems()
+
+
+@procedure(memory=IN_MEMORY, classes=IN_MEMORY)
+async def test_restore_repeats_no_work_at_any_node(site):
+    await site.caller.add(1)
+    backup = await site.back_up()
+    await site.expect_total(11)
+    site.runs.clear()
+    await site.restore(backup)
+    await site.expect_total(11)
+    assert not site.runs[1] + site.runs[10]
+    with open_backup(backup, "backup") as found:
+        assert not found.details.warning
+        # Records run no code that could count them.
+        assert all(site.node(id).status().first_index > found.details.index for id in site.running)
+
+
+@procedure(memory=NO_TABLES, stored=NO_TABLES, classes=NO_TABLES)
+async def test_backup_has_the_rows_of_its_node(site):
+    """An edit of the file stands for any cause of a difference. It follows a backup that the node could use again."""
+    site.edit(more=NAMED_FILE)
+    await site.deploy()
+    await site.node(2).snapshot()
+    assert [row[0] for row in site.export(await site.back_up(2))] == [10]
+    file = site.hosts[2].machine.file
+    with closing(sqlite3.connect(file)) as db, db:
+        db.execute("UPDATE payments SET cents = 99 WHERE cents")
+    await site.hosts[2].stop()
+    await site.start(2)
+    backup = await site.back_up(2)
+    assert [row[0] for row in site.export(backup)] == [99]
+    await site.restore(backup)
+    await site.expect_total(99)
+
+
+@promise(memory=NO_TABLES, stored=NO_TABLES, classes=NO_TABLES)
+async def test_each_backup_of_a_new_cluster_can_be_exported(site):
+    assert site.export(await site.back_up(3)) == [(10,)]
+    await site.caller.add(1)
+    assert site.export(await site.back_up(3)) == [(10,), (1,)]
+    site.edit(more=site.kind.migration)
+    for id in 3, 2, 1:
+        assert site.export(await site.back_up(3)) == [(10,), (1,)]
+        await site.hosts[id].stop()
+        await site.start(id)
+    await site.until(lambda: site.node(3).status().upgrade.version_in_force == 2, 60)
+    assert site.export(await site.back_up(3)) == [(10, None), (1, None)]
+
+
+@procedure(memory=IN_MEMORY, classes=IN_MEMORY)
+async def test_backup_on_a_full_disk_has_the_log_and_a_warning(site):
+    await site.caller.add(1)
+    site.hosts[1].fill_disk(0)
+    backup = await site.back_up(1)
+    site.hosts[1].disk.capacity_bytes = None
+    with open_backup(backup, "backup") as found:
+        assert "node 1" in found.details.warning
+        assert "space" in found.details.warning
+    await site.restore(backup)
+    await site.expect_total(11)
+
+
+@procedure()
+async def test_restored_history_keeps_the_log(site):
+    first_index = site.node(1).status().first_index
+    await site.restore(await site.back_up(1, history=True))
+    await site.expect_total(10)
+    assert site.node(1).status().first_index == first_index
 
 
 def test_restore_reports_no_difference_if_equal_states_have_different_snapshots(tmp_path, monkeypatch):
@@ -450,15 +520,16 @@ def test_restore_reports_no_difference_if_equal_states_have_different_snapshots(
     Site(Kind(MEMORY + VARYING_SNAPSHOTS), tmp_path, monkeypatch).run(scenario)
 
 
-@promise()
+@procedure()
 async def test_restore_can_go_back_to_an_earlier_entry(site):
     index = site.node(1).status().commit_index
     await site.caller.add(100)
-    await site.restore(await site.back_up(history=True), index)
-    await site.expect_total(10)
+    for backup in await site.back_up(history=True), await site.back_up():
+        await site.restore(backup, index)
+        await site.expect_total(10)
 
 
-@promise()
+@procedure()
 async def test_lost_node_is_replaced_without_a_backup(site):
     site.hosts[3].kill()
     for _ in range(2):
@@ -470,7 +541,7 @@ async def test_lost_node_is_replaced_without_a_backup(site):
     await site.until(lambda: not site.problems())
 
 
-@promise()
+@procedure()
 async def test_one_node_can_continue_after_the_loss_of_a_majority(site):
     await site.at[1].add(1)
     for id in 2, 3:
@@ -494,7 +565,7 @@ async def test_skip_numbers_prevents_repeated_numbers_after_a_restore(site):
     await site.expect_total(number)
 
 
-@promise()
+@procedure()
 async def test_data_of_deleted_directories_can_be_saved(site):
     """A simulated disk only reports the deletion. `test_directories` shows that real files stay readable."""
     deleted = []
@@ -522,7 +593,7 @@ async def test_data_of_deleted_directories_can_be_saved(site):
 # -- repairs
 
 
-@promise(memory=ONLY_RESULTS)
+@procedure(memory=ONLY_RESULTS)
 async def test_compare_finds_no_difference_between_equal_states(site):
     assert await site.caller.client.compare(timeout_s=60) is None
     await site.hosts[3].stop()
@@ -556,7 +627,7 @@ async def test_difference_of_a_release_is_reported_until_it_is_acknowledged(site
     assert await site.probe(3) == 200
 
 
-@promise(classes=AT_LEADER, methods=AT_LEADER)
+@procedure(classes=AT_LEADER, methods=AT_LEADER)
 async def test_node_with_other_results_is_quarantined_until_its_repair(site):
     site.errors[3] = 100
     await site.at[1].add(1)
@@ -595,7 +666,7 @@ async def test_quarantined_leader_hands_over(site):
     assert await site.caller.total() == 11
 
 
-@promise(classes=AT_LEADER, methods=AT_LEADER)
+@procedure(classes=AT_LEADER, methods=AT_LEADER)
 async def test_without_a_majority_the_operator_chooses_a_state(site):
     site.errors.update({2: 100, 3: 200})
     await site.at[1].add(1)
@@ -607,14 +678,14 @@ async def test_without_a_majority_the_operator_chooses_a_state(site):
     await site.expect_total(111)
 
 
-@promise()
+@procedure()
 async def test_node_can_take_the_state_of_another(site):
     await site.caller.client.repair(3, source=2, timeout_s=60)
     await site.caller.add(1)
     await site.expect_total(11)
 
 
-@promise()
+@procedure()
 async def test_rolling_deploy_keeps_the_history(site):
     site.edit(rate=2)
     await site.deploy()
@@ -690,7 +761,7 @@ async def test_replay_with_other_results_is_refused_until_it_is_accepted(site):
         await host.stop()
 
 
-@promise()
+@procedure()
 async def test_new_member_with_edited_code_keeps_the_history(site):
     site.edit(rate=2)
     await site.deploy()
@@ -707,7 +778,7 @@ async def test_returning_member_with_edited_code_keeps_the_history(site):
     await site.expect_total(11)
 
 
-@promise()
+@procedure()
 async def test_restore_with_edited_code_keeps_the_history(site):
     backup = await site.back_up()
     site.edit(rate=2)

@@ -118,8 +118,8 @@ MESSAGES: Final = {
     "BeginBackup": ("0f0000000f000000a3b3382f962d58cf000000012a05f200c2c2c2"),
     "BackupProgress": "03000000030000007ecc61f4923758",
     "BackupStarted": (
-        "47000000470000003ee07b139a2e5802c41063636363636363636363636363636363c4106666666666666666"
-        "66666666666666660904940703ce000493e0c41064646464646464646464646464646464c400c0"
+        "4900000049000000132541269c2e5802c41063636363636363636363636363636363c4106666666666666666"
+        "66666666666666660904940703ce000493e0c41064646464646464646464646464646464c400c0a0c2"
     ),
     "ReadPiece": (
         "250000002500000016423578952f57940703ce000493e0c41064646464646464646464646464646464ce00040000cd03e8"
@@ -233,6 +233,10 @@ BEFORE_MACHINE_VERSIONS: Final = {
 }
 
 EARLIER: Final = {
+    "BackupStarted": (
+        "47000000470000003ee07b139a2e5802c41063636363636363636363636363636363c4106666666666666666"
+        "66666666666666660904940703ce000493e0c41064646464646464646464646464646464c400c0"
+    ),
     "HealthReport": "0a0000000a00000087b549a1950e05ce11e1a300c2c3",
     "Propose": "210000002100000081b4ca0d9a0463cd1234050206cf000000012a05f200c40b03000000000000006f6e650803",
     "ProposeAccepted": "070000000700000072b6f91596160401630904",
@@ -385,7 +389,7 @@ def test_missing_later_fields_are_accepted() -> None:
     assert receive(bytes.fromhex(EARLIER["ReadRanges"])) == [ReadRanges(97, 5_000_000_000, (1, 10, 12, 12))]
     (begin,) = receive(bytes.fromhex("0d0000000d000000920c2ea2942d58cf000000012a05f200c2"))
     assert begin == BeginBackup(88, 5_000_000_000, wants_progress=False)
-    for name in "CommandsDone", "HealthReport", "Propose", "ProposeAccepted":
+    for name in "BackupStarted", "CommandsDone", "HealthReport", "Propose", "ProposeAccepted":
         (sample,) = (sample for sample in SAMPLES if named(sample) == name)
         assert receive(bytes.fromhex(EARLIER[name])) == [sample]
     for name, decode in (("Hello", decode_hello), ("Welcome", decode_answer)):

@@ -454,6 +454,8 @@ def _opened(file: Path) -> Generator[Backup]:
 
 
 def _print(file: Path, account: BackupContents, as_json: bool) -> None:
+    if account.details.warning:
+        print(f"warning: {account.details.warning}", file=sys.stderr)
     if as_json:
         print(to_json(_as_json(file, account)))
     else:

@@ -157,7 +157,9 @@ class _Copy:
             started.snapshot,
             self._ports.clock.wall_ns(),
             started.schemas,
-            checkpoint=started.checkpoint,
+            started.checkpoint,
+            started.warning,
+            started.starts_at_checkpoint,
         )
         writer = await on_worker(writer_of, lambda: self._begin(details))
         try:

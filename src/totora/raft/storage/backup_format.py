@@ -58,6 +58,8 @@ class Details(msgspec.Struct, frozen=True, array_like=True):
     checkpoint: the state near the end of the log, so that a restore need not execute the commands before it.
     made_ns: the time when the backup was begun, since 1970.
     schemas: the encoded `Catalog` of the node; empty: it ran an earlier release.
+    warning: a sentence, if the node could not save its present data in the checkpoint.
+    starts_at_checkpoint: a restore leaves out the log before the checkpoint, so that new members do not execute it either.
     """
 
     node_id: NodeId
@@ -69,6 +71,8 @@ class Details(msgspec.Struct, frozen=True, array_like=True):
     made_ns: int
     schemas: bytes = b""
     checkpoint: Snapshot | None = None
+    warning: str = ""
+    starts_at_checkpoint: bool = False
 
     @property
     def first_index(self) -> LogIndex:

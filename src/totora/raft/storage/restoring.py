@@ -14,7 +14,7 @@ from __future__ import annotations
 from collections.abc import Generator, Iterable, Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, replace
-from itertools import takewhile
+from itertools import dropwhile, takewhile
 from typing import Final
 
 import msgspec
@@ -26,11 +26,11 @@ from ..core.batch import Batch, Kind, join_payloads
 from ..core.configuration import REMOVED_MAX, Configuration, Member
 from ..core.effects import Base, HardState, Persist
 from ..core.skipping import resume_index, skip
-from ..core.summary import LogSummary
+from ..core.summary import LogSummary, Snapshot
 from ..schema.entry_types import EntryTypes
 from .backup import Backup
 from .backup_format import BackupContents
-from .checkpoints import CheckpointFiles
+from .checkpoints import CheckpointFiles, state_of
 from .identity import FORMAT_VERSION, IDENTITY, LOCK, Identity, _Member, _write, _written
 from .segment import named
 from .snapshots import SnapshotFiles
@@ -185,12 +185,13 @@ def _fill(
     store_id, cluster_id = (random.getrandbits(128).to_bytes(16, "big") for _ in range(2))
     member = Member(wanted.node_id, host, port, store_id)
     single_member = _single_member(wanted.account.summary.configuration, member, cluster_id)
-    base = _keep_snapshot(backup, disk, single_member)
-    if details.checkpoint is not None:
-        CheckpointFiles(disk).copy(details.checkpoint, backup.checkpoint())
+    base = _keep_states(backup, wanted.account, disk, single_member)
+    batches = _batches_upto(backup, details.index)
+    if base is not None:
+        batches = dropwhile(lambda batch: batch.last_index <= base.index, batches)
     founders = Configuration((Member(wanted.node_id, host, port),), frozenset((wanted.node_id,)))
     with _new_log(disk, random, store_id, founders, segment_bytes) as log:
-        _write_log(log, _batches_upto(backup, details.index), base, single_member)
+        _write_log(log, batches, base, single_member)
         first_batches = initial_batches(
             single_member, details.term + 1, details.index, wanted.account.summary, now_ns
         )
@@ -242,13 +243,26 @@ def initial_batches(
     return first, *skip(term, first.last_index + 1, end, version, rules)
 
 
-def _keep_snapshot(backup: Backup, disk: Disk, single_member: Configuration) -> Base | None:
-    """Write the state of the backup to a snapshot with the ID of the new cluster. Nodes that join receive this snapshot."""
-    snapshot = backup.details.snapshot
-    if snapshot is None:
-        return None
-    index, term = snapshot.last_included_index, snapshot.last_included_term
-    summary, parts = backup.snapshot()
+def _keep_states(
+    backup: Backup, account: BackupContents, disk: Disk, single_member: Configuration
+) -> Base | None:
+    """Write the saved states of the backup. Returns the one after which the log begins."""
+    details = account.details
+    snapshot, checkpoint = details.snapshot, details.checkpoint
+    if checkpoint is not None:
+        # The node may have taken its snapshot after the checkpoint.
+        if details.starts_at_checkpoint and checkpoint.last_included_index >= details.first_index - 1:
+            summary = _part_of(backup, account, checkpoint.last_included_index).summary
+            return _keep_snapshot(checkpoint, summary, state_of(backup.checkpoint()), disk, single_member)
+        CheckpointFiles(disk).copy(checkpoint, backup.checkpoint())
+    return None if snapshot is None else _keep_snapshot(snapshot, *backup.snapshot(), disk, single_member)
+
+
+def _keep_snapshot(
+    saved: Snapshot, summary: LogSummary, parts: Iterator[bytes], disk: Disk, single_member: Configuration
+) -> Base:
+    """Write a state to a snapshot with the ID of the new cluster. Nodes that join receive this snapshot."""
+    index, term = saved.last_included_index, saved.last_included_term
     summary.configurations = [(entry_index, single_member) for entry_index, _ in summary.configurations[-1:]]
     summary.configuration = single_member
     SnapshotFiles(disk).begin(index, term, summary.encode()).write_all(parts)

@@ -223,6 +223,7 @@ class BackupStarted(msgspec.Struct, frozen=True, array_like=True, tag=46):
 
     fingerprint: the fingerprint of the entry type. snapshot: None: there is none, so the log contains all entries.
     schemas: the encoded `Catalog` of the node; empty: it runs an earlier release.
+    checkpoint, warning, starts_at_checkpoint: see the `Details` of a backup.
     """
 
     request_id: int
@@ -234,6 +235,8 @@ class BackupStarted(msgspec.Struct, frozen=True, array_like=True, tag=46):
     snapshot: Snapshot | None
     schemas: bytes = b""
     checkpoint: Snapshot | None = None
+    warning: str = ""
+    starts_at_checkpoint: bool = False
 
 
 class ReadPiece(msgspec.Struct, frozen=True, array_like=True, tag=47):

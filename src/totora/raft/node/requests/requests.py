@@ -51,6 +51,7 @@ from ...session.requests import LINEARIZABLE, Level, timeout_ns_of
 from ...state.apply.call_gate import CallGate
 from ...state.apply.parked import Caller
 from ...state.apply.reading import Answered, LogReader, RangeReads
+from ...state.replica.backup_state import LOG_ONLY, BackupState
 from ...state.replica.full_comparison import PAUSE_NS, STEP_NS
 from ...state.replica.node_context import NodeContext
 from ...state.replica.replica import Replica
@@ -469,9 +470,7 @@ class Requests:
                     self._engine.snapshot, self.deadline_ns(timeout_s), partial(replaced, outcome)
                 )
             else:
-                self._replica.checkpoint_for_backup(
-                    partial(saved, self._engine.raft.commit_index), on_progress
-                )
+                self._replica.save_for_backup(partial(saved, self._engine.raft.commit_index), on_progress)
 
         def try_later(index: LogIndex) -> None:
             retry_ns = self.clock.now_ns() + STEP_NS
@@ -483,14 +482,14 @@ class Requests:
         def replaced(index: LogIndex, outcome: Snapshot | RaftError) -> None:
             confirmed(outcome if isinstance(outcome, RaftError) else index)
 
-        def saved(commit_index: LogIndex, checkpoint: Snapshot | None) -> None:
+        def saved(commit_index: LogIndex, state: BackupState) -> None:
             # The replay may have come after the request.
             if self._replica is not None and not self._replica.auditor.prepare_backup():
                 try_later(commit_index)
                 return
             # Later commands are left out, because the program that restores the backup would execute them.
             self.describe_backup(
-                resolve, checkpoint, max(commit_index, index_of(checkpoint)), history=history
+                resolve, state, max(commit_index, index_of(state.checkpoint)), history=history
             )
 
         self.confirm_read(timeout_s, confirmed)
@@ -498,7 +497,7 @@ class Requests:
     def describe_backup(
         self,
         resolve: Callable[[BackupStarted], None],
-        checkpoint: Snapshot | None = None,
+        state: BackupState = LOG_ONLY,
         last_index: LogIndex = 0,
         *,
         history: bool = False,
@@ -514,11 +513,20 @@ class Requests:
             assert cluster_id is not None, "a read is confirmed by the leader of a cluster that is founded"
             types = self._opened.types
             schemas = types.schemas or types.program.catalog.encode()
-            resolve(
-                BackupStarted(
-                    0, raft.id, cluster_id, types.fingerprint, index, term, snapshot, schemas, checkpoint
-                )
+            started = BackupStarted(
+                0,
+                raft.id,
+                cluster_id,
+                types.fingerprint,
+                index,
+                term,
+                snapshot,
+                schemas,
+                state.checkpoint,
+                state.warning,
+                starts_at_checkpoint=state.is_on_disk and not history,
             )
+            resolve(started)
 
         self._snapshots.choose(chosen, history=history)
 

@@ -18,6 +18,7 @@ from ...core.messages import Message, Propose, ProposeRejected
 from ...core.raft import Raft
 from ...links.interface import Client
 from ...state.apply.reading import LogReader
+from ...state.replica.backup_state import use_last_checkpoint
 from ...state.replica.replica import Replica
 from ...wire.client import (
     BackupStarted,
@@ -76,7 +77,8 @@ class Salvage:
         if self._replica is None or not self._replica.auditor.may("send"):
             describe()
         else:
-            self._replica.checkpoints.request_stored(describe)
+            context, checkpoints = self._replica.context, self._replica.checkpoints
+            use_last_checkpoint(context, checkpoints, describe, "its directory was deleted")
 
 
 def _send_started(client: Client, request_id: int, begun: BackupStarted) -> None:

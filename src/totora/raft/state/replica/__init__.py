@@ -1,6 +1,7 @@
 """Saves and restores the state of a node, compares it with the other replicas, and repairs it.
 
 - `audit_keeper`: makes a quarantine, a reported difference and the rejection of snapshots durable.
+- `backup_state`: provides the state that a backup has beside its snapshot and its log.
 - `checkpoints`: saves the state often, so that a later program does not execute the commands of this one.
 - `checksum_writer`: appends the checksum entries of this node to the log while it leads.
 - `comparing`: compares the results and the state of this node with the checksum entries in the log.

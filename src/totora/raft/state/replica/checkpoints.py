@@ -94,17 +94,22 @@ class Checkpoints:
         self._saved_label: Label | None = self._label
         self.newest = opened.checkpoint
         self.former = opened.origin.former_checkpoints
-        self._own_label = None if is_inherited or opened.origin.skipped else self._label
-        """The label of `newest`. None: this program has not written it, or a later one has run since."""
+        is_own = local.is_in_memory and not (is_inherited or opened.origin.skipped)
+        self._own_label = self._label if is_own else None
+        """The label of `newest`. None: this program has not written it, a later one has run since, or the data on disk
+        may have changed while the node was stopped."""
         self._recent_indexes = deque([0], maxlen=RESULTS_CHECKPOINTS)
         self._pinned: dict[Snapshot, int] = {}
         self._requests = deque[_Request]()
         self._changed_ns = FAR_NS
         self._batches = self._retry_ns = 0
         self._version = program_of(context.local.time.version)
+        self._newest_version = self._version
+        """That of `newest`, if it has `_own_label`. A migration of data on disk does not count as an executed entry."""
         self._is_waiting = False
         self._warning_limit = RateLimiter(WARN_EVERY_NS)
-        self._failure: str | None = None
+        self.last_failure: str | None = None
+        """Why the latest checkpoint has failed; None: it has not."""
         self._lossy_index: LogIndex = 0
         """The state after this entry could not be saved exactly, so it is not tried again."""
         self._cleared_index: LogIndex = 0
@@ -124,8 +129,8 @@ class Checkpoints:
 
     @property
     def failure(self) -> str | None:
-        """Why the latest checkpoint has failed; None: it has not, or nothing is left to save."""
-        return self._failure if self._failure is not None and self.has_changes else None
+        """`last_failure`, while something is left to save."""
+        return self.last_failure if self.last_failure is not None and self.has_changes else None
 
     def is_outdated(self, snapshot: Snapshot) -> bool:
         """Whether this program may be unable to restore this snapshot, and a new one can replace it."""
@@ -225,6 +230,7 @@ class Checkpoints:
             self.newest is not None
             and index_of(self.newest) >= needed_index
             and self._own_label == self._label
+            and (self._local.is_in_memory or self._newest_version == program_of(self._local.time.version))
         )
 
     def _reuse(self, request: _Request) -> None:
@@ -252,12 +258,13 @@ class Checkpoints:
                     self._saved_label = label
                 else:
                     self._retry_ns = context.clock.now_ns() + self.interval_ns
-                self._own_label = self._own_label if job.snapshot is None else label
+                if job.snapshot is not None:
+                    self._own_label, self._newest_version = label, version
                 self._taken(index, job)
             done(job)
 
         self._changed_ns, self._batches = FAR_NS, progress.batch_count
-        self._version = program_of(local.time.version)
+        self._version = version = program_of(local.time.version)
         label = self._label
         stored = replace(label, is_complete=self._is_complete())
         create = partial(self.files.create, index, local.time.term, stored)
@@ -272,7 +279,7 @@ class Checkpoints:
         )
 
     def _taken(self, index: LogIndex, job: SaveJob) -> None:
-        self._failure = None if self.awaits_removal else job.failure
+        self.last_failure = None if self.awaits_removal else job.failure
         if job.snapshot is not None:
             self.newest = job.snapshot
             self._recent_indexes.append(index)

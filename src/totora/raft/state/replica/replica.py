@@ -12,13 +12,11 @@ from ....ports import Timer
 from ....types import LogIndex, NodeId
 from ...core.batch import Batch, Kind
 from ...core.messages import Message, StateReport
-from ...core.rules import Rule
 from ...core.skipping import skips_to
-from ...core.summary import Snapshot
-from ...core.version_numbers import program_of
 from ..apply.checksum_entries import ChecksumEntry, checksum_entry_in
 from ..fingerprint.program import LIBRARY_ONLY
 from ..observers import Observer
+from .backup_state import BackupState, save_for_backup
 from .checkpoints import Checkpoints
 from .checksum_writer import ChecksumWriter
 from .context import Context
@@ -204,32 +202,12 @@ class Replica(Observer):
         values = (each for types in self._local.signature.objects.values() for each in types.values)
         return self.context.program != LIBRARY_ONLY or any(each.schema.records for each in values)
 
-    def checkpoint_for_backup(
-        self, resolve: Callable[[Snapshot | None], None], on_progress: Callable[[], None] | None = None
+    def save_for_backup(
+        self, resolve: Callable[[BackupState], None], on_progress: Callable[[], None] | None
     ) -> None:
-        """Provide the committed state, so that a later program can restore the backup. None: the log suffices.
-
-        If it cannot be saved, for example while the removal of an attribute waits, this is the last checkpoint.
-        Earlier releases cannot read a backup with a checkpoint, so there is none while one of them is a member.
-
-        on_progress: see `Checkpoints.request`.
-        """
-        context, raft = self.context, self.context.raft
-
-        def taken(checkpoint: Snapshot | None) -> None:
-            if checkpoint is None:
-                self.checkpoints.request_stored(resolve)
-            else:
-                resolve(checkpoint)
-
-        # After an upgrade, the snapshot and the log may need code that a release with a `Baseline` deletes.
-        is_needed = program_of(self._local.time.version) > 1 or (
-            self._has_user_classes and raft.log.summary.last_user_index > context.snapshot_index
+        save_for_backup(
+            self.context, self.checkpoints, resolve, on_progress, has_user_classes=self._has_user_classes
         )
-        if is_needed and raft.log.summary.rules >= Rule.MARKS:
-            self.checkpoints.request(raft.commit_index, taken, may_reuse=True, on_progress=on_progress)
-        else:
-            resolve(None)
 
     # -- the stop
 
