@@ -27,6 +27,7 @@
 - `read_only`: reads a database of another program or of a stopped node, and leaves it as it is.
 - `reading`: reads all rows, in an order and an encoding that do not depend on the file.
 - `counters`: notices a counter of AUTOINCREMENT that reaches the largest rowid.
+- `damage`: checks whether the committed data is damaged, after a statement has said so.
 - `stored_expressions`: keeps the clock and random numbers out of checks, indexes and generated columns.
 - `rowids`: notices a command that stores the largest rowid.
 - `scripts`: the scripts of a program that create its tables, and change them for later versions.

@@ -62,6 +62,10 @@ class CommandConnection(CheckedConnection):
     def _new_functions(self) -> Functions:
         return Functions(self._connection, self._refuse_in_function)
 
+    @property
+    def rules(self) -> int:
+        return self._rules
+
     def use_rules(self, rules: int) -> None:
         """Those of the next commands and scripts."""
         self._rules = rules

@@ -54,9 +54,18 @@ def is_local_to_command(error: BaseException) -> bool:
     return code is not None and code not in _ERRORS_OF_STATEMENTS
 
 
+def is_corruption(error: BaseException) -> bool:
+    return code_of(error) in _CORRUPTION
+
+
+def is_io_error(error: BaseException) -> bool:
+    """Whether the disk has failed, and is not merely full."""
+    return code_of(error) == sqlite3.SQLITE_IOERR and not is_shortage(error)
+
+
 def is_damage(error: BaseException) -> bool:
     """Whether the file or its disk is damaged."""
-    return code_of(error) in _CORRUPTION or code_of(error) == sqlite3.SQLITE_IOERR
+    return is_corruption(error) or code_of(error) == sqlite3.SQLITE_IOERR
 
 
 def is_damage_in_query(error: BaseException) -> bool:

@@ -62,13 +62,8 @@ class Store:
             opened.enter_context(TEMPORARY_FILES.offer(file.path.parent))
             self._flushing = Flushing(file.path)
             opened.callback(self._flushing.close)
-            self._writer = file.connect_writer()
-            opened.callback(self._writer.close)
-            self._commands = self._new_commands(self._writer, file.path)
-            opened.callback(self._commands.close)
-            self._watchdog = Watchdog(self._writer)
-            opened.callback(self._watchdog.close)
-            self.own_tables: Final = OwnTables(self._writer)
+            self._writing = opened.enter_context(ExitStack())
+            self._connect_writer()
             self.version = self._load().version
             if max(self.version, 1) < scripts.latest_version:
                 self._try_scripts()
@@ -83,6 +78,17 @@ class Store:
             pool.open(file)
             opened.callback(pool.close)
             self._opened = opened.pop_all()
+
+    def _connect_writer(self) -> None:
+        """This first closes the former connection, which undoes its transaction."""
+        self._writing.close()
+        self._writer = self.file.connect_writer()
+        self._writing.callback(self._writer.close)
+        self._commands = self._new_commands(self._writer, self.file.path)
+        self._writing.callback(self._commands.close)
+        self._watchdog = Watchdog(self._writer)
+        self._writing.callback(self._watchdog.close)
+        self.own_tables = OwnTables(self._writer)
 
     def _new_commands(self, connection: sqlite3.Connection, path: Path) -> CommandConnection:
         return CommandConnection(connection, path)

@@ -30,7 +30,7 @@ class Step(msgspec.Struct, array_like=True, gc=False):
     """A statement that may have written.
 
     sql: a number stands for a text of this record, in the order of their first use.
-    last_rowid: `last_insert_rowid()` before it. Failed commands change that at the leader alone.
+    last_rowid: `last_insert_rowid()` before it. Only the leader sets that to 0 before each command.
     rowcount: None: it has violated a constraint, which keeps its earlier rows with OR FAIL.
     now_ms, seed: 0 and empty if it has not needed them.
     """

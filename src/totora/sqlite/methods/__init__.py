@@ -12,4 +12,5 @@
 - `runtime`: connects these parts to a node.
 - `scratch`: the database of `.direct` in a unit test.
 - `store`: keeps the leader's transaction open until the log has decided about it.
+- `table_settings`: makes full-text tables forget a setting that was undone.
 """

@@ -76,6 +76,11 @@ class Conditions(NamedTuple):
     is_unwanted: Callable[[], bool]
     run: Callable[[Callable[[], None]], None] = lambda job: job()
 
+    def new_limit(self) -> Callable[[], bool]:
+        """Returns a test of whether a command that begins now must end."""
+        until_ns = self.awake_ns() + self.timeout_ns
+        return lambda: self.is_unwanted() or self.awake_ns() >= until_ns
+
 
 class RecordedData(StoredData):
     """tried_stamp: that of the last trial.
@@ -254,11 +259,7 @@ class RecordedData(StoredData):
     def _run_method(
         self, entry: Recorded, method: MethodType, call: bytes, conditions: Conditions, room_bytes: int
     ) -> _Entry:
-        until_ns = conditions.awake_ns() + conditions.timeout_ns
         failed: Recorded | None = None
-
-        def is_over() -> bool:
-            return conditions.is_unwanted() or conditions.awake_ns() >= until_ns
 
         def body() -> bytes:
             nonlocal failed
@@ -272,11 +273,11 @@ class RecordedData(StoredData):
 
         def run(connection: RecordingConnection) -> _Entry:
             supervised = partial(self._run_supervised, body, connection, conditions)
-            result, steps = connection.record(supervised, is_over, room_bytes)
+            result, steps = connection.record(supervised, conditions.new_limit(), room_bytes)
             return _fitted(replace(entry, result=result, steps=steps), room_bytes)
 
         try:
-            return self._store.run(run)
+            return self._store.run(run, conditions.new_limit)
         except TransactionLost as lost:
             raise CommandInterrupted(f"{method.name} {lost}, and has had no effect") from None
         except NoRoom:

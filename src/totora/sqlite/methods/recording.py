@@ -11,7 +11,7 @@ import weakref
 from collections.abc import Callable, Sequence
 from itertools import islice
 from pathlib import Path
-from typing import Any, Final, NoReturn, TypeVar
+from typing import Any, Final, NamedTuple, NoReturn, TypeVar
 
 import msgspec
 
@@ -22,12 +22,13 @@ from ...raft.wire.recorded import Stamp, Step, with_texts
 from ..authorizer import COMMAND_SAVEPOINT
 from ..builds import is_older
 from ..commands import CommandConnection
-from ..failures import code_of, is_local_to_command
+from ..failures import code_of, is_corruption, is_io_error, is_local_to_command
 from ..own_tables import OWN, OwnTables
 from ..sql_text import Statement, statement_of, tokens_of
 from ..stored_expressions import RowTrials, refusals_of_expressions
 from ..watchdog import Watchdog
 from .draws import Draws
+from .table_settings import REOPENING, TableSettings
 
 T = TypeVar("T")
 
@@ -38,12 +39,19 @@ _TOO_LONG: Final = "did not end within command_timeout_s"
 
 @encoded_as("totora.sqlite.methods.recording:TransactionLost")
 class TransactionLost(BaseException):
-    """SQLite cannot undo this command alone. The text says what the command did. `except Exception` lets it pass."""
+    """This command has cost its connection. The text says what the command did. `except Exception` lets it pass."""
 
 
 @encoded_as("totora.sqlite.methods.recording:NoRoom")
 class NoRoom(BaseException):
     """A record has exceeded its limit. The argument is its size so far."""
+
+
+class Corruption(NamedTuple):
+    """A report of damage that no check has confirmed. names: those in the command's last statement."""
+
+    error: Exception
+    names: frozenset[str]
 
 
 class _Record:
@@ -67,7 +75,10 @@ class _Record:
 
 
 class RecordingConnection(CommandConnection):
-    """Outside of `record`, it executes scripts. stamp: see `use_stamp`."""
+    """Outside of `record`, it executes scripts.
+
+    stamp: see `use_stamp`. corruption: the reason for TransactionLost, if a statement has reported damage.
+    """
 
     def __init__(self, connection: sqlite3.Connection, path: Path, stamp: Stamp | None = None) -> None:
         self._row_trials: Final = RowTrials(connection, self._is_row_in_doubt, self._refuse_in_function)
@@ -76,7 +87,12 @@ class RecordingConnection(CommandConnection):
         self._sqlite_version: Final = sqlite3.sqlite_version
         self._record: _Record | None = None
         self._loss: str | None = None
-        """The text for TransactionLost, until `rolled_back`."""
+        """The text for TransactionLost."""
+        self.corruption: Corruption | None = None
+        self._is_attempt = False
+        self._last_names: frozenset[str] = frozenset()
+        self._may_have_changed_settings = False
+        """Whether the current command may have changed those of a virtual table."""
         self.use_stamp(stamp)
 
     def _new_functions(self) -> Draws:
@@ -95,17 +111,38 @@ class RecordingConnection(CommandConnection):
 
     def rolled_back(self) -> None:
         """The whole transaction was undone."""
-        self._loss = None
         self._rowids.begin_counting()
         with self._own_statements():
             self._follow_schema()
+        if self._settings.tables:
+            self._reopen_virtual_tables()
+
+    def _reopen_virtual_tables(self) -> None:
+        with self._own_statements():
+            for sql in REOPENING:
+                self._own_cursor.execute(OWN + sql)
 
     # -- at the leader
+
+    def attempt(self, command: Callable[[RecordingConnection], T]) -> T:
+        """Like `call`, for a command that is not committed. Only an I/O error is a failure of the storage then.
+
+        The next leader would probably get any other error too, so that raises TransactionLost.
+        """
+        self._is_attempt = True
+        self._may_have_changed_settings = False
+        try:
+            if self._last_rowid():  # An ignored insert would return the row of another call.
+                with self._own_statements():
+                    OwnTables(self._connection).set_last_rowid(0)
+            return self.call(command, self)
+        finally:
+            self._is_attempt = False
 
     def record(
         self, method: Callable[[], T], is_over: Callable[[], bool], limit_bytes: int
     ) -> tuple[T, list[Step]]:
-        """Call this within `call`. Another thread calls `is_over`. Raises TransactionLost, NoRoom and the method's errors."""
+        """Call this within `attempt`. Another thread calls `is_over`. Raises TransactionLost, NoRoom and the method's errors."""
         self._watchdog.begin_query(is_over)
         record = self._record = _Record(limit_bytes)
         try:
@@ -125,6 +162,7 @@ class RecordingConnection(CommandConnection):
         """Within `record`, it needs `plain_parameters`."""
         self._require_transaction()
         statement = statement_of(sql)
+        self._last_names = statement.names
         if self._record is None:
             self._begin_in_script(statement, sql)
         elif _may_write(statement):
@@ -147,6 +185,8 @@ class RecordingConnection(CommandConnection):
         self._finish_statements()  # They must not use the random numbers of this one.
         draws, last_rowid = self._draws, self._last_rowid()
         draws.begin(is_timeless=_is_timeless(statement, sql))
+        if self._settings.tables and not self._may_have_changed_settings:
+            self._may_have_changed_settings = self._settings.may_be_changed_by(statement, sql)
         try:
             cursor = super().execute(sql, parameters)
             if cursor.description is not None:
@@ -155,11 +195,21 @@ class RecordingConnection(CommandConnection):
             self._require_transaction()
             if code_of(error) == sqlite3.SQLITE_CONSTRAINT:
                 record.add(Step(sql, parameters, last_rowid, None, draws.now_ms, draws.seed))
+                self._forget_undone_settings(record)
             elif self.failure is None and self._late_refusal is None:  # Otherwise the command must fail.
                 self._return_to(record)
             raise
         record.add(Step(sql, parameters, last_rowid, cursor.rowcount, draws.now_ms, draws.seed))
+        if statement.first_word == "rollback":
+            self._forget_undone_settings(record)
         return cursor
+
+    def _forget_undone_settings(self, record: _Record) -> None:
+        """A part of the command was undone. Followers repeat that, so they must forget its settings too."""
+        if self._may_have_changed_settings and self.failure is None:
+            self._reopen_virtual_tables()
+            for sql in REOPENING:
+                record.add(Step(sql, [], self._last_rowid(), -1, 0, b""))
 
     def _finish_returning(self, cursor: sqlite3.Cursor) -> None:
         self._finish_statements()
@@ -247,6 +297,7 @@ class RecordingConnection(CommandConnection):
     def _follow_schema(self) -> None:
         super()._follow_schema()
         self._row_trials.follow_schema()
+        self._settings = TableSettings(self._connection)
 
     def _define(self, sql: str, parameters: Any, refusal: str | None) -> sqlite3.Cursor:
         cursor = super()._define(sql, parameters, refusal)
@@ -271,18 +322,35 @@ class RecordingConnection(CommandConnection):
     def _undo(self) -> None:
         if self._loss is None:
             super()._undo()
+            if self._may_have_changed_settings:
+                self._reopen_virtual_tables()
+
+    def _count_steps(self) -> bool:
+        is_over = super()._count_steps()
+        if is_over and self._record is not None:
+            self._connection.interrupt()  # A simulation must leave the connection as the watchdog does.
+        return is_over
 
     def _is_failure(self, error: Exception) -> bool:
         return _is_of_storage(error) or not self._connection.in_transaction
 
     def _fail(self, error: Exception) -> NoReturn:
-        if self._record is not None and code_of(error) == sqlite3.SQLITE_INTERRUPT:
-            self._loss = _TOO_LONG
-        # An endless INSERT may fill the disk before its time is over, and must not stop one leader after another.
-        if self._record is not None and (isinstance(error, MemoryError) or is_shortage(error)):
-            self._loss = "needed more memory or disk space than the leader has"
-        self._require_transaction()
-        super()._fail(error)
+        if not self._is_attempt or is_io_error(error):
+            super()._fail(error)
+        if is_corruption(error) and not self._watchdog.has_interrupted:
+            self.corruption = self.corruption or Corruption(error, self._last_names)
+        self._loss = self._loss or _loss_by(error)
+        raise TransactionLost(self._loss)
+
+
+def _loss_by(error: Exception) -> str:
+    if code_of(error) == sqlite3.SQLITE_INTERRUPT:
+        return _TOO_LONG
+    if isinstance(error, MemoryError) or is_shortage(error):  # An endless INSERT may fill the disk in time.
+        return "needed more memory or disk space than the leader has"
+    if is_corruption(error):
+        return f"got the error '{error!s:.200}', but a check of the leader's data found no damage"
+    return f"got the error '{error!s:.200}', after which SQLite cannot continue it"
 
 
 def _is_of_storage(error: Exception) -> bool:

@@ -46,7 +46,7 @@ class Scratch:
         connection.execute("PRAGMA foreign_keys = ON")
         with closing(RecordingConnection(connection, _PATH)) as commands:
             call = partial(self._database._call, RevocableConnection(commands, version), method)
-            result, _ = commands.call(lambda: commands.record(call, lambda: False, sys.maxsize))
+            result, _ = commands.attempt(lambda _: commands.record(call, lambda: False, sys.maxsize))
             self._image = connection.serialize()
         return result
 

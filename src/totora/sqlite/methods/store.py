@@ -18,15 +18,16 @@ from ...errors import ConfigurationError, LocalFailure
 from ...raft.state.stored.failures import UnrepeatableRecord
 from ...raft.wire.recorded import Recorded, Stamp, decode_recorded
 from ...raft.wire.results import RecordedFailure
+from ..damage import find_damage
 from ..database import Database
-from ..failures import stopping_at_errors
+from ..failures import failure_of, stopping_at_errors
 from ..files import DatabaseFile
 from ..own_tables import Position
 from ..query_pool import QueryPool
 from ..scripts import Scripts
 from ..store import Store
 from .keys import KeyTables, Outcome
-from .recording import RecordingConnection, TransactionLost
+from .recording import Corruption, RecordingConnection, TransactionLost
 
 T = TypeVar("T")
 
@@ -80,19 +81,47 @@ class RecordedStore(Store):
             for payload in self._group:
                 self._repeat(decode_recorded(payload))
 
-    def run(self, command: Callable[[RecordingConnection], T]) -> T:
-        """If it raises an error, it has had no effect."""
+    def run(
+        self, command: Callable[[RecordingConnection], T], new_limit: Callable[[], Callable[[], bool]]
+    ) -> T:
+        """If it raises an error, it has had no effect. `end_call` reports a failure of the storage.
+
+        new_limit: returns a test of whether the time is over for a check that begins now.
+        """
+        recording = self._recording
         try:
-            return self._commands.call(command, self._recording)
+            return recording.attempt(command)
         except TransactionLost:
-            # An interrupted write ends the whole transaction, so the earlier records of the group must be repeated.
-            try:
-                self._discard()
-                with suppress(sqlite3.Error):  # It may get no further connection.
-                    self._shorten_wal()
-            except LocalFailure as failure:
-                self._commands.failure = failure
+            if recording.failure is None:
+                try:
+                    self._replace_writer()
+                    if recording.corruption is not None:
+                        self._require_no_damage(recording.corruption, new_limit())
+                    with suppress(sqlite3.Error):  # It may get no further connection.
+                        self._shorten_wal()
+                except LocalFailure as failure:
+                    self._commands.failure = failure
             raise
+
+    def _replace_writer(self) -> None:
+        """Give up the open transaction with its connection. `begin_call` repeats the earlier records of the group.
+
+        While a virtual table has an open handle, SQLite keeps an interruption, so that even ROLLBACK would fail.
+        """
+        rules = self._commands.rules
+        self._is_ahead = False
+        with stopping_at_errors(self.file.path):
+            self._connect_writer()
+            self._commands.use_rules(rules)
+            self.keys = KeyTables(self.own_tables)
+
+    def _require_no_damage(self, corruption: Corruption, is_over: Callable[[], bool]) -> None:
+        with stopping_at_errors(self.file.path):
+            damage = find_damage(self.file, corruption.names, is_over)
+        if damage is not None:
+            failure = failure_of(self.file.path, corruption.error)
+            failure.add_note(f"A check has confirmed it: {damage:.300}")
+            raise failure
 
     def end_call(self, entry: Recorded, payload: bytes) -> None:
         """The call has this entry. Raises LocalFailure if the storage has failed meanwhile."""

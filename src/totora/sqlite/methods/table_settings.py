@@ -1,0 +1,53 @@
+"""Makes full-text tables forget a setting that was undone.
+
+A statement such as `INSERT INTO docs (docs, rank) VALUES ('rank', ...)` also changes the memory of its connection, which a
+rollback does not restore. But SQLite opens all virtual tables again after it has undone a change of a schema.
+"""
+
+from __future__ import annotations
+
+import sqlite3
+from typing import Final
+
+from ..own_tables import OWN
+from ..sql_text import Statement, tokens_of, unquoted
+from ..virtual_tables import module_of
+
+REOPENING: Final = (
+    "SAVEPOINT totora_settings",
+    "CREATE TEMP VIEW totora_settings AS SELECT 0",
+    "ROLLBACK TO totora_settings",
+    "RELEASE totora_settings",
+)
+"""These statements change nothing else. They are slow, because SQLite then reads the schema again."""
+
+
+class TableSettings:
+    """Describes the present schema of a connection. Raises sqlite3.Error.
+
+    tables: the names of the full-text tables, in lower case.
+    """
+
+    def __init__(self, connection: sqlite3.Connection) -> None:
+        schema = connection.execute(
+            f"{OWN}SELECT type, name, sql FROM sqlite_master WHERE type IN ('table', 'trigger') AND NOT rootpage"
+        ).fetchall()
+        self.tables: Final = frozenset(
+            name.lower() for kind, name, sql in schema if kind == "table" and module_of(sql).startswith("fts")
+        )
+        self._may_trigger_change: Final = any(
+            self._is_named_as_column(sql) for kind, _, sql in schema if kind == "trigger"
+        )
+
+    def may_be_changed_by(self, statement: Statement, sql: str) -> bool:
+        if self._may_trigger_change:
+            return True
+        return not self.tables.isdisjoint(statement.names) and self._is_named_as_column(sql)
+
+    def _is_named_as_column(self, sql: str) -> bool:
+        """A setting is inserted into the hidden column that has the name of its table."""
+        tokens = list(tokens_of(sql))
+        return any(
+            before in ("(", ",") and after in (",", ")") and unquoted(token) in self.tables
+            for before, token, after in zip(tokens, tokens[1:], tokens[2:], strict=False)
+        )
