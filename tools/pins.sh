@@ -1,5 +1,5 @@
 #!/bin/sh
-# requirements/*.txt anew from requirements/*.in: every package pinned and hashed, for Python 3.11 to 3.14, with no
+# requirements/*.txt anew from requirements/*.in: every package pinned and hashed, for Python 3.11 to 3.15, with no
 # address in it. `make pins UPGRADE=1` moves all pins; without it only what the .in files ask for moves.
 set -eu
 
@@ -20,3 +20,4 @@ for name in test demo; do
     compile --constraints requirements/dev.txt "requirements/$name.in" --output-file "requirements/$name.txt"
 done
 compile --resolution lowest-direct --extra cli --extra etcd --extra speed pyproject.toml --output-file requirements/lowest.txt
+python3 tools/wheels.py "$uv/bin/uv"

@@ -9,8 +9,8 @@ set -eu
 
 action=${1-test}
 seed=${2-}
-newest=3.14
-supported="$newest 3.13 3.12 3.11"
+newest=3.15
+supported="$newest 3.14 3.13 3.12 3.11"
 conda_prefix=build/pythons/conda
 # Searches in simulated disks and in the store of etcd take long, and use nothing that differs between versions.
 formats='tests/raft/wire tests/raft/schema tests/raft/machine tests/classes/declaring tests/classes/plain tests/classes/ready_made

@@ -5,7 +5,7 @@
 #   tools/setup.sh bench      what `make bench` needs besides; with Go or Rust, also the programs for its comparisons
 #   tools/setup.sh go         build/etcd and build/etcd-clients: etcd itself, and clients of its API
 #   tools/setup.sh etcd       the same, and further clients for tests/etcd: .venv-etcd and build/kubernetes
-# PYTHON=... names the interpreter; without it the first of python3, python3.14 ... python3.11 that will do is taken.
+# PYTHON=... names the interpreter; without it the first of python3, python3.15 ... python3.11 that will do is taken.
 set -eu
 
 venv=.venv
@@ -17,7 +17,7 @@ new_enough() {
 
 find_python() {
     without_venv=
-    for candidate in ${PYTHON:-python3 python3.14 python3.13 python3.12 python3.11}; do
+    for candidate in ${PYTHON:-python3 python3.15 python3.14 python3.13 python3.12 python3.11}; do
         new_enough "$candidate" || continue
         if "$candidate" -c 'import ensurepip, venv' 2>/dev/null; then
             echo "$candidate"
@@ -30,7 +30,7 @@ find_python() {
         echo "error: $without_venv cannot make virtual environments: its module 'venv' or 'ensurepip' is missing." >&2
         echo "       On Debian and Ubuntu: apt-get install python3-venv   (or $package)" >&2
     else
-        echo "error: no Python 3.11 or newer among: ${PYTHON:-python3 python3.14 python3.13 python3.12 python3.11}" >&2
+        echo "error: no Python 3.11 or newer among: ${PYTHON:-python3 python3.15 python3.14 python3.13 python3.12 python3.11}" >&2
         echo "       Install one, or name it: make PYTHON=/path/to/python3" >&2
     fi
     return 1

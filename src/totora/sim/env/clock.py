@@ -76,7 +76,7 @@ class VirtualLoop(asyncio.BaseEventLoop):
     sql_steps_max = 200_000_000
     """No time passes during SQL, so the SQL of one call is interrupted after so many of SQLite's instructions."""
 
-    # BaseEventLoop stores ready callbacks in `_ready` and runs them in `_run_once`, in Python 3.11 to 3.14.
+    # BaseEventLoop stores ready callbacks in `_ready` and runs them in `_run_once`, in Python 3.11 to 3.15.
     _ready: Any
     _stopping: bool
 
