@@ -35,8 +35,8 @@ def test_call_joins_the_running_group(tmp_path, monkeypatch, case, group_count):
     def counted(data, group, conditions, earlier):
         if not earlier:
             groups.append(group)
-        elif case == "rolled back":  # The end of a snapshot may come between the two jobs.
-            data._store._copy_wal()
+        elif case == "rolled back":  # The trial of a migration may come between the two jobs.
+            data._store._discard()
         return run_group(data, group, conditions, earlier)
 
     monkeypatch.setattr(RecordedData, "run_group", counted)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import errno
 import os
 import shutil
 import sqlite3
@@ -14,8 +13,7 @@ import pytest
 
 from tests.sqlite.machines import Anything, add, machine_with, names, run, run_all
 from totora import ConfigurationError
-from totora.errors import LocalFailure
-from totora.sqlite import files, flushing, reading, snapshots
+from totora.sqlite import reading, snapshots
 
 Unusual = machine_with(
     """
@@ -132,57 +130,6 @@ def test_later_commands_do_not_change_a_snapshot(start, monkeypatch):
         run_all(machine, add(len(found)))
     assert found == expected
     assert list(pairs) == expected_content
-
-
-@pytest.mark.parametrize("parts_read", [0, 3, 100])
-def test_wal_shrinks_after_a_snapshot(start, tmp_path, monkeypatch, parts_read):
-    pragmas = (*files.WRITER_PRAGMAS, "wal_autocheckpoint = 10", "journal_size_limit = 100000")
-    monkeypatch.setattr(files, "WRITER_PRAGMAS", pragmas)
-    monkeypatch.setattr(reading, "PART_BYTES", 1)
-    machine, wal = start(), tmp_path / "a/state.sqlite-wal"
-    run_all(machine, *map(add, "abcde"))
-    parts = machine.snapshot()
-    for number in range(30):
-        run_all(machine, add(number))
-    assert wal.stat().st_size > 100_000
-    if all(next(parts, None) for _ in range(parts_read)):
-        parts.close()
-    run_all(machine, add("x"))
-    assert wal.stat().st_size <= 100_000
-
-
-def test_wal_is_synced_while_it_grows_during_a_snapshot(start, tmp_path, monkeypatch):
-    """One flush of all of it would delay the syncs of the log, so that the leader steps down."""
-    machine = start()
-    wal = tmp_path / "a/state.sqlite-wal"
-    synced_sizes = [0]
-    monkeypatch.setattr(flushing, "SYNC_BYTES", 100_000)
-    monkeypatch.setattr(os, "fsync", lambda descriptor: synced_sizes.append(os.fstat(descriptor).st_size))
-    with closing(machine.snapshot()):
-        for number in range(30):
-            run_all(machine, add(number))
-            assert wal.stat().st_size - synced_sizes[-1] < 100_000
-    assert 2 < len(synced_sizes) < 10
-
-
-def test_file_is_synced_beside_the_copy_of_a_large_wal_and_a_failure_stops_the_node(
-    start, tmp_path, monkeypatch
-):
-    synced = []
-
-    def fail(descriptor):
-        synced.append(os.fstat(descriptor).st_ino)
-        raise OSError(errno.EIO, "the disk has failed")
-
-    monkeypatch.setattr(flushing, "SYNC_BYTES", 10_000)
-    monkeypatch.setattr(flushing, "LARGE_WAL_BYTES", 100_000)
-    machine = start()
-    parts = machine.snapshot()
-    run_all(machine, add(bytes(200_000)))
-    monkeypatch.setattr(os, "fsync", fail)
-    with pytest.raises(LocalFailure, match="the disk has failed"):
-        parts.close()
-    assert synced == [(tmp_path / "a/state.sqlite").stat().st_ino]
 
 
 def test_snapshot_and_restore_hold_one_part_at_a_time(start):

@@ -266,13 +266,12 @@ def test_removal_waits_for_a_program_that_reads_the_file(remove, tmp_path, monke
 
 
 def test_flushing_keeps_the_last_byte_and_leaves_no_file_open(tmp_path, monkeypatch):
-    monkeypatch.setattr("totora.sqlite.flushing.SYNC_BYTES", 1)
     monkeypatch.setattr("totora.sqlite.flushing.LARGE_WAL_BYTES", 1)
     files = [tmp_path / "db", tmp_path / "db-wal"]
     for file in files:
         file.write_bytes(b"page\x1a")
     flushing = Flushing(files[0])
-    flushing.after_commit()
+    flushing.sync()
     with flushing.during_copy():
         pass
     flushing.close()

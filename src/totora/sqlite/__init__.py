@@ -6,12 +6,13 @@
 - `builds`: what differs between versions and builds of SQLite.
 - `checked`: what the connections for the user's SQL have in common, and the one for queries.
 - `commands`: executes the statements of commands, and undoes each command that fails.
+- `copier`: copies the WAL into the file in another thread, so that no commit has to copy all of it.
 - `database`: `Database` and `Cursor`: the part of the interface of `sqlite3` that commands and queries can use.
 - `definitions`: checks that a restore can create each table with the same meaning.
 - `failures`: tells the errors that a statement has on every replica from the failures of one replica's storage.
 - `file_check`: checks a file that another build of SQLite has written, before a node uses it.
 - `files`: the file of the database: how it is opened, and how another one replaces it in spite of crashes.
-- `flushing`: writes a large WAL and its copy to the disk in small steps.
+- `flushing`: writes what was copied from the WAL to the disk in small steps.
 - `functions`: replaces the functions of SQL whose results differ between replicas.
 - `hidden_tables`: keeps commands away from the tables that differ between replicas, and that the authorizer must allow.
 - `implicit_tables`: finds the tables that SQLite creates by itself, so that the output of `.schema` works as `tables`.

@@ -19,7 +19,7 @@ READER_CACHE_KIB: Final = 2 << 10
 """Each commit empties the cache of a reader, so a larger one would seldom help."""
 REPLACEMENT_CACHE_KIB: Final = 8 << 10
 WAL_PAGES: Final = 16_384
-"""The size of the WAL at which SQLite copies it into the file. That needs syncs, so it is rarer than by default."""
+"""The size at which the WAL is full, and is reused. A commit waits for syncs then, so it is larger than by default."""
 PAGE_BYTES: Final = 4_096
 LOCK_TIMEOUT_S: Final = 10.0
 """How long to wait if another program has locked the file. Programs that only read do so for moments at most."""
@@ -42,7 +42,7 @@ WRITER_PRAGMAS: Final = (
     # A power failure may then lose the last transactions, which the log has, but cannot corrupt the file.
     "synchronous = NORMAL",
     "checkpoint_fullfsync = ON",  # On macOS, an ordinary sync does not reach the disk.
-    f"wal_autocheckpoint = {WAL_PAGES}",
+    "wal_autocheckpoint = 0",  # See `copier`.
     f"journal_size_limit = {2 * WAL_PAGES * PAGE_BYTES}",  # The WAL grows beyond its size during a snapshot.
     f"cache_size = -{WRITER_CACHE_KIB}",
     "foreign_keys = ON",

@@ -1,7 +1,7 @@
-"""`Flushing`: writes a large WAL and its copy to the disk in small steps.
+"""`Flushing`: writes what was copied from the WAL to the disk in small steps.
 
 A snapshot keeps SQLite from copying the WAL into the file, so the WAL may grow by gigabytes. Afterwards SQLite would flush all
-of the WAL at once, and then all of the file. The syncs of the log would wait for that, until the leader steps down.
+of the file at once. The syncs of the log would wait for that, until the leader steps down.
 """
 
 from __future__ import annotations
@@ -9,7 +9,7 @@ from __future__ import annotations
 import os
 from collections.abc import Generator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from threading import Event
 from typing import Final
@@ -28,67 +28,50 @@ class Flushing:
 
     def __init__(self, path: Path) -> None:
         self._path = path
-        self._wal = path.with_name(f"{path.name}-wal")
-        self.wal_bytes = 0
-        """The size that was measured last."""
-        self._synced_wal_bytes = 0
+        self.wal_path: Final = path.with_name(f"{path.name}-wal")
         self._descriptor: int | None = None
         """Of the database. It stays open, because closing it releases all locks of this process on that file."""
 
     def measure_wal(self) -> int:
-        self.wal_bytes = self._wal.stat().st_size
-        return self.wal_bytes
+        return self.wal_path.stat().st_size
 
-    def after_commit(self) -> None:
-        size_bytes = self.measure_wal()
-        self._synced_wal_bytes = min(self._synced_wal_bytes, size_bytes)  # SQLite may have shortened it.
-        if size_bytes < self._synced_wal_bytes + SYNC_BYTES:
-            return
-        descriptor = _try_to_open(self._wal)
-        if descriptor is None:
-            return
-        try:
+    def sync(self) -> None:
+        if (descriptor := self._opened()) is not None:
             os.fsync(descriptor)
-        finally:
-            os.close(descriptor)  # SQLite has no locks on the WAL.
-        self._synced_wal_bytes = size_bytes
 
     @contextmanager
     def during_copy(self) -> Generator[None]:
         """SQLite cannot copy the WAL in parts. So another thread syncs the file again and again during this block."""
-        is_large = self._synced_wal_bytes > LARGE_WAL_BYTES
-        if is_large and self._descriptor is None:
-            self._descriptor = _try_to_open(self._path)
-        if not is_large or self._descriptor is None:
+        descriptor = self._opened() if self.measure_wal() > LARGE_WAL_BYTES else None
+        if descriptor is None:
             yield
             return
         ended = Event()
         with ThreadPoolExecutor(1, "totora-sqlite-flush") as thread:
-            syncing = thread.submit(_sync_until, ended, self._descriptor)
+            syncing = thread.submit(_sync_until, ended, descriptor)
             try:
                 yield
             finally:
                 ended.set()
         syncing.result()
 
+    def _opened(self) -> int | None:
+        """No data depends on these syncs, so a shortage of descriptors does not stop the node."""
+        if self._descriptor is None:
+            with suppress(OSError):
+                # On Windows, `os.open` would choose the text mode, which removes a last byte 26 from the file.
+                self._descriptor = file_calls.open(str(self._path), os.O_RDWR)
+        return self._descriptor
+
     def close(self) -> None:
         """Call this after all connections of totora are closed."""
         if self._descriptor is None:
             return
         # The last connection removes the WAL. Any other one may be in this process, and must keep its locks.
-        if CLOSE_RELEASES_ALL_LOCKS and self._wal.exists():
+        if CLOSE_RELEASES_ALL_LOCKS and self.wal_path.exists():
             return
         os.close(self._descriptor)
         self._descriptor = None
-
-
-def _try_to_open(path: Path) -> int | None:
-    """No data depends on these syncs, so a shortage of descriptors does not stop the node."""
-    try:
-        # On Windows, `os.open` would choose the text mode, which removes a last byte 26 from the file.
-        return file_calls.open(str(path), os.O_RDWR)
-    except OSError:
-        return None
 
 
 def _sync_until(ended: Event, descriptor: int) -> None:

@@ -13,6 +13,7 @@ from ..errors import ConfigurationError, LocalFailure
 from .builds import DEFENSIVE_MODE, can_write_schema
 from .checked import QueryConnection
 from .commands import CommandConnection
+from .copier import Copier
 from .database import Database
 from .failures import failure_of, stopping_at_errors
 from .file_check import check_file, mark_as_checked
@@ -64,6 +65,8 @@ class Store:
             opened.callback(self._flushing.close)
             self._writing = opened.enter_context(ExitStack())
             self._connect_writer()
+            self._copier = Copier(file, self._flushing)
+            opened.callback(self._copier.close)
             self.version = self._load().version
             if max(self.version, 1) < scripts.latest_version:
                 self._try_scripts()
@@ -149,7 +152,7 @@ class Store:
         finally:
             self._last_index = None
         try:
-            self._flushing.after_commit()
+            self._copier.after_commit()
             self._limit_wal()
         except OSError as error:
             raise failure_of(self.file.path, error) from error
@@ -188,23 +191,16 @@ class Store:
         self._queries.is_abandoned = is_abandoned
 
     def begin_reading(self, read: Callable[[Reader], Generator[T]]) -> Reading[T]:
-        return Reading(self.file.connect_reader(), read, self._copy_wal)
-
-    def _copy_wal(self) -> None:
-        """Move what has piled up during a long read into the file. An idle node would leave that to its stop."""
-        try:
-            # After an error, SQLite keeps the WAL and tries again later, as it does for its own checkpoints.
-            with self._flushing.during_copy(), suppress(sqlite3.Error):
-                self.own_tables.execute("PRAGMA wal_checkpoint(PASSIVE)").close()
-        except OSError as error:  # Some systems report a failed sync only once, so SQLite may not know of it.
-            raise failure_of(self.file.path, error) from error
+        return Reading(self.file.connect_reader(), read, self._copier.after_reading)
 
     def _limit_wal(self) -> None:
         """Call this after a commit. Raises OSError and LocalFailure."""
-        size_bytes = self._flushing.wal_bytes
+        if not self._pool.was_used:
+            return
+        size_bytes = self._flushing.measure_wal()
         if size_bytes < self._kept_wal_bytes:  # SQLite has reused it since.
             self._kept_wal_bytes = 0
-        if size_bytes >= self._kept_wal_bytes + WAL_BYTES_MAX and self._pool.was_used:
+        if size_bytes >= self._kept_wal_bytes + WAL_BYTES_MAX:
             # Without a free descriptor for a connection, the WAL is still copied, so SQLite can reuse it.
             with self._pool.without_queries(), suppress(sqlite3.Error):
                 self._shorten_wal()
@@ -226,7 +222,7 @@ class Store:
 
     def _shorten_wal(self) -> None:
         """Free its space, because undone changes or long queries may have filled the disk. It does not wait for readers."""
-        self._copy_wal()
+        self._copier.copy_if_there_is_space()
         with closing(self.file.connect_writer()) as connection, suppress(sqlite3.Error):
             connection.executescript("PRAGMA busy_timeout = 0; PRAGMA wal_checkpoint(TRUNCATE)")
 

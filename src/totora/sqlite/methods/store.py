@@ -192,10 +192,6 @@ class RecordedStore(Store):
 
     # -- other writes
 
-    def _copy_wal(self) -> None:
-        self._discard()
-        super()._copy_wal()
-
     def try_version(self, version: int, rules: int, is_abandoned: Callable[[], bool]) -> str | None:
         self._discard()
         return super().try_version(version, rules, is_abandoned)

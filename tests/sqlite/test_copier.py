@@ -1,0 +1,236 @@
+"""Another thread copies the WAL. Commits copy little, the WAL stays bounded, and a failure stops the node."""
+
+from __future__ import annotations
+
+import asyncio
+import errno
+import os
+import random
+import sqlite3
+import threading
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing, contextmanager
+
+import pytest
+
+from support.ports import free_addresses
+from support.waiting import HANG_S
+from tests.sqlite.machines import add, names, run_all
+from totora import Node, RaftError, SqliteMachine
+from totora.errors import LocalFailure
+from totora.sqlite import copier, files, flushing, reading
+from totora.sqlite.copier import Copier
+
+STEP, FULL = 16, 128
+PAGE_BYTES = files.PAGE_BYTES + 24
+
+
+@pytest.fixture(autouse=True)
+def small_wal(monkeypatch):
+    monkeypatch.setattr(copier, "STEP_PAGES", STEP)
+    monkeypatch.setattr(copier, "WAL_PAGES", FULL)
+    pragmas = (*files.WRITER_PRAGMAS, f"journal_size_limit = {2 * FULL * PAGE_BYTES}")
+    monkeypatch.setattr(files, "WRITER_PRAGMAS", pragmas)
+
+
+@pytest.fixture
+def copies(monkeypatch):
+    """The pages of each copy, in the thread of the commits and in the other one."""
+    found, copy = {"here": [], "beside": []}, Copier._copy
+
+    def noted(self):
+        copy(self)
+        is_beside = threading.current_thread().name == "totora-sqlite-copier"
+        found["beside" if is_beside else "here"].append(self._progress.gained)
+
+    monkeypatch.setattr(Copier, "_copy", noted)
+    return found
+
+
+def wait_for_copy():
+    for thread in threading.enumerate():
+        if thread.name == "totora-sqlite-copier":
+            thread.join(HANG_S)
+
+
+def wal_pages(tmp_path):
+    return (tmp_path / "a/state.sqlite-wal").stat().st_size // PAGE_BYTES
+
+
+@contextmanager
+def held_syncs(monkeypatch):
+    """Gives an event that lets them end. The syncs of SQLite itself are not held."""
+    released = threading.Event()
+    monkeypatch.setattr(os, "fsync", lambda _: released.wait(HANG_S))
+    try:
+        yield released
+    finally:
+        released.set()
+
+
+def failing_sync(_descriptor):
+    raise OSError(errno.EIO, "the disk has failed")
+
+
+@pytest.mark.parametrize("row_bytes", [10, 20_000])
+def test_commits_copy_little_although_no_copy_beside_them_is_complete(start, tmp_path, copies, row_bytes):
+    machine, rng = start(), random.Random(1)
+    with closing(sqlite3.connect(tmp_path / "a/state.sqlite", isolation_level=None)) as other:
+        while len(copies["here"]) < 3:
+            # This reader is one commit behind, as if a commit had come during each copy.
+            other.execute("BEGIN").execute("SELECT count(*) FROM items").fetchall()
+            run_all(machine, add(rng.randbytes(row_bytes)))
+            wait_for_copy()
+            other.rollback()
+    assert sum(copies["beside"]) >= FULL - STEP
+    assert max(copies["here"]) <= 2 * STEP
+
+
+def test_full_wal_is_reused_under_steady_commits(start, tmp_path, copies):
+    machine = start()
+    for number in range(600):
+        run_all(machine, add(number))
+    assert copies["beside"]
+    assert wal_pages(tmp_path) < 3 * FULL < 600 * 3
+    machine.close()
+    assert not (tmp_path / "a/state.sqlite-wal").exists()
+    machine = start()
+    assert names(machine) == list(range(600))
+    with closing(sqlite3.connect(tmp_path / "a/state.sqlite")) as other:
+        assert other.execute("PRAGMA integrity_check").fetchall() == [("ok",)]
+
+
+def test_commits_continue_beside_a_slow_copy_until_the_limit(start, tmp_path, monkeypatch):
+    waits, wait = threading.Event(), Copier._wait
+
+    def noted_wait(self):
+        if self._is_copying:
+            waits.set()
+        wait(self)
+
+    def commit_until_one_waits():
+        machine = start()
+        for number in range(FULL):
+            run_all(machine, add(number))
+            if waits.is_set():
+                break
+        machine.close()
+
+    monkeypatch.setattr(Copier, "_wait", noted_wait)
+    with ThreadPoolExecutor(1) as thread, held_syncs(monkeypatch) as released:
+        commits = thread.submit(commit_until_one_waits)
+        assert waits.wait(HANG_S)
+        assert FULL + STEP <= wal_pages(tmp_path) < FULL + 2 * STEP
+        released.set()
+        commits.result(HANG_S)
+
+
+def test_wal_cannot_be_reused_while_a_copy_begins(start, tmp_path, monkeypatch):
+    """Most versions of SQLite could lose pages then."""
+    machine, during_copy, headers = start(), flushing.Flushing.during_copy, []
+    wal = tmp_path / "a/state.sqlite-wal"
+
+    def copy_and_commit_first(self):
+        with closing(sqlite3.connect(tmp_path / "a/state.sqlite", isolation_level=None)) as other:
+            headers.append(wal.read_bytes()[:32])
+            other.execute("PRAGMA wal_checkpoint(PASSIVE)").fetchall()
+            other.execute("INSERT INTO items (name) VALUES ('other')")
+            headers.append(wal.read_bytes()[:32])
+        return during_copy(self)
+
+    monkeypatch.setattr(flushing.Flushing, "during_copy", copy_and_commit_first)
+    run_all(machine, add(bytes(STEP * PAGE_BYTES)))
+    wait_for_copy()
+    before, after = headers
+    assert before == after
+
+
+@pytest.mark.parametrize("parts_read", [0, 3, 100])
+def test_wal_of_a_snapshot_is_copied_beside_the_commits_and_shrinks(
+    start, tmp_path, monkeypatch, copies, parts_read
+):
+    monkeypatch.setattr(reading, "PART_BYTES", 1)
+    machine = start()
+    run_all(machine, *map(add, "abcde"))
+    parts = machine.snapshot()
+    for number in range(FULL):
+        run_all(machine, add(number))
+        wait_for_copy()
+    assert wal_pages(tmp_path) > 2 * FULL
+    if all(next(parts, None) for _ in range(parts_read)):
+        parts.close()
+    wait_for_copy()
+    run_all(machine, add("x"))
+    assert wal_pages(tmp_path) <= 2 * FULL
+    assert max(copies["here"], default=0) <= STEP
+
+
+def test_wal_is_synced_while_it_grows_during_a_snapshot(start, tmp_path, monkeypatch):
+    """One flush of all of it would delay the syncs of the log, so that the leader steps down."""
+    machine, synced = start(), [0]
+    monkeypatch.setattr(os, "fsync", lambda _: synced.append(wal_pages(tmp_path)))
+    with closing(machine.snapshot()):
+        for number in range(30):
+            run_all(machine, add(number))
+            wait_for_copy()
+            assert wal_pages(tmp_path) - synced[-1] < STEP
+        assert 2 < len(synced) < 10
+
+
+def test_file_is_synced_after_each_copy_and_during_that_of_a_large_wal(start, tmp_path, monkeypatch):
+    machine, threads = start(), []
+    file = (tmp_path / "a/state.sqlite").stat().st_ino
+
+    def sync(descriptor):
+        if os.fstat(descriptor).st_ino == file:
+            threads.append(threading.current_thread().name)
+
+    monkeypatch.setattr(os, "fsync", sync)
+    monkeypatch.setattr(flushing, "LARGE_WAL_BYTES", STEP * PAGE_BYTES)
+    run_all(machine, add(bytes(STEP * PAGE_BYTES)))
+    wait_for_copy()
+    assert threads[0].startswith("totora-sqlite-flush")
+    assert threads[-1] == "totora-sqlite-copier"
+
+
+@pytest.mark.parametrize("next_step", ["commit", "snapshot", "close"])
+@pytest.mark.parametrize("cause", ["sync", "copy"])
+def test_failure_is_raised_by_the_next_step(start, tmp_path, monkeypatch, cause, next_step):
+    def failing_copy(_flushing):
+        raise sqlite3.OperationalError("the disk has failed")
+
+    machine = start()
+    with held_syncs(monkeypatch):
+        run_all(machine, add(bytes(STEP * PAGE_BYTES)))
+        if cause == "sync":
+            monkeypatch.setattr(flushing.Flushing, "sync", failing_sync)
+        else:
+            monkeypatch.setattr(flushing.Flushing, "during_copy", failing_copy)
+    wait_for_copy()
+    steps = {"commit": lambda: run_all(machine, add(1)), "snapshot": lambda: list(machine.snapshot())}
+    with pytest.raises(LocalFailure, match="the disk has failed"):
+        steps.get(next_step, machine.close)()
+
+
+def test_failure_stops_the_node(tmp_path, monkeypatch):
+    class Rows(SqliteMachine):
+        tables = "CREATE TABLE rows (data)"
+
+        def apply(self, size_bytes: int) -> None:
+            self.db.execute("INSERT INTO rows VALUES (zeroblob(?))", (size_bytes,))
+
+        def query(self, _: None) -> None:
+            pass
+
+    async def write_until_it_fails(node):
+        for _ in range(FULL):
+            await node.apply(STEP * PAGE_BYTES, timeout_s=HANG_S)
+
+    async def main():
+        async with Node(1, free_addresses(1), machine=Rows(), data_dir=tmp_path) as node:
+            with pytest.raises(RaftError):
+                await write_until_it_fails(node)
+            assert "the disk has failed" in str(await node.stopped())
+
+    monkeypatch.setattr(flushing.Flushing, "sync", failing_sync)
+    asyncio.run(main())
