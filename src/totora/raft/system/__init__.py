@@ -14,6 +14,7 @@
 - `files`: the operations on files that differ between POSIX and Windows.
 - `forking`: keeps locks, ports, connections and signal handlers out of forked children.
 - `host_certificates`: accepts nodes whose certificates name hosts instead of node IDs, as those of etcd's members do.
+- `intermediates`: decides which intermediate CAs in a CA file are trusted without their root.
 - `interpreter`: what a node asks of the interpreter while code of the user runs beside its event loop.
 - `log_messages`: the log messages of a node: a sentence for each event.
 - `loops`: the event loop for nodes and commands: uvloop if it is installed.

@@ -13,18 +13,34 @@ _PEM: Final = re.compile(rb"-----BEGIN (?:X509 |TRUSTED )?CERTIFICATE-----([^-]*
 _VERSION: Final = 0xA0
 _UTC_TIME: Final = 0x17
 _COMMON_NAME: Final = b"\x55\x04\x03"
+_EXTENSIONS: Final = 0xA3
+_SUBJECT_KEY_ID: Final = b"\x55\x1d\x0e"
+_AUTHORITY_KEY_ID: Final = b"\x55\x1d\x23"
+_KEY_ID: Final = 0x80
 _ENCODINGS: Final = {0x14: "latin-1", 0x1C: "utf-32-be", 0x1E: "utf-16-be"}
 """The encodings of strings by their tags. Others are UTF-8."""
 
 
 class Certificate(NamedTuple):
-    """name: its common name. subject, issuer: the encoded names. begins_s, ends_s: seconds since 1970."""
+    """name: its common name. subject, issuer: the encoded names. begins_s, ends_s: seconds since 1970.
+
+    key_id, issuer_key_id: they tell CAs with the same name apart. Empty: it has none.
+    der: all of it.
+    """
 
     name: str
     subject: bytes
     issuer: bytes
     begins_s: int
     ends_s: int
+    key_id: bytes
+    issuer_key_id: bytes
+    der: bytes
+
+    def names_as_issuer(self, other: Certificate) -> bool:
+        """The signature is not checked, so both must come from the operator's own files."""
+        has_other_key = self.issuer_key_id and other.key_id and self.issuer_key_id != other.key_id
+        return self.issuer == other.subject and not has_other_key
 
 
 def certificates_in(pem: bytes) -> Iterator[Certificate]:
@@ -36,12 +52,13 @@ def certificates_in(pem: bytes) -> Iterator[Certificate]:
 
 
 def read_certificate(der: bytes) -> Certificate | None:
-    """None: it cannot be read. Nothing is verified, so the result only serves for messages."""
+    """None: it cannot be read. Nothing is verified."""
     try:
         fields = list(_values(_first(_first(der))))
         _, _, (_, issuer), (_, validity), (_, subject), *_ = fields[fields[0][0] == _VERSION :]
         begins_s, ends_s = (_seconds(*each) for each in _values(validity))
-        return Certificate(_common_name(subject), subject, issuer, begins_s, ends_s)
+        key_ids = _key_ids(dict(fields).get(_EXTENSIONS))
+        return Certificate(_common_name(subject), subject, issuer, begins_s, ends_s, *key_ids, der)
     except (ValueError, IndexError, StopIteration):
         return None
 
@@ -61,6 +78,18 @@ def _values(data: bytes) -> Iterator[tuple[int, bytes]]:
 
 def _first(data: bytes) -> bytes:
     return next(_values(data))[1]
+
+
+def _key_ids(extensions: bytes | None) -> tuple[bytes, bytes]:
+    """Those of the subject and of the issuer (RFC 5280, 4.2.1.1 and 4.2.1.2)."""
+    own = issuer = b""
+    for _, extension in _values(_first(extensions)) if extensions else ():
+        (_, kind), *_, (_, value) = _values(extension)
+        if kind == _SUBJECT_KEY_ID:
+            own = _first(value)
+        elif kind == _AUTHORITY_KEY_ID:
+            issuer = dict(_values(_first(value))).get(_KEY_ID, b"")
+    return own, issuer
 
 
 def _seconds(tag: int, text: bytes) -> int:

@@ -13,12 +13,13 @@ from typing import Any, Final, NoReturn, TypeAlias
 from ...class_names import encoded_as
 from ...errors import ConfigurationError
 from .certificate_fields import Certificate, certificates_in
+from .intermediates import has_only_intermediates, issuers_without_root, trust_as_root
 from .log_messages import log_event
 
 _Path: TypeAlias = str | PathLike[str]
 
 CHAIN_BYTES_MAX: Final = 1 << 20
-"""The part of a certificate's file that is examined for dates."""
+"""The part of a file with certificates that is examined for dates and issuers."""
 
 _CHAIN: Final = "_totora_chain"
 
@@ -47,6 +48,8 @@ _NO_TLS: Final = frozenset(
 
 _RENEW: Final = "renew it"
 _REMEDIES: Final = {
+    # X509_V_ERR_UNABLE_TO_GET_ISSUER_CERT
+    2: "its intermediate CA counts only with its root, or in a CA file that has no root at all",
     9: "set the clock of this host, or wait",  # X509_V_ERR_CERT_NOT_YET_VALID
     10: _RENEW,  # X509_V_ERR_CERT_HAS_EXPIRED
     26: "issue it for servers and clients: a node is both",  # X509_V_ERR_INVALID_PURPOSE
@@ -161,7 +164,8 @@ def tls_contexts(
 
     certificate, key: PEM files of this process. The certificate of a node has the DNS name `node-<id>`, and is valid for servers
         and clients, because a node is both.
-    authority: PEM file of the CA that signed all certificates.
+    authority: PEM file of the CA that signed all certificates. An intermediate CA needs no root if the file has no root at
+        all, or if it has issued `certificate`.
 
     New connections use the current content of the files, so renewed certificates need no restart.
 
@@ -208,16 +212,21 @@ def adjusted_context(
 
 def _load_pair(certificate: _Path, key: _Path, authority: _Path) -> Sequence[ssl.SSLContext]:
     """The contexts of a node as a server and as a client. Raises ConfigurationError."""
-    server = _load(certificate, key, authority, is_server=True)
-    client = _load(certificate, key, authority, is_server=False)
+    server = _load(certificate, key, authority, is_server=True, trusts_issuer=True)
+    client = _load(certificate, key, authority, is_server=False, trusts_issuer=True)
     # Certificates contain node IDs instead of hostnames. The handshake of totora checks them.
     client.check_hostname = False
     server.minimum_version = client.minimum_version = ssl.TLSVersion.TLSv1_3
     return server, client
 
 
-def _load(certificate: _Path, key: _Path, authority: _Path | None, *, is_server: bool) -> ssl.SSLContext:
-    """Make one context. Raises ConfigurationError."""
+def _load(
+    certificate: _Path, key: _Path, authority: _Path | None, *, is_server: bool, trusts_issuer: bool = False
+) -> ssl.SSLContext:
+    """Make one context. Raises ConfigurationError.
+
+    trusts_issuer: the CA of the own certificate needs no root. That does not suit a port whose certificate is from a public CA.
+    """
 
     def has_no_password() -> NoReturn:
         # Otherwise OpenSSL would ask for a password at the terminal, and a service would wait for ever.
@@ -226,15 +235,11 @@ def _load(certificate: _Path, key: _Path, authority: _Path | None, *, is_server:
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER if is_server else ssl.PROTOCOL_TLS_CLIENT)
     context.minimum_version = ssl.TLSVersion.TLSv1_2
     _check_readable("certificate", certificate)
-    with open(certificate, "rb") as file:
-        # A pipe can be read only once, and OpenSSL needs its content.
-        pem = file.read(CHAIN_BYTES_MAX) if file.seekable() else b""
-    vars(context)[_CHAIN] = fspath(certificate), list(certificates_in(pem))
+    chain = list(certificates_in(_beginning_of(certificate)))
+    vars(context)[_CHAIN] = fspath(certificate), chain
     _check_readable("key", key)
     if authority is not None:
-        _check_readable("authority", authority)
-        _load_authority(context, "authority", authority)
-        context.verify_mode = ssl.CERT_REQUIRED
+        _require_certificates(context, authority, chain[0] if chain and trusts_issuer else None)
     try:
         context.load_cert_chain(certificate, key, has_no_password)
     except ssl.SSLError as error:
@@ -246,6 +251,32 @@ def _load(certificate: _Path, key: _Path, authority: _Path | None, *, is_server:
             ) from error
         raise ConfigurationError(_no_pem("key", key)) from error
     return context
+
+
+def _require_certificates(context: ssl.SSLContext, authority: _Path, own: Certificate | None) -> None:
+    """Accept only certificates of the CAs in this file. own: its issuer needs no root. Raises ConfigurationError."""
+    _check_readable("authority", authority)
+    pem = _beginning_of(authority)
+    if pem and _lacks_roots(authority, pem):
+        context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
+    elif own is not None:
+        for issuer in issuers_without_root(own, list(certificates_in(pem))):
+            trust_as_root(context, issuer)
+    _load_authority(context, "authority", authority)
+    context.verify_mode = ssl.CERT_REQUIRED
+
+
+def _lacks_roots(authority: _Path, pem: bytes) -> bool:
+    """It asks OpenSSL, which may read more of the file than `certificates_in` does."""
+    trial = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    _load_authority(trial, "authority", authority)
+    return has_only_intermediates(trial, pem)
+
+
+def _beginning_of(path: _Path) -> bytes:
+    with open(path, "rb") as file:
+        # A pipe can be read only once, and OpenSSL needs its content.
+        return file.read(CHAIN_BYTES_MAX) if file.seekable() else b""
 
 
 def _state_of(path: str | PathLike[str]) -> tuple[int, ...] | None:
