@@ -259,7 +259,9 @@ def test_bad_usage_exits_with_2(words: str, expected: str) -> None:
 )
 def test_replay_command_is_complete(plan: Plan, monkeypatch: pytest.MonkeyPatch) -> None:
     played: list[Plan] = []
-    monkeypatch.setattr("totora.cli.simulate.command.replay", lambda plan, case, **_: played.append(plan))
+    monkeypatch.setattr(
+        "totora.cli.simulate.command.replay", lambda plan, case, files, **_: played.append(plan)
+    )
     assert invoke(*shlex.split(replay_words(plan))[1:]).exit_code == 0
     (again,) = played
     assert again == msgspec.structs.replace(plan, faults=again.faults)

@@ -34,6 +34,7 @@ from ..etcd.flags import Flags
 from ..etcd.members import data_directory, founders
 from ..support.cluster_copy import nodes_to_copy
 from ..support.cluster_options import ClusterOptions, cluster_options
+from ..support.destinations import destination
 from ..support.exits import Failed
 from ..support.options import INDEX, OutputPath, json_option, parse_address, parse_nodes
 from ..support.points import point_option
@@ -52,7 +53,7 @@ _SALVAGED: Final = (
 
 
 @click.command()
-@click.argument("file", type=OutputPath(path_type=Path))
+@click.argument("name", metavar="FILE", type=OutputPath())
 @click.option(
     "--id", "node_id", type=INDEX, metavar="N", help="Copy from this node. Default: any node that answers."
 )
@@ -61,7 +62,7 @@ _SALVAGED: Final = (
 @click.option("--verify", is_flag=True, help="Check FILE and print its content, without a cluster.")
 @cluster_options(30.0, nodes_required=False)
 def backup(
-    options: ClusterOptions, file: Path, node_id: NodeId | None, force: bool, history: bool, verify: bool
+    options: ClusterOptions, name: str, node_id: NodeId | None, force: bool, history: bool, verify: bool
 ) -> None:
     """Copy everything that the cluster has committed to FILE, while it runs: the newest snapshot of a node and the log after
     it, or the whole log. Any member will do. The backup contains every entry that was acknowledged before the command started.
@@ -74,6 +75,7 @@ def backup(
     --json: an object with file, node, cluster_id, made_at (seconds since 1970), index and term of the last entry,
     snapshot_index, first_index, entries, batches and size_bytes.
     """
+    file = Path(name)
     if verify:
         if force or node_id is not None:
             raise click.UsageError("--verify only reads FILE: leave out --force and --id")
@@ -82,10 +84,11 @@ def backup(
         return
     options.require_nodes()
     options.require_listed(node_id)
-    disk = _folder(file)
+    target = destination(name, "replace" if force else "create")
+    disk, is_new = RealDisk(str(target.parent)), not target.exists()
 
     def begin(details: Details) -> BackupWriter:
-        return BackupWriter(disk, file.name, details, replace=force)
+        return BackupWriter(disk, target.name, details, replace=force)
 
     began_ns, limiter = time.monotonic_ns(), RateLimiter(PROGRESS_EVERY_NS)
 
@@ -118,11 +121,6 @@ def backup(
                 return account
             raise Failed(await why_failed(options, error)) from error
 
-    if file.is_dir():
-        raise Failed(f"{file} is a directory: give the name of a file in it")
-    is_new = not file.exists()
-    if not force and not is_new:
-        raise Failed(f"{file} exists: give --force to replace it")
     _print(file, run(copying, "in order"), options.as_json)
 
 
@@ -259,6 +257,8 @@ def restore(
         if node_id is not None:
             raise click.UsageError("Missing option '--data'.")
         data = data_directory(flags)
+    if write:
+        destination(data, "directory")
     if _is_from_sqlite(file):
         if service is None or node_id is None:
             raise click.UsageError(f"{file} is a SQLite file: give --id, and your service with --objects")
@@ -438,12 +438,6 @@ async def _without_directory(options: ClusterOptions, ids: list[NodeId]) -> list
         found = await client.statuses()
     statuses = [each for each in map(found.get, ids) if isinstance(each, NodeStatus) and each.directory_lost]
     return [each.id for each in sorted(statuses, key=lambda each: -each.commit_index)]
-
-
-def _folder(file: Path) -> RealDisk:
-    if not file.parent.is_dir():
-        raise Failed(f"{file.parent} is not a directory")
-    return RealDisk(str(file.parent))
 
 
 @contextmanager

@@ -11,6 +11,7 @@ from typing import Final
 import click
 
 from ...types import Address, NodeId
+from ..support.destinations import destination
 from ..support.exits import Failed
 from ..support.options import OutputPath, json_option, nodes_option
 from ..support.text import escape, to_json
@@ -65,6 +66,7 @@ def certs(
         raise Failed("this command is an extra: pip install 'totora[certs]'")
     from ..support.certificates import CA, Authority, alternative_names
 
+    destination(directory, "directory")
     existing = {path.stem for path in directory.glob("*.pem")}
     if renew and not existing:
         raise Failed(f"{directory} has no certificates to renew")
@@ -78,6 +80,8 @@ def certs(
             raise click.UsageError(f"{name!r} is the name of the CA, which is created automatically")
         if not renew and name.lower() in map(str.lower, existing):
             raise Failed(f"{directory / name}.pem exists: give --renew, or only the names to add")
+    for name in wanted if directory.exists() else ():
+        destination(directory / f"{name}.pem", "replace")
     authority = Authority(directory)
     if authority.is_new:
         _print(authority.path(CA), authority.certificate.not_valid_after_utc, as_json)

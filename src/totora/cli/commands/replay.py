@@ -8,6 +8,7 @@ import click
 
 from ...player import Failure, make_page
 from ...trace.check import Verdict, check_trace
+from ..support.destinations import destination
 from ..support.exits import Failed
 from ..support.options import OutputPath, json_option
 from ..support.text import count, escape, to_json
@@ -17,12 +18,12 @@ from ..support.text import count, escape, to_json
 @click.argument("trace", type=click.Path(path_type=Path, dir_okay=False))
 @click.option(
     "--output",
-    type=OutputPath(path_type=Path, dir_okay=False),
+    type=OutputPath(),
     metavar="FILE",
     help="The page to write. Default: the name of the trace, with .html.",
 )
 @json_option
-def replay(trace: Path, output: Path | None, as_json: bool) -> None:
+def replay(trace: Path, output: str | None, as_json: bool) -> None:
     """Show the trace in TRACE step by step, in one HTML file that needs no other files.
 
     The trace can come from any implementation. The guide describes its format. The page marks the first step that Raft's
@@ -30,8 +31,9 @@ def replay(trace: Path, output: Path | None, as_json: bool) -> None:
 
     --json: an object with page, steps and violation (null if everything is allowed).
     """
-    output = output or trace.with_suffix(".html")
     lines = trace.read_bytes().splitlines()
+    output = str(trace.with_suffix(".html")) if output is None else output
+    page = destination(output, "stream", others=[trace])
     try:
         verdict = check_trace(lines)
     except ValueError as error:
@@ -39,10 +41,10 @@ def replay(trace: Path, output: Path | None, as_json: bool) -> None:
             f"{trace} is not a trace: {error}: make one with totora simulate --replay SEED --trace FILE"
         ) from error
     failures = failures_of(verdict)
-    output.write_bytes(make_page(lines, title=trace.stem, failures=failures).encode())
+    page.write_bytes(make_page(lines, title=trace.stem, failures=failures).encode())
     if as_json:
         violation = failures[0].text if failures else None
-        print(to_json({"page": str(output), "steps": verdict.steps, "violation": violation}))
+        print(to_json({"page": output, "steps": verdict.steps, "violation": violation}))
         return
     for failure in failures:
         print(escape(f"line {failure.line}: {failure.text}"))

@@ -91,7 +91,7 @@ def export_records(
             formats[each].lacked_in = lacked_in_values(whole.program.database, each, lacked[each.name])
         return await write(output, formats, sum(each.count() for each in sources), _pages(sources))
 
-    with output_file(file, may_replace=force) as output:
+    with output_file(file, source, may_replace=force) as output:
         exporting = partial(of_cluster, output)
         if at is not None or source is not None:
             with source_with(options, source, at) as (path, point):

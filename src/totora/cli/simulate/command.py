@@ -14,8 +14,9 @@ from msgspec.structs import replace
 from ...sim.faults import FAULTS
 from ...sim.shrink import Case
 from ...sim.simulation import Plan, WorkloadName
+from ..support.destinations import destination
 from ..support.options import OutputPath, Seeds, json_option
-from .runs import print_faults, read_case, replay, run_campaign, unknown_kinds
+from .runs import print_faults, read_case, replay, replay_files, run_campaign, unknown_kinds
 
 WORKLOADS: Final = get_args(WorkloadName)
 OF_A_PLAN: Final = ("seconds", "faults", "workload", "size", "transport", "rate")
@@ -93,7 +94,7 @@ OF_A_REPLAY: Final = ("trace", "history")
 )
 @click.option(
     "--ledger",
-    type=OutputPath(path_type=Path, dir_okay=False),
+    type=OutputPath(),
     metavar="FILE",
     help="Record finished seeds in FILE, and skip them next time.",
 )
@@ -119,13 +120,13 @@ OF_A_REPLAY: Final = ("trace", "history")
 )
 @click.option(
     "--trace",
-    type=OutputPath(path_type=Path, dir_okay=False),
+    type=OutputPath(),
     metavar="FILE",
     help="With --replay: write a trace of all nodes.",
 )
 @click.option(
     "--history",
-    type=OutputPath(path_type=Path, dir_okay=False),
+    type=OutputPath(),
     metavar="FILE",
     help="With --replay: write the history of the kv clients.",
 )
@@ -146,12 +147,12 @@ def simulate(
     size: int | None,
     transport: Literal["tcp", "udp"] | None,
     rate: float,
-    ledger: Path | None,
+    ledger: str | None,
     shrink: bool,
     cases: Path,
     replayed: str | None,
-    trace: Path | None,
-    history: Path | None,
+    trace: str | None,
+    history: str | None,
     as_json: bool,
 ) -> None:
     """Run clusters of real nodes in simulated time, with clients and faults, one run for each seed.
@@ -171,7 +172,8 @@ def simulate(
         plan, case = _replayed_run(context, replayed, plan, workload)
         if history is not None and plan.workload != "kv":
             raise click.UsageError("--history needs --workload kv")
-        replay(plan, case, trace=trace, history=history, as_json=as_json)
+        files = replay_files(trace, history, None if case is None else replayed)
+        replay(plan, case, files, as_json=as_json)
         return
     _refuse(context, OF_A_REPLAY, "belongs to --replay")
     run_campaign(
@@ -180,7 +182,7 @@ def simulate(
         jobs=jobs,
         hours=hours,
         minutes=minutes,
-        ledger=ledger,
+        ledger=None if ledger is None else destination(ledger, "update"),
         shrinks=shrink,
         folder=cases,
         as_json=as_json,

@@ -8,7 +8,7 @@ import sys
 from collections.abc import Sequence
 from concurrent.futures import CancelledError
 from pathlib import Path
-from typing import Final
+from typing import Final, NamedTuple
 
 import msgspec
 
@@ -20,8 +20,10 @@ from ...sim.recording import Recording, contents
 from ...sim.shrink import Case, dump_case, load_case, shrink
 from ...sim.simulation import Plan, Report, Simulation, simulate
 from ...sim.workers import WorkerDied, Workers
+from ...sim.world import World
 from ...trace.history.operations import dump_history
 from ...trace.records import Record, dump_record
+from ..support.destinations import destination
 from ..support.exits import Failed
 from ..support.running import run
 from ..support.text import count, escape, to_json
@@ -137,15 +139,17 @@ class _Play:
         def run_in_worker(plan: Plan, faults: tuple[Fault, ...]) -> Report:
             return self._workers.submit(simulate, plan, faults).result()
 
+        file = folder / f"seed-{plan.seed}-{plan.workload}.json"
         try:
+            for suffix in (".json", ".jsonl", ".html"):
+                destination(file.with_suffix(suffix), "update")
             case = shrink(
                 plan, play=run_in_worker, progress=lambda runs, case: self._view.shrinking(plan, runs, case)
             )
-        except (WorkerDied, CancelledError, RuntimeError, ValueError) as error:
+        except (WorkerDied, CancelledError, RuntimeError, ValueError, Failed) as error:
             if not self._stopped:
                 self._view.not_shrunk(plan, str(error))
             return
-        file = folder / f"seed-{plan.seed}-{plan.workload}.json"
         file.write_bytes(dump_case(case))
         try:
             page = self._workers.submit(write_page, case, file.with_suffix(".jsonl")).result()
@@ -197,14 +201,48 @@ def read_case(file: Path) -> Case:
         raise Failed(f"{file}: {error}") from error
 
 
-def replay(plan: Plan, case: Case | None, *, trace: Path | None, history: Path | None, as_json: bool) -> None:
+class ReplayFiles(NamedTuple):
+    """page: it shows the trace, and is written only if the run violates a property."""
+
+    trace: Path | None
+    page: Path | None
+    history: Path | None
+
+
+def replay_files(trace: str | None, history: str | None, case: str | None) -> ReplayFiles:
+    """Judge the names that the user has given. case: the file of the run. Raises Failed, OSError."""
+    trace_file = page = history_file = None
+    if trace is not None:
+        trace_file = destination(trace, "stream", others=[case])
+        # The page is made from the file, and a pipe cannot be read back.
+        if trace_file.is_file() or not trace_file.exists():
+            page = Path(trace).with_suffix(".html")
+    if history is not None:
+        history_file = destination(history, "stream", others=[case, trace])
+    return ReplayFiles(trace_file, page, history_file)
+
+
+def _write_page_of(files: ReplayFiles, report: Report, world: World) -> Path | None:
+    if files.trace is None or files.page is None or report.violation is None:
+        return None
+    try:
+        page = destination(files.page, "update", others=[files.trace, files.history])
+    except Failed as error:  # The user has not named this file, and needs the report.
+        print(f"note: the run gets no page: {escape(str(error))}", file=sys.stderr)
+        return None
+    lines = files.trace.read_bytes().splitlines()
+    text = make_page(lines, title=files.page.stem, failures=_failures(report), labels=contents(world))
+    page.write_bytes(text.encode())
+    return files.page
+
+
+def replay(plan: Plan, case: Case | None, files: ReplayFiles, *, as_json: bool) -> None:
     """Play one run in this process, and write its trace and history. Raises Failed if it violated a property, OSError.
 
     case: the content of the file that the plan was read from. None: the plan was not read from a file.
-    trace: if the run violates a property, a page that shows it is written beside this file.
     """
     with contextlib.ExitStack() as stack:
-        out = None if trace is None else stack.enter_context(trace.open("wb"))
+        out = None if files.trace is None else stack.enter_context(files.trace.open("wb"))
 
         def record(what: Record) -> None:
             if out is not None:
@@ -218,17 +256,10 @@ def replay(plan: Plan, case: Case | None, *, trace: Path | None, history: Path |
             return await asyncio.to_thread(simulation.run)
 
         report = run(playing, "at once")
-    if history is not None:
-        with history.open("wb") as file:
+    if files.history is not None:
+        with files.history.open("wb") as file:
             file.writelines(line + b"\n" for line in dump_history(simulation.history))
-    page: Path | None = None
-    if trace is not None and report.violation is not None:
-        page = trace.with_suffix(".html")
-        lines = trace.read_bytes().splitlines()
-        labels = contents(simulation.world)
-        page.write_bytes(
-            make_page(lines, title=trace.stem, failures=_failures(report), labels=labels).encode()
-        )
+    page = _write_page_of(files, report, simulation.world)
     if case is not None and case.source != source_hash():
         print("note: another version of the source found this run", file=sys.stderr)
     if as_json:

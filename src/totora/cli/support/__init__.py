@@ -9,6 +9,7 @@
 - `cluster_copy`: gets one consistent state of a running cluster: a backup in a temporary file.
 - `cluster_options`: the options of every command that talks to a running cluster.
 - `ctrl_c`: how the commands that wrap another one treat SIGINT.
+- `destinations`: decides where a command writes what the user has named, or refuses before the work begins.
 - `discovery`: checks the options of `totora node` that name the other nodes: a list of nodes, or names for discovery.
 - `etcd_import`: the part of `totora restore` that makes a member of a new cluster from a snapshot of etcd.
 - `etcd_server`: the extension for --etcd: it serves etcd's API from the store among the objects of a node.

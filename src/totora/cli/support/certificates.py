@@ -23,6 +23,7 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec, rsa
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
+from .destinations import destination
 from .exits import Failed, Unusable
 
 CA: Final = "ca"
@@ -166,12 +167,12 @@ class Authority:
             pem = ec.generate_private_key(ec.SECP256R1()).private_bytes(
                 serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8, serialization.NoEncryption()
             )
-            _write_new(path, pem, 0o600)
+            _write_new(destination(path, "create"), pem, 0o600)
         return _read_key(path)
 
     def _save(self, name: str, builder: x509.CertificateBuilder, signer: _Key) -> x509.Certificate:
         certificate = builder.sign(signer, hashes.SHA256())
-        path = Path(os.path.realpath(self.path(name)))  # Replace the target of a symbolic link.
+        path = destination(self.path(name), "replace")
         pem, mode = certificate.public_bytes(serialization.Encoding.PEM), 0o644
         if path.exists():  # It may also contain a key, or further certificates.
             pem, mode = _CERTIFICATE.sub(pem.strip(), path.read_bytes(), count=1), 0o600

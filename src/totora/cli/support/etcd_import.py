@@ -75,7 +75,9 @@ class Imported:
             _NEEDED_RULES,
             contents.revision,
             self._digest + token.encode(errors="surrogateescape"),
-            lambda size_bytes: self._progress("writing", size_bytes / (contents.size_bytes or 1)),
+            lambda size_bytes: self._progress(
+                "writing the data directory", size_bytes / (contents.size_bytes or 1)
+            ),
         )
 
     def lines(self) -> list[str]:

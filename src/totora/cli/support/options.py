@@ -36,7 +36,7 @@ SECONDS_MAX: Final = 1e6
 
 
 class OutputPath(click.Path):
-    """A file or directory that the command may create."""
+    """A file or directory that the command may create. `destination` judges it."""
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
         from ...raft.system.platforms import forbidden_character  # `--help` starts faster without `raft`.

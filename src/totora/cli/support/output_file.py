@@ -11,35 +11,35 @@ from pathlib import Path
 from typing import IO
 
 from ...raft.system.files import file_calls, remove_if_present
+from .destinations import Writing, destination
 from .exits import Failed
 
 
 def require_no_journal(file: str) -> None:
     """Raises Failed if SQLite would apply the journal of an earlier file to the new one, and damage it."""
-    for journal in (Path(f"{Path(file).resolve()}-{suffix}") for suffix in ("journal", "wal")):
+    for journal in (Path(f"{os.path.realpath(file)}-{suffix}") for suffix in ("journal", "wal")):
         if journal.exists():
             raise Failed(f"{journal} exists: close the programs that use {file}, or choose another name")
 
 
 @contextmanager
-def output_file(file: str, *, may_replace: bool) -> Generator[IO[bytes]]:
-    """A file that only its owner can read. It gets its name when the block has succeeded."""
+def output_file(file: str, source: Path | None, *, may_replace: bool) -> Generator[IO[bytes]]:
+    """A file that only its owner can read. It gets its name when the block has succeeded.
+
+    source: what the command reads.
+    """
     if file == "-":
         yield sys.stdout.buffer
         return
-    path = Path(file).resolve()
-    if Path(file).exists() and not path.is_file():
-        raise Failed(f"{file} is no regular file: leave FILE out, and redirect the output")
-    if path.exists() and not may_replace:
-        raise Failed(f"{file} exists: choose another name, or replace it with --force")
-    if not path.parent.is_dir():
-        raise Failed(f"the directory of {file} does not exist")
+    writing: Writing = "replace" if may_replace else "create"
+    path = destination(file, writing, others=[source])
     descriptor, part = tempfile.mkstemp(".part", f"{path.name}.", path.parent)
     try:
         with open(part, "wb", opener=lambda *_: descriptor) as output:
             yield output
             output.flush()
             os.fsync(descriptor)
-        file_calls.replace(part, path)
+        # Another program may have taken the name meanwhile.
+        file_calls.replace(part, destination(file, writing, others=[source]))
     finally:
         remove_if_present(part)

@@ -31,10 +31,12 @@ def export_tables(
     """machine: executes the entries that the saved rows lack. source: None: the running cluster."""
     if machine is not None and not isinstance(machine.instance, SqliteMachine):
         raise Failed(f"{machine.name} is no SqliteMachine, so it has no tables to export")
-    if source is not None and Path(file).resolve().is_relative_to(source.resolve()):
-        raise Failed(f"{file} would change {source}: choose another name")
     progress = Progress()
-    with exiting_on_sigterm(), output_file(file, may_replace=may_replace) as output, ExitStack() as stack:
+    with (
+        exiting_on_sigterm(),
+        output_file(file, source, may_replace=may_replace) as output,
+        ExitStack() as stack,
+    ):
         path, point = stack.enter_context(source_with(options, source, at))
         reading = stack.enter_context(ExitStack())
         rows = reading.enter_context(saved_rows(path, point.entry))
@@ -46,7 +48,9 @@ def export_tables(
             copy = reading.enter_context(replayed_copy(path, machine.instance, machine.entry_type))
             rows = reading.enter_context(saved_rows(copy))
             assert rows is not None, "a SqliteMachine has run there"
-        write_plain_file(rows, output.name, lambda size_bytes: progress.size("writing", size_bytes))
+        write_plain_file(
+            rows, output.name, lambda size_bytes: progress.size("exporting the rows", size_bytes)
+        )
     print(f"exported the tables as they were after {point}", file=sys.stderr)
 
 

@@ -34,7 +34,7 @@ def import_file(
     progress, total_bytes = Progress(), file.stat().st_size
 
     def report_size(size_bytes: int) -> None:
-        progress("writing", size_bytes / total_bytes)
+        progress("writing the data directory", size_bytes / total_bytes)
 
     with exiting_on_sigterm(), adopted(file, machine, progress) as report:
         if data is not None and not report.problems:
