@@ -194,6 +194,7 @@ EVENTS: Final = frozenset(
         "snapshot_requested",
         "snapshotted",
         "snapshot_lost",
+        "trimmed",
         "snapshot_fetched",
         "chunk_requested",
         "link_up",

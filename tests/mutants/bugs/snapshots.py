@@ -7,6 +7,7 @@ from typing import Final
 from tests.mutants.bug import Bug
 from totora.raft.core import snapshots
 from totora.raft.core.log import RaftLog
+from totora.raft.core.retention import Retention
 from totora.raft.core.state import State
 from totora.raft.core.summary import LogSummary, SessionTable
 from totora.raft.machine.buckets import Buckets
@@ -16,6 +17,7 @@ from totora.raft.state.apply.applier import Applier
 from totora.raft.state.apply.progress import Progress
 from totora.raft.state.replica.snapshots import Snapshots
 from totora.raft.storage.snapshots import _Unfinished
+from totora.raft.storage.summary_files import SummaryFiles
 from totora.raft.storage.wal import WriteAheadLog
 
 __all__ = ["BUGS"]
@@ -127,7 +129,7 @@ BUGS: Final = (
         "consul#9609, etcd#2698",
         [
             (
-                snapshots._compact,
+                snapshots._unneeded,
                 "needed = min(needed, progress.snapshot.last_included_index)",
                 "pass",
             )
@@ -201,6 +203,7 @@ BUGS: Final = (
         [(Engine.snapshot_lost, "self._step(ev.SnapshotLost(snapshot))", "pass")],
         violates=["Unavailable: unavailable"],
         tests=["test_damaged_snapshot_is_replaced"],
+        workload="kv",
         unlikely="It needs a rare sequence of faults.",
         faults=["bad-snapshot"],
     ),
@@ -219,5 +222,51 @@ BUGS: Final = (
         tests=["test_snapshot_arrives_within_a_batch"],
         unlikely="It needs a rare sequence of faults.",
         workload="kv",
+    ),
+    Bug(
+        "plain_log_sends_its_newest_snapshot",
+        "A follower of a log without a state machine gets all entries that the log keeps.",
+        "totora 0.8.0",
+        [(snapshots._best_snapshot, "if state.retention is not None:", "if False:")],
+        violates=["Kept Log"],
+        tests=["test_follower_gets_the_oldest_snapshot"],
+        workload="log",
+    ),
+    Bug(
+        "plain_log_counts_snapshots",
+        "A log without a state machine is compacted to a snapshot only if the promised size follows it.",
+        "totora 0.8.0",
+        [(Retention.allows, "return is_followed and ", "return ")],
+        violates=["Kept Log"],
+        tests=["test_commit_compacts_the_log_once_enough_follows_a_snapshot"],
+        workload="log",
+    ),
+    Bug(
+        "plain_log_snapshot_before_its_entries",
+        "A log without a state machine takes a snapshot only of entries that are durable on this node.",
+        "totora 0.8.0",
+        [(State.request_snapshot, "due.index <= self.log.durable_index", "True")],
+        violates=["Kept Log"],
+        tests=["test_snapshot_waits_until_its_entries_are_durable"],
+        workload="log",
+    ),
+    Bug(
+        "plain_log_drops_a_damaged_snapshot",
+        "A damaged snapshot of a log without a state machine is written again, because a later one leaves out entries.",
+        "totora 0.8.0",
+        [(SummaryFiles.check, "if snapshot.size_bytes != ", "if True or snapshot.size_bytes != ")],
+        violates=["Kept Log"],
+        tests=["test_new_and_absent_members_get_the_kept_entries"],
+        workload="log",
+        faults=["bad-snapshot"],
+    ),
+    Bug(
+        "untrimmed_entries_deleted",
+        "With keep_until_trimmed, a node deletes only entries that its program has trimmed.",
+        "totora's settings",
+        [(Retention.allows, " and snapshot.last_included_index < self._needed_index", "")],
+        violates=["Kept Log"],
+        tests=["test_only_trimmed_entries_are_deleted"],
+        workload="log",
     ),
 )

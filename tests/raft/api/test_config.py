@@ -67,6 +67,8 @@ def test_only_snapshot_settings_accept_none(name: str) -> None:
         ({"transport": "tls"}, "transport is 'tcp' or 'udp', not 'tls'"),
         ({"transport": None}, "transport is 'tcp' or 'udp', not None"),
         ({"snapshot_bytes": 0}, "snapshot_bytes is at least 1, or None, not 0"),
+        ({"keep_until_trimmed": True}, "keep_until_trimmed goes with snapshot_bytes"),
+        ({"keep_until_trimmed": "no", "snapshot_bytes": 1}, "keep_until_trimmed is True or False"),
         ({"snapshot_s": 60.0}, "snapshot_s goes with snapshot_bytes"),
         ({"snapshot_rate_bytes": 1}, "snapshot_rate_bytes is at least 262,144, not 1"),
         ({"accept_replay": True}, "accept_replay is the index of an entry"),

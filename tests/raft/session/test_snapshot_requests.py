@@ -35,7 +35,7 @@ class SnapshotHarness:
 
     def take(self, at: fx.SnapshotDue) -> Snapshot:
         snapshot = Snapshot(at.index, at.term, 100, b"%d" % at.index)
-        self.host.engine.snapshotted(snapshot)
+        self.host.engine.snapshotted(snapshot, 0)
         return snapshot
 
 

@@ -8,7 +8,7 @@ from collections.abc import AsyncIterator, Callable, Sequence
 from functools import partial
 from itertools import count, repeat
 from threading import get_ident
-from typing import Any, Final, Generic, TypeVar
+from typing import Any, Final, Generic, Literal, TypeVar
 
 from ...config import Settings, checked_settings
 from ...errors import InvalidRequest, OutOfRange, RaftError
@@ -216,12 +216,13 @@ class LogApi(Lifecycle, Generic[T]):
         """
         return Steps(Pages(self._backend, self._codec, start_index, timeout_s).read)
 
-    def watch(self, from_index: LogIndex | None = None) -> AsyncIterator[Entry[T]]:
+    def watch(self, from_index: LogIndex | Literal["oldest"] | None = None) -> AsyncIterator[Entry[T]]:
         """Iterate over the entries from `from_index` on, without end. Each entry comes once, in order, as soon as it is
         committed.
 
         from_index: to continue after an interruption, pass the index of the last entry that you have seen + 1. None: entries that
             are committed after the first step; use `await read_index()` + 1 to begin at an earlier moment.
+            "oldest": the first entry that the log still has.
 
         At most one page is read ahead. During elections and partitions, the iteration waits. A step that was cancelled, for
         example by a timeout, loses nothing. There is nothing to close.

@@ -14,6 +14,7 @@ from ...errors import Compacted, DecodeFailed, RaftError
 from ...types import Entry, LogIndex
 from ..core.batch import Batch, Kind
 from ..core.skipping import require_reached
+from ..schema.entry_types import READERS_FIRST
 from ..session.requests import LINEARIZABLE, Level
 from ..wire.entries import EntryCodec
 
@@ -71,6 +72,11 @@ class RangeGroup:
         self.resolve(start, self.resolved, outcome)
 
 
+def undecodable(index: LogIndex, error: ValueError) -> DecodeFailed:
+    """The error for an entry that this reader cannot decode. Usually a writer has a later type."""
+    return DecodeFailed(index, f"{error}; {READERS_FIRST}")
+
+
 def entries_of(
     codec: EntryCodec[T], batches: Iterable[Batch], start: LogIndex, end: LogIndex
 ) -> list[Entry[T]]:
@@ -86,7 +92,7 @@ def entries_of(
             try:
                 entries.append(Entry(index, term, decode(payload)))
             except ValueError as error:
-                raise DecodeFailed(index, str(error)) from error
+                raise undecodable(index, error) from error
             index += 1
     return entries
 

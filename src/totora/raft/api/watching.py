@@ -6,15 +6,16 @@ await_commit -> load_page -> entries, one for each step -> await_commit ...
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from typing import Final, Generic, TypeVar
+from typing import Final, Generic, Literal, TypeVar
 
-from ...errors import Compacted, DecodeFailed, InvalidRequest, Overloaded, Unavailable
+from ...errors import Compacted, InvalidRequest, Overloaded, Unavailable
 from ...types import Entry, LogIndex
 from ..core.batch import Batch, Kind
 from ..core.skipping import FAR, require_reached, unknown_position
 from ..session.requests import check_numbers
 from ..wire.entries import EntryCodec
 from .backend import Backend
+from .ranges import undecodable
 
 T = TypeVar("T")
 
@@ -52,7 +53,7 @@ class LogCursor(Generic[T]):
                     value = self._codec.decode(payload)
                 except ValueError as error:
                     self._next_index = index  # The next step raises the error again.
-                    raise DecodeFailed(index, str(error)) from error
+                    raise undecodable(index, error) from error
                 yield Entry(index, batch.term, value)
 
 
@@ -97,16 +98,26 @@ class Pages(LogCursor[T]):
 
 
 class Watch(LogCursor[T]):
-    """The entries from `from_index` on, without end, for `LogApi.watch`; None: those after the first step."""
+    """The entries from `from_index` on, without end, see `LogApi.watch`."""
 
-    def __init__(self, log: Backend, codec: EntryCodec[T], from_index: LogIndex | None) -> None:
-        if from_index is not None:
+    def __init__(
+        self, log: Backend, codec: EntryCodec[T], from_index: LogIndex | Literal["oldest"] | None
+    ) -> None:
+        self._seeks_oldest = from_index == "oldest"
+        """Whether no page was read yet, and the watch begins wherever the log does."""
+        if from_index == "oldest":
+            from_index = 1
+        elif isinstance(from_index, str):
+            raise InvalidRequest(f"from_index is a whole number, 'oldest' or None, not {from_index!r}")
+        elif from_index is not None:
             check_numbers(from_index=from_index)
             if from_index == 0:
-                raise InvalidRequest("the first index of the log is 1")
+                raise InvalidRequest(
+                    "the first index of the log is 1; for the first entry that it still has, pass 'oldest'"
+                )
         super().__init__(codec, from_index or 0)  # 0: not known yet.
         self._log = log
-        self._is_given = from_index is not None
+        self._is_given = from_index is not None and not self._seeks_oldest
         """Whether the next index comes from the caller, and is not yet known to exist in this cluster."""
         self._commit_index: LogIndex = 0
 
@@ -129,7 +140,12 @@ class Watch(LogCursor[T]):
             # No node can be reached, or there are too many requests. If there are too many watches, this raises the error again.
             self._commit_index = await log.await_commit(self._commit_index, PAUSE_S)
             return ()
-        self._next_index = next_index
+        except Compacted as error:
+            if not self._seeks_oldest:
+                raise
+            self._next_index = error.first_index
+            return ()
+        self._seeks_oldest, self._next_index = False, next_index
         return self._entries(batches, start, min(self._commit_index, next_index - 1))
 
     async def _require_near(self, start: LogIndex) -> None:

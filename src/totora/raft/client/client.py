@@ -66,6 +66,7 @@ class Client(MachineApi[T, ResultT_co, QueryT_contra, AnswerT_co]):
 
     nodes: the addresses of all members, by ID, or as text: `1=host:port,2=...`.
     entry_type: the same as on the members. Not needed if the state machine annotates it, and for administration.
+        For a union, type checkers need an annotation: `client: Client[Opened | Closed]`.
     machine: the class of the state machine of the members. It does not run here; it defines the types of commands and results.
         For a `SqliteMachine` with methods, pass an object, and call its methods.
     objects: all or some of the replicated objects of the members, to call their methods. The state is on

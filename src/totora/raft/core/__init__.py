@@ -19,6 +19,7 @@ The core receives events with their time, and returns effects as values. Start w
 - `raft`: the Raft server.
 - `reads`: linearizable reads without a log write: ReadIndex, in batches (thesis 6.4).
 - `replication`: sends, accepts and commits entries (section 5.3).
+- `retention`: which entries and snapshots a log without a state machine keeps.
 - `roles`: the four roles of a server, one class each.
 - `rules`: each behaviour that depends on the rules of a batch, and the number with which it begins.
 - `skipping`: indexes that a log skips when a cluster starts again from a copy of its data.

@@ -124,9 +124,16 @@ class SnapshotLost(msgspec.Struct):
 
 
 class Snapshotted(msgspec.Struct):
-    """A snapshot that this server has taken is on stable storage."""
+    """A snapshot that this server has taken is on stable storage. log_bytes: the size of the log up to its last entry."""
 
     snapshot: Snapshot
+    log_bytes: int = 0
+
+
+class Trimmed(msgspec.Struct):
+    """The program no longer needs the entries before this index, see `retention`."""
+
+    before: LogIndex
 
 
 class SnapshotRequested(msgspec.Struct):
@@ -311,6 +318,7 @@ Event: TypeAlias = (
     | EntriesRead
     | Snapshotted
     | SnapshotLost
+    | Trimmed
     | SnapshotFetched
     | SnapshotRequested
     | ChunkRequested

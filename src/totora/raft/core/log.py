@@ -40,6 +40,7 @@ class Recovered:
     largest_batch_bytes: the size of the largest batch, so that a transport with a size limit can refuse the log.
     snapshot: the newest valid snapshot. It contains at least all entries up to `base_index`. None: there is no snapshot.
     was_added: the node was started with this store to be added to a cluster, and has not been removed since.
+    snapshot_sizes: if the log itself is the state, its snapshots, see `Retention`. None: there is a state machine.
     """
 
     hard_state: HardState
@@ -53,6 +54,7 @@ class Recovered:
     largest_batch_bytes: int
     snapshot: Snapshot | None = None
     was_added: bool = False
+    snapshot_sizes: dict[Snapshot, int] | None = None
 
 
 class RaftLog:

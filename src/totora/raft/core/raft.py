@@ -44,6 +44,7 @@ from .events import (
     Snapshotted,
     Tick,
     TransferRequested,
+    Trimmed,
     UpgradeBegun,
     UpgradeEnded,
     UsabilityChanged,
@@ -113,6 +114,7 @@ class Raft:
             machine_version,
             rules,
             was_added=recovered.was_added,
+            snapshot_sizes=recovered.snapshot_sizes,
             migration_versions=migration_versions,
             conversion_versions=conversion_versions,
             migrates_alone=migrates_alone,
@@ -173,6 +175,11 @@ class Raft:
         role, base_index = self.state.role, self.state.log.base_index
         each = [progress.snapshot for progress in role.progress.values()] if isinstance(role, Leader) else []
         return {s for s in each if s is not None and s.last_included_index >= base_index}
+
+    @property
+    def retained(self) -> list[Snapshot]:
+        """The snapshots at which a log without a state machine can begin, ascending. Empty: there is a state machine."""
+        return [] if self.state.retention is None else self.state.retention.snapshots
 
     @property
     def snapshot(self) -> Snapshot | None:
@@ -247,6 +254,8 @@ class Raft:
             and (leader.change is not None or leader.settled is not state.configuration)
         ):
             membership.advance_change(state, leader)
+        if state.commit_index != commit_index and state.log.summary.log_bytes >= state.compaction_due_bytes:
+            snapshots.compact(state)
         effects, state.effects = state.effects, []
         if state.staged is not None:
             effects.insert(0, state.take_write())
@@ -298,6 +307,8 @@ class Raft:
                 replication.on_entries_read(state, event)
             case Snapshotted():
                 snapshots.snapshotted(state, event)
+            case Trimmed():
+                snapshots.trimmed(state, event.before)
             case SnapshotLost():
                 snapshots.snapshot_lost(state, event.snapshot)
             case SnapshotRequested():

@@ -6,6 +6,7 @@
 
 Each server takes its own snapshots, at marks that depend only on the log. So the files of different servers are mostly identical,
 and a download can continue from another server. A server keeps its two newest snapshots, and the log after the older one.
+Without a state machine, it keeps more (`retention`).
 """
 
 from __future__ import annotations
@@ -40,12 +41,26 @@ STALL_TIMEOUTS: Final = 10
 
 
 def snapshotted(state: State, event: Snapshotted) -> None:
-    """Add a new snapshot of this server. The log then starts after the snapshot before it."""
+    """Add a new snapshot of this server, and compact the log."""
     known = state.snapshots
     if known and event.snapshot.last_included_index <= known[-1].last_included_index:
         return  # A downloaded snapshot already contains these entries.
-    known.append(event.snapshot)
-    _compact(state)
+    _add(state, event.snapshot, event.log_bytes)
+    compact(state)
+
+
+def _add(state: State, snapshot: Snapshot, log_bytes: int) -> None:
+    state.snapshots.append(snapshot)
+    if state.retention is not None:
+        state.retention.remove_before(state.log.base_index)
+        state.retention.add(snapshot, log_bytes)
+
+
+def trimmed(state: State, before: LogIndex) -> None:
+    """Allow the removal of the entries before this index. Only committed ones count, so that no call gives up future entries."""
+    assert state.retention is not None, "only a log without a state machine is trimmed"
+    state.retention.trim(min(before, state.commit_index + 1))
+    compact(state)
 
 
 def snapshot_lost(state: State, snapshot: Snapshot) -> None:
@@ -58,6 +73,8 @@ def snapshot_lost(state: State, snapshot: Snapshot) -> None:
         if snapshot == state.snapshots[-1]:
             _take_snapshot(state)
         state.snapshots.remove(snapshot)
+    if state.retention is not None:
+        state.retention.remove(snapshot)
 
 
 def snapshot_requested(state: State, key: RequestKey) -> None:
@@ -78,13 +95,35 @@ def snapshot_requested(state: State, key: RequestKey) -> None:
 def _take_snapshot(state: State) -> None:
     index, term = state.commit_index, state.log.term_at(state.commit_index)
     assert term is not None, "committed entries stay in the log until they are compacted"
-    state.emit(SnapshotDue(index, term, state.log.summary.upto(index)))
+    state.request_snapshot(SnapshotDue(index, term, state.log.summary.upto(index)))
 
 
-def _compact(state: State) -> None:
-    """Compact the log up to the older one of the two newest snapshots, or less if a follower still needs the entries."""
-    indexes = [snapshot.last_included_index for snapshot in state.snapshots]
-    needed = indexes[-2] if len(indexes) > 1 else 0
+def compact(state: State) -> None:
+    """Compact the log up to the last snapshot that allows it, or less if a follower still needs the entries.
+
+    The newest snapshot never allows it, so that nothing is lost if its file is damaged.
+    """
+    retention = state.retention
+    if retention is None:
+        _compact_to(state, _unneeded(state, list(state.snapshots)[:-1]))
+        return
+    committed_bytes = state.log.summary.settled_bytes
+    allowed = [each for each in retention.snapshots[:-1] if retention.allows(each, committed_bytes)]
+    unneeded = _unneeded(state, allowed)
+    # A new follower could not get the entries before the next snapshot, so the log begins exactly at one.
+    indexes = (each.last_included_index for each in allowed)
+    _compact_to(state, max((index for index in indexes if index <= unneeded), default=0))
+    retention.remove_before(state.log.base_index)
+    state.compaction_due_bytes = retention.due_bytes(committed_bytes)
+
+
+def _unneeded(state: State, allowed: list[Snapshot]) -> LogIndex:
+    """Return the last entry of these snapshots, or an earlier one if a connected follower needs the entries after it.
+
+    The log is kept for a slow follower only if it has the entries of the last snapshot but one, which limits the size of the log.
+    """
+    indexes = [snapshot.last_included_index for snapshot in allowed[-2:]] or [0]
+    needed = indexes[-1]
     role = state.role
     if isinstance(role, Leader):
         for peer, progress in role.progress.items():
@@ -94,10 +133,14 @@ def _compact(state: State) -> None:
                 needed = min(needed, progress.snapshot.last_included_index)
             elif progress.match_index >= indexes[0]:
                 needed = min(needed, progress.match_index)
+    return needed
+
+
+def _compact_to(state: State, index: LogIndex) -> None:
     # This is always the end of a batch, because snapshots and the logs of followers end with whole batches.
-    if needed > state.log.base_index:
-        state.log.compact(needed)
-        state.emit(Compact(needed))
+    if index > state.log.base_index:
+        state.log.compact(index)
+        state.emit(Compact(index))
 
 
 # -- leading
@@ -106,7 +149,7 @@ def _compact(state: State) -> None:
 def offer_snapshot(state: State, peer: NodeId, progress: Progress) -> None:
     """Offer a snapshot to a follower that needs compacted entries (section 7).
 
-    This is the newest snapshot, or the one that the follower is already downloading.
+    This is the one that the follower is already downloading, or else `_best_snapshot`.
     """
     snapshot = progress.snapshot
     if (
@@ -114,13 +157,20 @@ def offer_snapshot(state: State, peer: NodeId, progress: Progress) -> None:
         or snapshot.last_included_index < state.log.base_index
         or state.now - progress.progress_ns >= _stall_timeout_ns(state)
     ):
-        if not state.snapshots or state.snapshots[-1].last_included_index < state.log.base_index:
+        snapshot = _best_snapshot(state)
+        if snapshot is None or snapshot.last_included_index < state.log.base_index:
             _await_snapshot(state, progress)
             return
-        snapshot = state.snapshots[-1]
         progress.offer(snapshot)
         progress.progress_ns = state.now
     state.send(peer, InstallSnapshot(state.current_term, state.id, snapshot))
+
+
+def _best_snapshot(state: State) -> Snapshot | None:
+    """Return the newest snapshot. If the log is the state, return the oldest, because the follower must get the entries too."""
+    if state.retention is not None:
+        return next(iter(state.retention.snapshots), None)
+    return next(reversed(state.snapshots), None)
 
 
 def _await_snapshot(state: State, progress: Progress) -> None:
@@ -181,7 +231,7 @@ def snapshot_fetched(state: State, event: SnapshotFetched) -> None:
         assert not isinstance(state.role, Leader), "a leader holds what is committed (Leader Completeness)"
         state.reset_to_snapshot(Base(index, term, event.summary))
     state.commit(index)
-    state.snapshots.append(snapshot)
+    _add(state, snapshot, event.summary.log_bytes)
     state.emit(Install(snapshot))
     if state.leader_id is not None and state.leader_id != state.id:
         _acknowledge(state, state.leader_id, index)

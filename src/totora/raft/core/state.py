@@ -20,6 +20,7 @@ from .configuration import Configuration, Member
 from .effects import Base, Effect, HardState, Persist, Send, SnapshotDue, WriteToken
 from .log import RaftLog
 from .messages import Message
+from .retention import Retention
 from .roles import Follower, Leader, Role
 from .summary import SUMMARY_EVERY_BYTES, LogSummary, Snapshot
 from .version_numbers import library_version
@@ -69,6 +70,8 @@ class State:
     compares_replicas: as the leader, it compares the replicas before it raises the version.
     known_version: the version and the rules that this server knows, in one number, see `version_numbers`.
     snapshots: the newest snapshots, ascending.
+    retention: what the log keeps if it is the state itself. None: there is a state machine.
+    compaction_due_bytes: the size of the log from which a commit may allow a compaction, see `Retention.due_bytes`.
     granted: the promises of this server as a voter. They apply in every role.
     awaited_commits: the number of the next commits that the leader is asked to report at once. 0: no caller here waits for a
         commit.
@@ -97,6 +100,7 @@ class State:
         rules: int = 0,
         *,
         was_added: bool = False,
+        snapshot_sizes: dict[Snapshot, int] | None = None,
         migration_versions: tuple[int, ...] = (),
         conversion_versions: tuple[int, ...] = (),
         migrates_alone: bool = False,
@@ -136,6 +140,9 @@ class State:
         self.departing: dict[NodeId, Member] = {}
         self.link_peers: dict[NodeId, Member] = {}
         self.snapshots: deque[Snapshot] = deque((snapshot,) if snapshot else (), maxlen=SNAPSHOTS_KNOWN)
+        self.retention = None if snapshot_sizes is None else Retention(settings, snapshot_sizes)
+        self.compaction_due_bytes = FAR_NS if snapshot_sizes is None else 0
+        self._waiting_snapshot: SnapshotDue | None = None
         self._due_bytes = self._due_ns = self._step_bytes = FAR_NS
         self._set_marks(log.summary)
         self._peers_configuration = log.summary.configuration
@@ -257,7 +264,17 @@ class State:
         if marked is not None and term is not None:
             summary = self.log.summary.upto(marked)
             self._set_marks(summary)
-            self.emit(SnapshotDue(marked, term, summary))
+            self.request_snapshot(SnapshotDue(marked, term, summary))
+
+    def request_snapshot(self, due: SnapshotDue) -> None:
+        """Ask for a snapshot. If the log is the state, wait until its entries are durable here, and leave out others meanwhile.
+
+        Otherwise a crash could leave a log that ends before the snapshot, and the next start would discard all its entries.
+        """
+        if self.retention is None or due.index <= self.log.durable_index:
+            self.emit(due)
+        elif self._waiting_snapshot is None:
+            self._waiting_snapshot = due
 
     def _set_marks(self, summary: LogSummary) -> None:
         """Compute the next marks, at which snapshots are due.
@@ -354,6 +371,7 @@ class State:
         for write in self._writes:
             write.last_index = min(write.last_index, base.index)
         self._set_marks(base.summary)
+        self._waiting_snapshot = None
         staged = self._stage()
         staged.base, self._promise_token = base, staged.token
 
@@ -388,5 +406,8 @@ class State:
             log.durable_index = max(log.durable_index, write.last_index)
         if not writes:
             self.unpersisted = None
+        if self._waiting_snapshot is not None:
+            due, self._waiting_snapshot = self._waiting_snapshot, None
+            self.request_snapshot(due)
         if log.needs_trim:
             log.trim()

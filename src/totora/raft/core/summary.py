@@ -319,6 +319,11 @@ class LogSummary:
         """The version of the state machine in the settled part of the log. It cannot be reverted."""
         return self._undo[0].machine_version if self._undo else self.machine_version
 
+    @property
+    def settled_bytes(self) -> int:
+        """`log_bytes` of the settled part of the log."""
+        return self._undo[0].log_bytes if self._undo else self.log_bytes
+
     def append(self, batch: Batch) -> None:
         clock = self.clock
         undo = _Undo(
@@ -465,6 +470,11 @@ class LogSummary:
         # Earlier releases store `Batch.versions_ahead` as a part of the rules.
         summary.machine_version, summary.rules = encoded.machine_version, encoded.rules & BYTE_MAX
         return summary
+
+
+def log_bytes_in(summary: bytes) -> int:
+    """Return `log_bytes` of an encoded summary, without decoding its sessions."""
+    return _DECODER.decode(summary).log_bytes
 
 
 def time_in(summary: bytes) -> int:

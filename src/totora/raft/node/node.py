@@ -16,7 +16,16 @@ from ...config import Settings, checked_host_port, checked_member, require_safet
 from ...errors import ConfigurationError, NodeStopped, RaftError
 from ...ports import Connection, Dial, Ports, StateMachine
 from ...stored import StoredMachine
-from ...types import Address, Membership, NodeId, NodeStatus, RepairStatus, SnapshotStatus, parse_address
+from ...types import (
+    Address,
+    LogIndex,
+    Membership,
+    NodeId,
+    NodeStatus,
+    RepairStatus,
+    SnapshotStatus,
+    parse_address,
+)
 from ..api.body import Body
 from ..api.discovery_names import Discovery
 from ..api.futures import failed, new_call_future, settle
@@ -73,7 +82,7 @@ class Node(MachineApi[T, ResultT_co, QueryT_contra, AnswerT_co]):
         They are the members of a new cluster. Later the log contains the members, and
         these addresses are only used to find them. Or a `Discovery`, which finds the other nodes by DNS names.
     entry_type: `str`, `bytes` or any type that msgspec supports, the same on every member. Not needed if the method `apply` of
-        the state machine annotates its argument.
+        the state machine annotates its argument. For a union, type checkers need an annotation: `node: Node[Opened | Closed]`.
     machine: a new state machine (see `ports.StateMachine`), or one that keeps its data on disk (`stored.StoredMachine`).
         Each committed entry is a command for it. Results go to the caller without a copy, so do not return a part of the state
         that changes later.
@@ -238,6 +247,8 @@ class Node(MachineApi[T, ResultT_co, QueryT_contra, AnswerT_co]):
             raise NodeStopped(await self.stopped()) from error
 
     async def _start(self) -> None:
+        local = self._local_machine
+        settings = with_snapshots(self._settings, None if local is None else local.takes_snapshots)
         ports = self._ports()
         if self._dial is not None:
             network = OwnNetwork(self._dial, ports.network if self._has_port else None)
@@ -255,8 +266,6 @@ class Node(MachineApi[T, ResultT_co, QueryT_contra, AnswerT_co]):
                 close_workers(ports)
                 raise
             self._search = None
-        local = self._local_machine
-        settings = with_snapshots(self._settings, None if local is None else local.takes_snapshots)
         restore = None if local is None else restore_of(local)
         opened = await open_node(
             ports, self._id, self._nodes, self._codec, settings, restore, join=self._join
@@ -440,6 +449,22 @@ class Node(MachineApi[T, ResultT_co, QueryT_contra, AnswerT_co]):
             return self._find_backend().snapshot(timeout_s)
         except RaftError as error:
             return failed(error)
+
+    def trim(self, before: LogIndex) -> None:
+        """Allow this node to delete the entries before this index, in a log with `Settings.keep_until_trimmed`::
+
+            node.trim(min(next_indexes))  # The first entry that any consumer still needs.
+
+        Call it on every node, and again after each start: until then, a node deletes nothing. It deletes in steps, and
+        always keeps `snapshot_bytes`. Entries that it does not know to be committed stay until a later call.
+
+        Raises ConfigurationError, InvalidRequest, NodeStopped.
+        """
+        if not self._settings.keep_until_trimmed:
+            raise ConfigurationError(
+                "trim needs Settings(keep_until_trimmed=True), and a log without a state machine"
+            )
+        self._find_backend().trim(before)
 
     def repair(self, source: NodeId | None = None) -> asyncio.Future[RepairStatus]:
         """Replace the state of this node with that of another member. A copy of the former state is kept::

@@ -668,6 +668,7 @@ class Runtime:
 
     def compact(self, base_index: LogIndex) -> None:
         self._maintenance.compact(base_index)
+        self._snapshots.compacted()
 
     def read_chunk(self, peer: NodeId, call: RequestChunk) -> None:
         self._snapshots.read_chunk(peer, call)

@@ -34,6 +34,8 @@ from .value_forms import FORMS_BYTES_MAX, Form, Forms, conflict, encode_forms
 COMMANDS_NAMED_MAX: Final = 64
 """The maximum number of short digests in a handshake. With more commands, a refusal does not name the command that differs."""
 
+READERS_FIRST: Final = "upgrade all readers of the log before any writer uses a new form of entry"
+
 SHORT_BYTES: Final = 4
 
 RECENT_MAX: Final = 6
@@ -255,7 +257,9 @@ class EntryTypes:
         if may_add:
             former, now = shared_parts(former, now, program_of(version) or 1)
         for found in Upgrade(former, now, version).conflicts():
-            raise ConfigurationError(f"{source} holds entries of another type: {found.text}")
+            # Without a state machine there are no versions, so nothing holds back an entry in the new form.
+            order = f"; {READERS_FIRST}" if found.missing and not now.version else ""
+            raise ConfigurationError(f"{source} holds entries of another type: {found.text}{order}")
 
     def require_executable(self, source: str, version: int) -> None:
         """Raises ConfigurationError if the program no longer has the code for this version."""

@@ -42,6 +42,9 @@ def evolved(
     removed: the version that removed each field, by its first name.
     since: the version that added this class to a union.
 
+    A log without a state machine has no versions, so it accepts a new form of entry at once. Upgrade all its readers before any
+    writer uses that form.
+
     Example::
 
         @evolved(added={"note": 2}, renamed={"paid_cents": "paid"})

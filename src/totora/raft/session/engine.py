@@ -337,10 +337,14 @@ class Engine:
         """
         return [Persist(0, None, None, (), self._state.commit_index)] if self._scheduler.idle else []
 
-    def snapshotted(self, snapshot: Snapshot) -> None:
-        """The snapshot that `EffectHandler.take_snapshot` requested is on stable storage."""
-        self._step(ev.Snapshotted(snapshot))
+    def snapshotted(self, snapshot: Snapshot, log_bytes: int) -> None:
+        """The snapshot that `EffectHandler.take_snapshot` requested is on stable storage. log_bytes: that of its summary."""
+        self._step(ev.Snapshotted(snapshot, log_bytes))
         self._reached(snapshot)
+
+    def trim(self, before: LogIndex) -> None:
+        """The program no longer needs the entries before this index."""
+        self._step(ev.Trimmed(before))
 
     def snapshot_lost(self, snapshot: Snapshot) -> None:
         """The file of this snapshot is damaged or missing."""

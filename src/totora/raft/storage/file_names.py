@@ -18,7 +18,7 @@ ATTEMPTS: Final = "ATTEMPTS"
 
 _STATES: Final = "snapshot|checkpoint|replaced"
 _OF_A_NODE: Final = re.compile(
-    rf"({IDENTITY}|{LOCK}|{CLOSED}|{AUDIT}|{SCRIPTS}|{ATTEMPTS}|{RESERVE}|({_STATES}|incoming)\.tmp|[0-9]{{12,}}\.(log|{_STATES}))\b"
+    rf"({IDENTITY}|{LOCK}|{CLOSED}|{AUDIT}|{SCRIPTS}|{ATTEMPTS}|{RESERVE}|({_STATES}|incoming|rewritten)\.tmp|[0-9]{{12,}}\.(log|{_STATES}))\b"
 )
 
 

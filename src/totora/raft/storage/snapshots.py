@@ -3,6 +3,7 @@
     <last_included_index, 20 digits>.snapshot
     snapshot.tmp     a snapshot that is being written
     incoming.tmp     a snapshot that is being received
+    rewritten.tmp    the replacement of a damaged snapshot, see `summary_files`
 
 A file gets its final name when it is complete and on stable storage. Snapshots are sent to other nodes unchanged, so they contain
 nothing about the node that wrote them. The format of the files is described in `snapshot_format`.
@@ -44,6 +45,7 @@ from .snapshot_format import (
 SYNC_BYTES: Final = 8 << 20
 """The file is synced each time this many bytes were written. A longer flush would delay the syncs of the log."""
 
+REWRITTEN: Final = "rewritten.tmp"
 _RECEIVED: Final = "incoming.tmp"
 _DIGITS: Final = 20
 
@@ -124,7 +126,7 @@ class _Unfinished:
             self._open.sync()
         self._synced = self._end
 
-    def _publish(self, snapshot: Snapshot, time_ns: int) -> None:
+    def _publish(self, snapshot: Snapshot, summary: bytes) -> None:
         """Give the file its final name, durably. It must be complete and on stable storage."""
         disk, name = self._files.disk, self._files.name_of(snapshot)
         with self._named(name):
@@ -132,7 +134,7 @@ class _Unfinished:
             file, self._file = self._open, None
             file.close()
             disk.sync_dir()
-        self._files._add(snapshot, time_ns)
+        self._files._add(snapshot, summary)
 
     @contextmanager
     def _removed_if_it_fails(self) -> Generator[None]:
@@ -157,10 +159,10 @@ class SnapshotWriter(_Unfinished):
     """Writes a snapshot of this node. All methods raise StorageError if the disk fails or is full."""
 
     def __init__(
-        self, files: SnapshotFiles, index: LogIndex, term: Term, summary: bytes, need_bytes: int
+        self, files: SnapshotFiles, name: str, index: LogIndex, term: Term, summary: bytes, need_bytes: int
     ) -> None:
-        super().__init__(files, f"{files.suffix}.tmp", need_bytes)
-        self._index, self._term, self._time_ns = index, term, time_in(summary)
+        super().__init__(files, name, need_bytes)
+        self._index, self._term, self._summary = index, term, summary
         self._parts = self._raw_bytes = 0
         self._before = blake2b(digest_size=DIGEST_BYTES)
         self._put([encode_header(index, term, summary)])
@@ -191,7 +193,7 @@ class SnapshotWriter(_Unfinished):
         self._append([end])
         with self._removed_if_it_fails():
             self._sync()
-            self._publish(snapshot, self._time_ns)
+            self._publish(snapshot, self._summary)
         return snapshot
 
     def write_all(self, parts: Iterable[bytes]) -> None:
@@ -247,13 +249,14 @@ class Incoming(_Unfinished):
                 with self._named(self._name):
                     for _ in parts_of(self._open, self.snapshot):
                         pass
-                    summary = decode_summary(read_header(self._open))
+                    header = read_header(self._open)
+                    summary = decode_summary(header)
             except (Damage, NewerFormat) as error:
                 raise ProtocolError(
                     "snapshot", f"the received file is not a valid snapshot: {error}"
                 ) from error
             self._sync()
-            self._publish(self.snapshot, summary.clock.time_ns)
+            self._publish(self.snapshot, header.summary)
         return summary
 
 
@@ -286,7 +289,7 @@ class SnapshotFiles:
     def open(self) -> None:
         """Find the snapshots, and remove unfinished files. Raises StorageError, ConfigurationError."""
         self.inspect()
-        for name in (f"{self.suffix}.tmp", _RECEIVED):
+        for name in (f"{self.suffix}.tmp", _RECEIVED, REWRITTEN):
             with named(self.disk, name):
                 if name in self.disk.list():
                     self.disk.remove(name)
@@ -305,19 +308,19 @@ class SnapshotFiles:
                     raise
                 self.damaged.append(error)
 
-    def _inspect_file(self, name: str, index: LogIndex) -> tuple[Snapshot, int]:
+    def _inspect_file(self, name: str, index: LogIndex) -> tuple[Snapshot, bytes]:
         with _file_of(self.disk, name) as file:
             header, (_, digest) = read_header(file), read_end(file)
             if header.last_included_index != index:
                 named_by = snapshot_name(header.last_included_index, self.suffix)
                 raise Damage(0, f"it is {named_by} under another name")
-            return Snapshot(index, header.last_included_term, file.size(), digest), time_in(header.summary)
+            return Snapshot(index, header.last_included_term, file.size(), digest), header.summary
 
     def name_of(self, snapshot: Snapshot) -> str:
         return snapshot_name(snapshot.last_included_index, self.suffix)
 
-    def _add(self, snapshot: Snapshot, time_ns: int) -> None:
-        self.times_ns[snapshot.last_included_index] = time_ns
+    def _add(self, snapshot: Snapshot, summary: bytes) -> None:
+        self.times_ns[snapshot.last_included_index] = time_in(summary)
         self._known[snapshot.last_included_index] = snapshot
 
     def _forget(self, index: LogIndex) -> None:
@@ -342,7 +345,9 @@ class SnapshotFiles:
         """
         assert len(summary) <= SUMMARY_BYTES_MAX, "a summary is bounded by its tables"
         latest = max((known.size_bytes for known in self._known.values()), default=0)
-        return SnapshotWriter(self, last_included_index, last_included_term, summary, latest)
+        return SnapshotWriter(
+            self, f"{self.suffix}.tmp", last_included_index, last_included_term, summary, latest
+        )
 
     def receive(self, snapshot: Snapshot) -> Incoming:
         """Begin to receive a snapshot in pieces. Only one can be received at a time. Raises StorageError."""

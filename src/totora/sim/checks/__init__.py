@@ -4,6 +4,7 @@
 - `data_copy`: what a fault has restored or recovered.
 - `derived_state`: checks that the values which a node derives from its log equal a plain recomputation.
 - `edited_list`: checks that an edited list of nodes starts no second cluster.
+- `kept_log`: checks that no node of a log without a state machine begins its log later than its settings allow.
 - `leading`: runs a block of `leading()` on every node, and checks when it runs and which token it gets.
 - `new_cluster`: checks a cluster that begins with a restored or recovered data directory.
 - `plain_summary`: the summary of a log, computed in the simplest way, as a reference for `LogSummary`.

@@ -107,7 +107,7 @@ async def _compact(world: World, rng: random.Random) -> None:
 
 @fault("bad-snapshot", (3_000, 30_000), weight=2)
 def _bad_snapshot(injector: Injector, rng: random.Random) -> Undo | None:
-    """A node is isolated until it needs a snapshot. The leader's newest one is damaged, and nobody repairs it."""
+    """A node is isolated until it needs a snapshot. The one that the leader sends is damaged, and nobody repairs it."""
     if len(injector.hosts()) < 3:
         return None
     heal = injector.isolate(injector.any_host(rng))

@@ -8,9 +8,11 @@ that all nodes agree on.
 from __future__ import annotations
 
 import asyncio
+import random
 from collections import Counter
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
+from functools import partial
 from typing import Any, Final, TypeAlias, TypeVar
 
 from ...errors import LogMismatch, NotAppended, OutOfRange, RaftError
@@ -34,6 +36,9 @@ GROUPED: Final = 0.5
 
 LEASED: Final = 0.25
 """The fraction of the reads that may rely on a lease. They must return the same as other linearizable reads."""
+
+TRIMS: Final = 0.3
+"""The chance in each second that a node is trimmed, if the log keeps its entries until then."""
 
 READ: Final = 0.3
 CONDITIONAL: Final = 0.45
@@ -107,6 +112,17 @@ class LogWorkload:
         self._until_ns = self.world.loop.now_ns + round(seconds * S)
         for client in range(self._clients):
             self._schedule(client)
+        if self.world.settings.keep_until_trimmed:
+            self._trim(self.world.fork())
+
+    def _trim(self, rng: random.Random) -> None:
+        """Trim some nodes, each at an index of its own near its commit index, and do so again later."""
+        for host in self.world.hosts.values():
+            if host.up and not host.gate.paused and rng.random() < TRIMS:
+                before = int(host.raft.commit_index * (0.6 + 0.6 * rng.random()))
+                host.gate.enter(partial(host.running.trim, before))
+        if self.world.loop.now_ns < self._until_ns:
+            self.world.loop.call_later_ns(S, partial(self._trim, rng))
 
     def _schedule(self, client: int) -> None:
         when_ns = self.world.loop.now_ns + int(self._interval_ns * 2 * self._rng.random())

@@ -64,6 +64,7 @@ PROPERTIES: Final = {
     "Stored Commit Index": "the log up to a record contains the committed entries up to its commit index",
     "Clean Stop": "after a normal stop, the log ends with a mark that contains the commit index",
     "Deadline": "the timer of a node expires no later than the next deadline of its requests",
+    "Kept Log": "without a state machine, a log begins at least `snapshot_bytes` before its end, and lacks only trimmed entries",
     "Equal Replicas": "no node reports that its state machine differs from the others",
     "Restored State": "a restored or recovered cluster has the log and the state of the original",
     "Rejoin": "empty nodes can join a restored or recovered cluster under the IDs of the lost ones",

@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from totora import Settings
+from totora.sim.workloads.key_value import Command, KeyValue, Put
 from totora.sim.world import World
 
 DAMAGES = {
@@ -16,16 +17,21 @@ DAMAGES = {
 
 @pytest.mark.parametrize("files", [1, 2])
 @pytest.mark.parametrize("damage", DAMAGES)
-def test_damaged_snapshot_is_replaced(damage, files):
+@pytest.mark.parametrize("is_plain", [False, True], ids=["machine", "log"])
+def test_damaged_snapshot_is_replaced(is_plain, damage, files):
+    """A state machine sends its newest snapshot, and a plain log its oldest."""
+    value = "x" * 500 if is_plain else Put("key", "x" * 500)
+
     async def scenario(world):
         await world.start_all()
         leader = await world.elected()
         lagging, other = (host for host in world.hosts.values() if host is not leader)
         await lagging.stop()
         for _ in range(30):
-            entry = await leader.running.propose("x" * 500)
+            entry = await leader.running.propose(value)
         await world.sleep(1)
-        for name in [name for name in leader.disk.list() if name.endswith(".snapshot")][-files:]:
+        names = sorted(name for name in leader.disk.list() if name.endswith(".snapshot"))
+        for name in names[:files] if is_plain else names[-files:]:
             DAMAGES[damage](leader.disk, name)
         await lagging.start()
         await other.stop()
@@ -36,6 +42,7 @@ def test_damaged_snapshot_is_replaced(damage, files):
         }
         await leader.stop()
         await leader.start()
-        await leader.running.propose("after a restart", timeout_s=30)
+        await leader.running.propose(value, timeout_s=30)
 
-    World(1, settings=Settings(segment_bytes=4_096, snapshot_bytes=4_000)).run(scenario)
+    options = {} if is_plain else {"machine": KeyValue, "entry_type": Command}
+    World(1, settings=Settings(segment_bytes=4_096, snapshot_bytes=4_000), **options).run(scenario)

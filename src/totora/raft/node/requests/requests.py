@@ -47,7 +47,7 @@ from ...core.versions import is_comparison_due
 from ...links.interface import Client, PeerLinks
 from ...session.explain import explain_version
 from ...session.groups import Appended, RequestGroup, Resolve, ResolvePart
-from ...session.requests import LINEARIZABLE, Level, timeout_ns_of
+from ...session.requests import LINEARIZABLE, Level, check_numbers, timeout_ns_of
 from ...state.apply.call_gate import CallGate
 from ...state.apply.parked import Caller
 from ...state.apply.reading import Answered, LogReader, RangeReads
@@ -387,6 +387,11 @@ class Requests:
         future: asyncio.Future[SnapshotStatus] = new_call_future()
         self.take_snapshot(timeout_s, partial(settle, future))
         return future
+
+    def trim(self, before: LogIndex) -> None:
+        check_numbers(before=before)
+        self._lifecycle.check_open()
+        self._lifecycle.guard(self._engine.trim, before)
 
     def take_snapshot(
         self, timeout_s: float | None, resolve: Callable[[SnapshotStatus | RaftError], None]

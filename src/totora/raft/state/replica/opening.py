@@ -32,6 +32,7 @@ from ...storage.memory import MemoryDisk, MemoryStore
 from ...storage.recovery import Kept
 from ...storage.snapshots import SnapshotFiles
 from ...storage.store import LogStore
+from ...storage.summary_files import SummaryFiles
 from ...storage.wal import WriteAheadLog
 from ...system.worker import on_worker
 from ...wire.entries import EntryCodec
@@ -141,13 +142,15 @@ def open_store(
     """Open everything, and restore the state machine from the newest intact snapshot. Raises ConfigurationError, StorageError."""
     own_data = None if restore is None else restore.own_data
     if ports.disk is None:
-        return _open_volatile(ports, configuration, entries, own_data)
+        opened = _open_volatile(ports, configuration, entries, own_data)
+        opened.recovered.snapshot_sizes = {} if restore is None else None
+        return opened
     directory = open_directory(ports.disk, ports.random, node_id, configuration, entries.types)
     with ExitStack() as stack:
         stack.callback(directory.release)
         _check_before_recovery(directory, ports, settings)
         if own_data is None:
-            files = _Files(directory, ports, settings, stack)
+            files = _Files(directory, ports, settings, stack, is_plain=restore is None)
         else:
             files = _FilesBesideData(directory, ports, settings, stack, own_data)
         recovered = files.recovered
@@ -234,11 +237,20 @@ def _has_entries(directory: DataDirectory, ports: Ports, settings: Settings) -> 
 
 
 class _Files:
-    """Opens the saved states of a directory, and recovers its log. stack: closes the log."""
+    """Opens the saved states of a directory, and recovers its log. stack: closes the log. is_plain: there is no state machine."""
 
-    def __init__(self, directory: DataDirectory, ports: Ports, settings: Settings, stack: ExitStack) -> None:
+    def __init__(
+        self,
+        directory: DataDirectory,
+        ports: Ports,
+        settings: Settings,
+        stack: ExitStack,
+        *,
+        is_plain: bool = False,
+    ) -> None:
         self._disk = disk = directory.disk
-        self.snapshots, self.checkpoints = SnapshotFiles(disk), CheckpointFiles(disk)
+        self.snapshots = SummaryFiles(disk) if is_plain else SnapshotFiles(disk)
+        self.checkpoints = CheckpointFiles(disk)
         self.snapshots.open()
         self.checkpoints.open()
         self.audit = AuditFile(disk)
@@ -247,6 +259,8 @@ class _Files:
         self.store = _log_of(directory, ports, settings)
         stack.callback(self.store.close)
         self.recovered = self.store.recover(kept)
+        if isinstance(self.snapshots, SummaryFiles):
+            self.recovered.snapshot_sizes = self.snapshots.sizes(self.recovered.base_index)
         self.snapshots.log_needs_bytes = self.checkpoints.log_needs_bytes = self.store.missing_bytes
 
     def _newest_snapshot(self) -> Kept | None:
@@ -459,9 +473,16 @@ def _require_compatible(directory: DataDirectory, recovered: Recovered, settings
 
 
 def with_snapshots(settings: Settings, takes_snapshots: bool | None) -> Settings:
-    """The settings for snapshots. By default a state machine takes them, and a log without one (None) does not."""
+    """The settings for snapshots. By default a state machine takes them, and a log without one (None) does not.
+
+    Raises ConfigurationError.
+    """
     if takes_snapshots is None:
         return settings
+    if settings.keep_until_trimmed:
+        raise ConfigurationError(
+            "keep_until_trimmed is for a log without a state machine: remove it, and set snapshot_bytes to keep more history"
+        )
     if not takes_snapshots:
         return replace(settings, snapshot_bytes=None, snapshot_s=None)
     return replace(settings, snapshot_bytes=settings.snapshot_bytes or SNAPSHOT_BYTES)

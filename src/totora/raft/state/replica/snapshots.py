@@ -109,13 +109,19 @@ class Snapshots:
         self._log("info", "snapshotted", index=snapshot.last_included_index, size_bytes=snapshot.size_bytes)
         if self._replica is not None:
             self._replica.auditor.audit.snapshotted(snapshot)
-        self._guard(self._engine.snapshotted, snapshot)
+        self._guard(self._engine.snapshotted, snapshot, at.summary.log_bytes)
         self._prune()
 
+    def compacted(self) -> None:
+        """The log begins later now. Without a state machine, that also happens between two snapshots."""
+        if self._replica is None:
+            self._prune()
+
     def _prune(self) -> None:
-        """Keep the two newest snapshots, and those that followers are downloading."""
-        offered, files = self._engine.raft.offered, self._files
-        self._worker.submit(lambda: files.remove_older(offered.union(files.found()[:KEPT])), ignore)
+        """Keep the two newest snapshots, those that followers are downloading, and those at which a plain log can begin."""
+        raft, files = self._engine.raft, self._files
+        needed = raft.offered.union(raft.retained)
+        self._worker.submit(lambda: files.remove_older(needed.union(files.found()[:KEPT])), ignore)
 
     # -- for peers
 
@@ -166,6 +172,8 @@ class Snapshots:
             read = partial(checkpoints.files.read, checkpoints.pin(snapshot), offset, size_bytes)
             self._worker.submit(read, has_read_checkpoint)
         else:
+            if replica is None and offset == 0:
+                self._check(snapshot)  # This replaces a damaged file before it is read, see `SummaryFiles`.
             self._worker.submit(lambda: self._files.read(snapshot, offset, size_bytes), has_read)
 
     def _check(self, snapshot: Snapshot) -> None:

@@ -1,0 +1,71 @@
+"""Which entries and snapshots a log without a state machine keeps.
+
+Its entries are the user's data, and its snapshots contain only the summary of the log. So a snapshot is only a place at which the
+log can begin, here or on a follower. The log is compacted to a snapshot if `snapshot_bytes` of committed entries follow it, and,
+with `keep_until_trimmed`, if the program has trimmed the entries up to it. A server keeps that snapshot, and offers it to
+followers. So they get all entries that it keeps itself.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from ...config import Settings
+from ...types import FAR_NS, LogIndex
+from .summary import Snapshot
+
+SNAPSHOTS_MAX: Final = 32
+"""The maximum number of snapshots of such a log. A longer log has them further apart, so it is deleted in larger steps."""
+
+SNAPSHOTS_MIN: Final = 3
+"""The oldest snapshot, the newest one, and one to which the log can be compacted next."""
+
+
+class Retention:
+    """The snapshots at which the log of one server can begin.
+
+    sizes: `LogSummary.log_bytes` of each snapshot that the log continues, ascending.
+    """
+
+    def __init__(self, settings: Settings, sizes: dict[Snapshot, int]) -> None:
+        self._promised_bytes = settings.snapshot_bytes or FAR_NS
+        self._snapshots_max = max(SNAPSHOTS_MIN, settings.threshold(SNAPSHOTS_MAX))
+        self._sizes = dict(sizes)
+        self._needed_index: LogIndex = 1 if settings.keep_until_trimmed else FAR_NS
+        """The first entry that the program needs. It is not stored, so a server deletes nothing after its start."""
+
+    @property
+    def snapshots(self) -> list[Snapshot]:
+        """The snapshots to keep, ascending."""
+        return list(self._sizes)
+
+    def add(self, snapshot: Snapshot, log_bytes: int) -> None:
+        """Add the newest snapshot. If there are too many then, drop the one whose neighbours are closest to each other."""
+        self._sizes[snapshot] = log_bytes
+        while len(self._sizes) > self._snapshots_max:
+            sizes = list(self._sizes.values())
+            closest = min(range(1, len(sizes) - 1), key=lambda at: sizes[at + 1] - sizes[at - 1])
+            self.remove(self.snapshots[closest])
+
+    def remove(self, snapshot: Snapshot) -> None:
+        self._sizes.pop(snapshot, None)
+
+    def remove_before(self, base_index: LogIndex) -> None:
+        """Drop the snapshots that the log no longer continues."""
+        self._sizes = {
+            each: size for each, size in self._sizes.items() if each.last_included_index >= base_index
+        }
+
+    def trim(self, before: LogIndex) -> None:
+        """The program no longer needs the entries before this index."""
+        self._needed_index = max(self._needed_index, before)
+
+    def allows(self, snapshot: Snapshot, committed_bytes: int) -> bool:
+        """Whether the log may be compacted to this snapshot. committed_bytes: `LogSummary.settled_bytes`."""
+        is_followed = committed_bytes - self._sizes[snapshot] >= self._promised_bytes
+        return is_followed and snapshot.last_included_index < self._needed_index
+
+    def due_bytes(self, committed_bytes: int) -> int:
+        """Return the size of the log at which enough entries follow one more snapshot."""
+        ends = (size + self._promised_bytes for size in self._sizes.values())
+        return next((end for end in ends if end > committed_bytes), FAR_NS)

@@ -1,0 +1,169 @@
+"""A log without a state machine keeps what its settings promise, on every node and after every change."""
+
+from __future__ import annotations
+
+import pytest
+
+from tests.machinery.simulated.clients import client_elsewhere
+from totora import Compacted, ConfigurationError, InvalidRequest, Settings
+from totora.raft.core.retention import SNAPSHOTS_MAX
+from totora.sim.workloads.key_value import Command, KeyValue
+from totora.sim.world import World
+
+KEPT_BYTES = 8_000
+VALUE = "x" * 1_000
+BY_SIZE = Settings(segment_bytes=4_096, snapshot_bytes=KEPT_BYTES)
+UNTIL_TRIMMED = Settings(segment_bytes=4_096, snapshot_bytes=KEPT_BYTES, keep_until_trimmed=True)
+
+
+async def append(world, count):
+    leader = await world.until(world.leader)
+    return [await leader.running.propose(VALUE) for _ in range(count)]
+
+
+async def entries_of(host):
+    return [entry async for entry in host.running.entries()]
+
+
+def snapshots_of(host):
+    return sorted(name for name in host.disk.list() if name.endswith(".snapshot"))
+
+
+async def replace_all(world):
+    for old, new in (1, 4), (2, 5), (3, 6):
+        await world.hosts[new].start()
+        leader = await world.until(world.leader)
+        await leader.running.members.replace(old, new, world.hosts[new].address, timeout_s=60)
+        await world.hosts[old].stop()
+
+
+async def restart_and_replace_all(world):
+    await world.stop_all()
+    for id in 1, 2, 3:
+        await world.hosts[id].start()
+    await replace_all(world)
+
+
+async def damage_and_replace_all(world):
+    for id in 1, 2, 3:
+        host = world.hosts[id]
+        for name in snapshots_of(host):
+            host.disk.flip(name, 100)
+    await replace_all(world)
+
+
+@pytest.mark.parametrize("settings", [BY_SIZE, UNTIL_TRIMMED], ids=["by size", "until trimmed"])
+@pytest.mark.parametrize("change", [replace_all, restart_and_replace_all, damage_and_replace_all])
+def test_new_and_absent_members_get_the_kept_entries(change, settings):
+    async def scenario(world):
+        for id in 1, 2:
+            await world.hosts[id].start()
+        await world.hosts[3].start()
+        await append(world, 1)
+        await world.hosts[3].stop()
+        written = await append(world, 45)
+        needed = written[-25:] if settings.keep_until_trimmed else written[-7:]
+        if settings.keep_until_trimmed:
+            for id in 1, 2:
+                world.hosts[id].running.trim(needed[0].index)
+        await world.hosts[3].start()
+        assert (await entries_of(world.hosts[3]))[-len(needed) :] == needed
+        await change(world)
+        for id in 4, 5, 6:
+            kept = await entries_of(world.hosts[id])
+            assert kept[-len(needed) :] == needed
+            assert len(kept) <= len(needed) + 12
+
+    World(1, joiners=3, settings=settings).run(scenario)
+
+
+def test_large_append_is_kept_until_enough_follows_it():
+    async def scenario(world):
+        await world.start_all()
+        host = await world.elected()
+        large = await host.running.append([VALUE] * 15)
+        small = await append(world, 3)
+        await world.sleep(1)
+        assert await entries_of(host) == [*large, *small]
+        small += await append(world, 6)
+        await world.sleep(1)
+        assert await entries_of(host) in (small, small[1:])
+
+    World(1, size=1, settings=BY_SIZE).run(scenario)
+
+
+def test_untrimmed_log_has_a_bounded_number_of_snapshots_and_shrinks_again():
+    async def scenario(world):
+        await world.start_all()
+        host = await world.elected()
+        written = []
+        for _ in range(2 * SNAPSHOTS_MAX):
+            written += await host.running.append([VALUE] * 8)
+            await world.sleep(0.05)
+            assert len(snapshots_of(host)) <= SNAPSHOTS_MAX + 1
+        await host.stop()
+        await host.start()
+        assert await entries_of(host) == written
+        full_bytes = host.disk.used_bytes
+        host.running.trim(written[-20].index)
+        await world.sleep(1)
+        assert (await entries_of(host))[-20:] == written[-20:]
+        assert len(snapshots_of(host)) <= 6
+        assert host.disk.used_bytes < full_bytes / 4
+
+    World(1, size=1, settings=UNTIL_TRIMMED).run(scenario)
+
+
+@pytest.mark.parametrize("through", ["node", "client"])
+@pytest.mark.parametrize("count", [1, 30])
+def test_watch_begins_at_the_oldest_entry_and_then_skips_nothing(through, count):
+    async def scenario(world):
+        await world.start_all()
+        host = await world.elected()
+        api = host.running
+        if through == "client":
+            api = client_elsewhere(world)
+            await api.start()
+        watch = api.watch("oldest")
+        await append(world, count)
+        await world.sleep(1)
+        kept = await entries_of(host)
+        assert (len(kept) < count) == (count == 30)
+        assert [await anext(watch) for _ in kept] == kept
+        await append(world, 30)
+        with pytest.raises(Compacted):
+            await anext(watch)
+        if through == "client":
+            await api.stop()
+
+    World(1, size=1, settings=BY_SIZE).run(scenario)
+
+
+def test_wrong_calls_are_refused():
+    async def scenario(world):
+        await world.start_all()
+        node = (await world.elected()).running
+        with pytest.raises(InvalidRequest, match="'oldest' or None, not 'first'"):
+            node.watch("first")
+        for before in -1, True, "3", None, 2.0:
+            with pytest.raises(InvalidRequest, match="before is a whole number"):
+                node.trim(before)
+
+    World(1, size=1, settings=UNTIL_TRIMMED).run(scenario)
+
+
+def test_trim_needs_its_setting():
+    async def scenario(world):
+        await world.start_all()
+        with pytest.raises(ConfigurationError, match="keep_until_trimmed=True"):
+            world.hosts[1].running.trim(1)
+
+    World(1, size=1, settings=BY_SIZE).run(scenario)
+
+
+def test_state_machine_refuses_the_setting():
+    async def scenario(world):
+        with pytest.raises(ConfigurationError, match="for a log without a state machine"):
+            await world.hosts[1].start()
+
+    World(1, size=1, settings=UNTIL_TRIMMED, machine=KeyValue, entry_type=Command).run(scenario)
