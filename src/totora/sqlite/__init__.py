@@ -13,6 +13,7 @@
 - `file_check`: checks a file that another build of SQLite has written, before a node uses it.
 - `files`: the file of the database: how it is opened, and how another one replaces it in spite of crashes.
 - `flushing`: writes what was copied from the WAL to the disk in small steps.
+- `foreign_keys`: finds the foreign keys that a script can have broken.
 - `functions`: replaces the functions of SQL whose results differ between replicas.
 - `hidden_tables`: keeps commands away from the tables that differ between replicas, and that the authorizer must allow.
 - `implicit_tables`: finds the tables that SQLite creates by itself, so that the output of `.schema` works as `tables`.

@@ -9,12 +9,12 @@ import sqlite3
 import sys
 import weakref
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Iterator
-from contextlib import suppress
+from collections.abc import Callable, Generator, Iterator
+from contextlib import contextmanager, suppress
 from itertools import count, islice
 from operator import length_hint
 from pathlib import Path
-from typing import Any, Final, NoReturn, TypeVar
+from typing import Any, Final, NoReturn, TypeAlias, TypeVar
 
 from ..errors import LocalFailure
 from ..raft.core.rules import RULES, Rule
@@ -27,6 +27,9 @@ from .sql_text import statement_of
 from .watchdog import Watchdog
 
 T = TypeVar("T")
+
+Action: TypeAlias = tuple[int, str, str]
+"""What SQLite reports to an authorizer: a code, and its two details in lower case."""
 
 ROW_BYTES_MAX: Final = 32 << 20
 """The largest row or value. A snapshot and a restore hold several copies of one row in memory."""
@@ -81,6 +84,7 @@ class CheckedConnection(ABC):
         self._rules = RULES
         self._trial_numbers = count()
         self._is_in_call = False
+        self._actions: set[Action] | None = None
         self._refusal: str | None = None
         """Why a callback has stopped the current statement. SQLite does not pass that on."""
         self._cursors: dict[weakref.ref[sqlite3.Cursor], KeptRows | None] = {}
@@ -124,6 +128,20 @@ class CheckedConnection(ABC):
             self._raise_for(error)
         except OSError as error:
             self._fail(error)
+
+    @property
+    def rules(self) -> int:
+        return self._rules
+
+    @contextmanager
+    def collecting_actions(self) -> Generator[set[Action]]:
+        """Those of the user's statements in this block."""
+        self._connection.set_authorizer(self._authorize)  # SQLite then compiles cached statements again.
+        self._actions = set()
+        try:
+            yield self._actions
+        finally:
+            self._actions = None
 
     def close_cursor(self, cursor: sqlite3.Cursor) -> None:
         cursor.close()
@@ -213,6 +231,8 @@ class CheckedConnection(ABC):
     ) -> int:
         if not self._is_in_call:
             return sqlite3.SQLITE_OK
+        if self._actions is not None:
+            self._actions.add((action, (first or "").lower(), (second or "").lower()))
         if action == sqlite3.SQLITE_FUNCTION:
             refusal = refusal_of_function((second or "").lower(), self._rules)
         else:

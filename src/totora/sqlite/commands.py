@@ -115,6 +115,11 @@ class CommandConnection(CheckedConnection):
         self._follow_schema()
         return refusal_of_definitions(self._connection, before)
 
+    def inspect(self, read: Callable[[sqlite3.Connection], T]) -> T:
+        """Let totora read the schema during a call. Raises LocalFailure."""
+        with self._own_statements():
+            return read(self._connection)
+
     def close(self) -> None:
         self._functions.close()
         super().close()

@@ -14,6 +14,8 @@ from .commands import CommandConnection
 from .database import Database
 from .failures import code_of
 from .files import DatabaseFile, connect_to_memory
+from .foreign_keys import ScriptEffects
+from .kept_rows import Row
 from .layouts import SEQUENCES
 from .own_tables import OwnTables, Position
 from .scripts import Scripts
@@ -23,6 +25,10 @@ from .watchdog import Watchdog
 NewCommands = Callable[[sqlite3.Connection, Path], CommandConnection]
 
 _ORPHANS: Final = 'SELECT "table", parent FROM pragma_foreign_key_check'
+_ORPHANS_OF: Final = (
+    'SELECT "table", parent FROM (VALUES {}) AS tables, pragma_foreign_key_check(tables.column1)'
+)
+_NO_ORPHANS: Final = "SELECT NULL WHERE 0"
 
 
 class ScriptRunner:
@@ -52,17 +58,31 @@ class ScriptRunner:
     def _execute(self, script: str) -> None:
         end = 0
         line = 1
+        effects = self._commands.inspect(ScriptEffects)
         self._reach(script, end, line)
         for statement in statements_of(script):
-            self._execute_statement(statement)
+            with self._commands.collecting_actions() as actions:
+                self._execute_statement(statement)
+            effects.add(statement, actions)
             end += len(statement)
             line += statement.count("\n")
             self._reach(script, end, line)  # Even finding the end of the next statement can fail.
         self._place = "in the check of the foreign keys after its last line"
-        if (orphan := self._database.execute(_ORPHANS).fetchone()) is not None:
+        if (orphan := self._first_orphan(effects)) is not None:
             raise sqlite3.IntegrityError(
                 f"a row of {orphan[0]} refers to a row that {orphan[1]} does not have"
             )
+
+    def _first_orphan(self, effects: ScriptEffects) -> Row | None:
+        """This is always one statement, because the random numbers of later scripts depend on the number of statements."""
+        if self._commands.rules < Rule.SQLITE_CHANGED_KEYS:
+            cursor = self._database.execute(_ORPHANS)
+        elif tables := self._commands.inspect(effects.tables_to_check):
+            cursor = self._database.execute(_ORPHANS_OF.format(", ".join(["(?)"] * len(tables))), tables)
+        else:
+            cursor = self._database.execute(_NO_ORPHANS)
+        orphan: Row | None = cursor.fetchone()
+        return orphan
 
     def _reach(self, script: str, offset: int, line: int) -> None:
         skipped_lines, text = first_line_of(script, offset)

@@ -160,6 +160,8 @@ class Rule(IntEnum):
 
     KEYED_RESULTS = 11
     """The checksum of a result ties each value to its key or field."""
+    SQLITE_CHANGED_KEYS = 11
+    """A migration of a `SqliteMachine` checks only the foreign keys that it can have broken."""
 
 
 RULES: Final[int] = max(Rule).value
