@@ -119,9 +119,7 @@ def test_only_an_older_sqlite_is_told_to_upgrade(tmp_path, monkeypatch, work, le
     """A later version may lack a feature of the leader's build."""
     monkeypatch.setattr("sqlite3.sqlite_version", "3.45.1")
     sql = "DELETE FROM p WHERE optional_feature()"
-    record = msgspec.msgpack.encode(
-        ["(recorded)", 1, leader, b"", b"\xc0", None, [[sql, [], 0, 1, 0, b""]]]
-    )
+    record = msgspec.msgpack.encode(["(recorded)", 1, leader, b"", b"\xc0", None, [[sql, [], 0, 1, 0, b""]]])
     with closing(RecordedData(type("Anything", (Anything,), {"migrations": {2: sql}})())) as node:
         node.open(tmp_path)
         repeat = {

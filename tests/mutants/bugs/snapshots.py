@@ -254,7 +254,7 @@ BUGS: Final = (
         "plain_log_drops_a_damaged_snapshot",
         "A damaged snapshot of a log without a state machine is written again, because a later one leaves out entries.",
         "totora 0.8.0",
-        [(SummaryFiles.check, "if snapshot.size_bytes != ", "if True or snapshot.size_bytes != ")],
+        [(SummaryFiles._has_parts, "return snapshot", "return True or snapshot")],
         violates=["Kept Log"],
         tests=["test_new_and_absent_members_get_the_kept_entries"],
         workload="log",

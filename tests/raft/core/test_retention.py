@@ -10,7 +10,7 @@ from totora.config import Settings
 from totora.raft.core import effects as fx
 from totora.raft.core import events as ev
 from totora.raft.core.retention import SNAPSHOTS_MAX, Retention
-from totora.raft.core.summary import Snapshot
+from totora.raft.core.summary import Snapshot, log_bytes_in
 
 from .cluster import Cluster
 from .snapshots import STEP_BYTES
@@ -70,6 +70,12 @@ def test_follower_gets_the_oldest_snapshot():
     c.advance(300)
     assert c.nodes[3].log.base_index == c.nodes[1].log.base_index > 0
     assert c.disks[3].batches == c.disks[1].batches
+
+
+def test_encoded_summary_has_the_size_of_the_log():
+    c = plain()
+    append(c, 400)
+    assert log_bytes_in(c.nodes[1].log.summary.encode()) == kept_bytes(c)
 
 
 def test_lost_snapshot_is_no_longer_offered():

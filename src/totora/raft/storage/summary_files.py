@@ -40,18 +40,18 @@ class SummaryFiles(SnapshotFiles):
     def check(self, snapshot: Snapshot, damaged: Callable[[StorageError], None]) -> LogSummary | None:
         """Like `SnapshotFiles.check`, but a damaged file is replaced. Raises StorageError if that fails."""
         index, term = snapshot.last_included_index, snapshot.last_included_term
-        if self._known.get(index) != snapshot:
-            return None
-        summary = self._summaries[index]
-        if snapshot.size_bytes != len(encode_header(index, term, summary)) + END_BYTES:
-            return super().check(
-                snapshot, damaged
-            )  # A node with a state machine has written it, so it has parts.
+        if self._known.get(index) != snapshot or self._has_parts(snapshot):
+            return super().check(snapshot, damaged)
         try:
             return self.verify(snapshot)
         except StorageError as error:
             if is_shortage(error):
                 raise
             damaged(error)
-        SnapshotWriter(self, REWRITTEN, index, term, summary, snapshot.size_bytes).finish()
+        SnapshotWriter(self, REWRITTEN, index, term, self._summaries[index], snapshot.size_bytes).finish()
         return self.verify(snapshot)
+
+    def _has_parts(self, snapshot: Snapshot) -> bool:
+        """Whether a node with a state machine has written the file. Its summary is then not enough to write it again."""
+        index, term = snapshot.last_included_index, snapshot.last_included_term
+        return snapshot.size_bytes != len(encode_header(index, term, self._summaries[index])) + END_BYTES
