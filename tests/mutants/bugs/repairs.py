@@ -9,11 +9,28 @@ from totora.raft.state.apply.applier import Applier
 from totora.raft.state.apply.calls import Calls
 from totora.raft.state.replica import restoring
 from totora.raft.state.replica.audit_keeper import AuditKeeper
+from totora.raft.state.replica.catching_up import CatchUpLog
 from totora.raft.storage.checkpoints import CheckpointFiles
 
 __all__ = ["BUGS"]
 
 BUGS: Final = (
+    Bug(
+        "quarantined_node_compacts_its_log",
+        "A node that may not send its snapshots keeps the log that another voter lacks.",
+        "totora 0.8.0",
+        [(CatchUpLog._limit, "if self._may_send()", "if True")],
+        tests=["test_quarantined_and_lagging_node_can_commit"],
+        unlikely="The third node must stay away.",
+    ),
+    Bug(
+        "quarantined_node_fills_its_disk",
+        "The log that is kept for another voter has a limit.",
+        "docs/guide/divergence.md",
+        [(CatchUpLog._measured, "kept_bytes > free_bytes - spare_bytes", "False")],
+        tests=["test_log_for_a_lagging_node_has_a_limit"],
+        unlikely="Random runs repair a node before its disk is full.",
+    ),
     Bug(
         "query_answered_after_a_restore",
         "After a restore to a lower index, queries wait until the node has applied its former index.",

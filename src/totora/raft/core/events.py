@@ -136,6 +136,12 @@ class Trimmed(msgspec.Struct):
     before: LogIndex
 
 
+class CompactionLimited(msgspec.Struct):
+    """The entries after this index must stay in the log."""
+
+    index: LogIndex
+
+
 class SnapshotRequested(msgspec.Struct):
     """A caller requests a snapshot of all entries that are committed here.
 
@@ -320,6 +326,7 @@ Event: TypeAlias = (
     | SnapshotLost
     | Trimmed
     | SnapshotFetched
+    | CompactionLimited
     | SnapshotRequested
     | ChunkRequested
     | LinkUp

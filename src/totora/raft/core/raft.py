@@ -24,6 +24,7 @@ from .events import (
     ClockRead,
     CommitAwaited,
     CommitLearned,
+    CompactionLimited,
     ConsensusMessage,
     EffectsProposed,
     EntriesRead,
@@ -311,6 +312,8 @@ class Raft:
                 snapshots.trimmed(state, event.before)
             case SnapshotLost():
                 snapshots.snapshot_lost(state, event.snapshot)
+            case CompactionLimited():
+                snapshots.limit_compaction(state, event.index)
             case SnapshotRequested():
                 snapshots.snapshot_requested(state, event.key)
             case SnapshotFetched():

@@ -77,6 +77,12 @@ def snapshot_lost(state: State, snapshot: Snapshot) -> None:
         state.retention.remove(snapshot)
 
 
+def limit_compaction(state: State, index: LogIndex) -> None:
+    """Keep the entries after this index. A compaction that the former limit has prevented happens now."""
+    state.compaction_limit = index
+    compact(state)
+
+
 def snapshot_requested(state: State, key: RequestKey) -> None:
     """Take a snapshot of all committed entries, independent of the marks.
 
@@ -138,7 +144,7 @@ def _unneeded(state: State, allowed: list[Snapshot]) -> LogIndex:
 
 def _compact_to(state: State, index: LogIndex) -> None:
     # This is always the end of a batch, because snapshots and the logs of followers end with whole batches.
-    if index > state.log.base_index:
+    if state.log.base_index < index <= state.compaction_limit:
         state.log.compact(index)
         state.emit(Compact(index))
 

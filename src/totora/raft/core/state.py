@@ -72,6 +72,7 @@ class State:
     snapshots: the newest snapshots, ascending.
     retention: what the log keeps if it is the state itself. None: there is a state machine.
     compaction_due_bytes: the size of the log from which a commit may allow a compaction, see `Retention.due_bytes`.
+    compaction_limit: the entries after it stay in the log, because this server may not send its snapshots.
     granted: the promises of this server as a voter. They apply in every role.
     awaited_commits: the number of the next commits that the leader is asked to report at once. 0: no caller here waits for a
         commit.
@@ -145,6 +146,7 @@ class State:
         self._waiting_snapshot: SnapshotDue | None = None
         self._due_bytes = self._due_ns = self._step_bytes = FAR_NS
         self._set_marks(log.summary)
+        self.compaction_limit: LogIndex = FAR_NS
         self._peers_configuration = log.summary.configuration
         self.peers_generation = 0
         self._summary_due_bytes = 0

@@ -350,6 +350,10 @@ class Engine:
         """The file of this snapshot is damaged or missing."""
         self._step(ev.SnapshotLost(snapshot))
 
+    def limit_compaction(self, index: LogIndex) -> None:
+        """The entries after this index must stay in the log."""
+        self._step(ev.CompactionLimited(index))
+
     def snapshot_failed(self, why: str) -> None:
         """The snapshot that `EffectHandler.take_snapshot` requested failed."""
         self._snapshot_requests.failed(why)

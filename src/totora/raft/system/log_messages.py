@@ -54,6 +54,7 @@ EVENTS: Final[Mapping[str, str]] = {
     "snapshot_failed": "could not take a snapshot at entry {index:,}: {cause}",
     "snapshot_damaged": "found a damaged snapshot: {cause}",
     "snapshot_not_kept": "rejected a snapshot up to entry {index:,} from another node: {cause}",
+    "catch_up_log_dropped": "is short of space for the log that node {peer} lacks, and may not send it a snapshot",
     "disk_short": "is short of disk space or file descriptors, and tries again: {cause}",
     "slow": "has a slow {part}, with repeated delays of {delay_s:.2f} s",
     "slow_ended": "no longer has a slow {part}",

@@ -13,6 +13,7 @@ from totora.classes.objects import Objects
 from totora.objects import Dict
 from totora.raft.core.configuration import Configuration, Member
 from totora.raft.core.messages import StateReport, StateView
+from totora.raft.state.replica import catching_up
 from totora.raft.state.replica.verdict import decide
 
 
@@ -212,7 +213,8 @@ def test_quarantine_lasts_if_the_node_missed_commands():
         assert service.deploy(release(4), 1).advance(8).status(1).quarantined
 
 
-def test_wrong_snapshot_is_not_passed_on():
+def test_wrong_snapshot_is_not_passed_on(monkeypatch):
+    monkeypatch.setattr(catching_up, "SPARE_SEGMENTS", 1 << 60)  # It has no space to keep the log for node 3.
     with Service() as service:
         service.deploy(release(), 2, 3).deploy(release(), 1, skew=1).ask(2, "book", 8)
         service.advance(8).stop(3)

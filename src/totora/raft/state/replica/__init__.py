@@ -2,6 +2,7 @@
 
 - `audit_keeper`: makes a quarantine, a reported difference and the rejection of snapshots durable.
 - `backup_state`: provides the state that a backup has beside its snapshot and its log.
+- `catching_up`: keeps the log that other voters lack, while this node may not send them its snapshots.
 - `checkpoints`: saves the state often, so that a later program does not execute the commands of this one.
 - `checksum_writer`: appends the checksum entries of this node to the log while it leads.
 - `comparing`: compares the results and the state of this node with the checksum entries in the log.

@@ -17,6 +17,7 @@ from ..apply.checksum_entries import ChecksumEntry, checksum_entry_in
 from ..fingerprint.program import LIBRARY_ONLY
 from ..observers import Observer
 from .backup_state import BackupState, save_for_backup
+from .catching_up import CatchUpLog
 from .checkpoints import Checkpoints
 from .checksum_writer import ChecksumWriter
 from .context import Context
@@ -48,6 +49,7 @@ class Replica(Observer):
         self.checkpoints = Checkpoints(context, opened, self._may_save)
         self.auditor = auditor_kind(context, self.checkpoints, opened, send)
         self.writer = ChecksumWriter(context, self.auditor.comparer, self._write_checksums, self.register)
+        self._catch_up_log = CatchUpLog(context, opened, partial(self.auditor.may, "send"))
         self._check_program = partial(context.local.check_program, context.settings, context.fail)
         self._timer: Timer | None = None
         self._is_expedited = self._is_stopped = False
@@ -71,6 +73,7 @@ class Replica(Observer):
         was_refused = auditor.resume_refusal()
         context.guard(auditor.audit.discard_rejected)
         auditor.audit.write()
+        context.guard(self._catch_up_log.tick)
         self._arm()
         if auditor.quarantine is not None:
             context.log("error", "diverged", index=applied_index, why=auditor.quarantine)
@@ -160,6 +163,7 @@ class Replica(Observer):
 
     def received(self, peer: NodeId, report: StateReport) -> None:
         self.auditor.received(peer, report)
+        self._catch_up_log.reported(peer, report.applied_index)
         if self.context.raft.role_name == "leader":
             self.writer.request_point(report.unconfirmed_index)
             if report.data is not None and report.data.awaited_index >= self._progress.digests.first_index:
@@ -190,6 +194,7 @@ class Replica(Observer):
     def _tick(self) -> None:
         self.auditor.tick()
         self.checkpoints.tick()
+        self._catch_up_log.tick()
         self.writer.tick()
         if self.context.raft.role_name == "leader":
             self.writer.request_point(self.auditor.unconfirmed_index)
