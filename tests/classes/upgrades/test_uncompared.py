@@ -217,8 +217,8 @@ def test_mark_does_not_cancel_the_copy_of_the_own_state():
         saver, comparer, repair = replica.context.saver, replica.auditor.comparer, replica.auditor.repair
         save_copy = repair._save_copy
 
-        def save_during_a_replay(**options):
-            save_copy(**options)
+        def save_during_a_replay(stage):
+            save_copy(stage)
             assert saver.is_busy
             comparer.confirmed_index = 0
             comparer.compare(replica.context.applier.progress.applied_index, ChecksumEntry(is_point=True))

@@ -346,7 +346,7 @@ def test_snapshot_does_not_bring_back_a_mark_that_was_removed():
 @pytest.mark.parametrize("original", [edited(Stamps, release=1, snapshot=fail), release_of(1, BareStamps)])
 @pytest.mark.parametrize("replay", ["empty", "unknown", "contradicted"])
 def test_wait_for_an_original_that_supplies_no_state_ends(original, replay, monkeypatch):
-    monkeypatch.setattr("totora.raft.state.stored.auditor.ATTEMPTS_MAX", 3)
+    monkeypatch.setattr("totora.raft.state.stored.auditor.ROUNDS_MAX", 3)
 
     @play(original)
     async def _(world, leader, follower, other):
@@ -504,7 +504,7 @@ def test_replay_is_replaced_if_members_have_another_content_method(before, after
 @pytest.mark.parametrize("leads", [False, True])
 def test_release_0_7_without_content_neither_confirms_nor_contradicts(leads, monkeypatch):
     """It logs the checksums of empty content, and agrees with all others."""
-    compare, report = StoredComparer._compare_states, StoredAuditor._report
+    compare, report = StoredComparer._compare_states, StoredAuditor.report
 
     def compare_as_released(self):
         if self._has_content:
@@ -514,7 +514,7 @@ def test_release_0_7_without_content_neither_confirms_nor_contradicts(leads, mon
 
     monkeypatch.setattr(StoredComparer, "_compare_states", compare_as_released)
     monkeypatch.setattr(
-        StoredAuditor, "_report", lambda self: (report if self._data.is_comparable else Auditor._report)(self)
+        StoredAuditor, "report", lambda self: (report if self._data.is_comparable else Auditor.report)(self)
     )
 
     @play(release_of(1, CopiedStamps))
@@ -535,7 +535,7 @@ def test_source_that_never_offers_its_state_is_replaced(monkeypatch):
             request(self, *arguments, **options)
 
     monkeypatch.setattr(Checkpoints, "request", hang_at_first_source)
-    monkeypatch.setattr("totora.raft.state.stored.auditor.OFFER_NS", 1_000 * MS)
+    monkeypatch.setattr("totora.raft.state.replica.repair.STALL_NS", 1_000 * MS)
 
     @play()
     async def _(world, leader, follower, other):

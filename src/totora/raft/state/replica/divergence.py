@@ -12,8 +12,8 @@ each difference is remembered until an operator repairs the node or acknowledges
 
 from __future__ import annotations
 
-from collections.abc import Callable, Container
-from dataclasses import dataclass, field
+from collections.abc import Callable
+from dataclasses import dataclass
 from typing import Final
 
 from msgspec.structs import replace
@@ -33,29 +33,12 @@ from .checkpoints import Checkpoints
 from .comparing import Comparer, Finding
 from .context import Context
 from .opening import Opened
-from .repair import Repair
+from .repair import Need, Repair, Rounds
 from .reports import Reports
 from .rights import Right, may
-from .verdict import decide
-
-RETRY_NS: Final = 60_000_000_000
-"""The time after a failed repair until the node tries again by itself."""
-
-COMPARE_NS: Final = 60_000_000_000
-"""The longest time that a repair waits for a comparison of the other members. Then their known differences decide."""
+from .verdict import Claim, decide
 
 _DISPUTED: Final = "the members have differed, and no comparison has shown since that they agree"
-
-
-@dataclass(slots=True)
-class _Doubt:
-    """Only strict checksums differ after a replay, so the state of a member is preferred.
-
-    restored_index: the replay began after this entry. asked: the members that were asked. Each is asked once.
-    """
-
-    restored_index: LogIndex
-    asked: list[NodeId] = field(default_factory=list[NodeId])
 
 
 @dataclass(slots=True)
@@ -63,12 +46,13 @@ class _Check:
     """Calls wait until the replay up to `index` is confirmed, at most until `deadline_ns`.
 
     checksums_index: a checksum entry that agrees with it, but was itself written after a replay.
+    need: only strict checksums differ, so the state of a member is preferred.
     """
 
     index: LogIndex
     deadline_ns: int
     checksums_index: LogIndex = 0
-    doubt: _Doubt | None = None
+    need: Need | None = None
 
 
 @dataclass(slots=True)
@@ -77,7 +61,6 @@ class Mismatch:
 
     is_reported: that time is over, so the node serves and reports the difference.
     error: the state can never be used, so the node stops with this if it gets no other.
-    asked: the members that were asked for their state. While calls wait, each other one is asked without a pause.
     """
 
     difference: str
@@ -85,22 +68,7 @@ class Mismatch:
     deadline_ns: int
     error: ConfigurationError | None = None
     is_reported: bool = False
-    asked: list[NodeId] = field(default_factory=list[NodeId])
     is_remembered: bool = False
-
-
-@dataclass(slots=True)
-class _Request:
-    """An operator waits for a repair. A source must be found before `deadline_ns`.
-
-    index: without a source, the members are compared after this entry first, at most until `compared_ns`.
-    """
-
-    source: NodeId | None
-    index: LogIndex
-    compared_ns: int
-    deadline_ns: int
-    resolve: Callable[[RepairStatus | RaftError], None]
 
 
 class Auditor:
@@ -142,23 +110,20 @@ class Auditor:
         self.awaits_skipped = self._has_gone_back
         """Whether the replay is still to be compared with the checkpoint of that program."""
         self.comparer = self._new_comparer(is_changed=is_changed)
-        self.repair = Repair(context, checkpoints, self.audit, self._repaired)
-        self._reports = Reports(context, checkpoints, self.repair, send, lambda: not self.may("send"))
+        self._reports = Reports(context, checkpoints, send, lambda: self.may("send"))
+        self.repair: Repair = Repair(context, checkpoints, self.audit, self._reports, self)
         self._check: _Check | None = None
         self._mismatch = (
             None
             if checkpoints.mismatch is None
             else Mismatch(checkpoints.mismatch, False, 0, is_reported=True, is_remembered=True)
         )
-        self._request: _Request | None = None
         self._difference = ""
         """How this node differs from a checksum entry, until the members have judged that."""
         self._dispute = ""
         """How the members differ, if no majority agrees."""
         self._legacy_difference = ""
         """How this node differs from a leader whose release knows no majorities."""
-        self._retry_ns = 0
-        """No automatic repair is repeated before this time."""
         self._accepted_index = context.settings.accept_replay
         """Differences up to this entry are accepted. It is older than this start, whatever the setting says."""
         self._recheck_index: LogIndex = self._progress.restored_index + 1 if checkpoints.is_disputed else 0
@@ -166,6 +131,8 @@ class Auditor:
         self._outvoted_recheck_index: LogIndex = context.raft.log.last_index + 1 if self._is_outvoted else 0
         """The node has started in quarantine, and is still to be compared at a point from this entry on. 0: it is not."""
         self._recheck_index = max(self._recheck_index, self._outvoted_recheck_index)
+        self._others_differ = False
+        """Whether the members that have outvoted this node offer no state that a repair may take."""
         self._leader_has_loss = False
         """Whether the leader's state allowed no checkpoints at the last comparison."""
         self._state_view: StateView | None = None
@@ -183,7 +150,7 @@ class Auditor:
             self._context,
             self._checkpoints,
             self._found,
-            lambda: self.repair.source is not None,
+            lambda: self.repair.is_running,
             is_changed=is_changed,
         )
 
@@ -201,13 +168,14 @@ class Auditor:
         """Whether the replay does not begin before other members run."""
         return False
 
+    @property
+    def _first_index(self) -> LogIndex:
+        """The first command whose original effect the data lacks. 0: there is none."""
+        return 0
+
     def prepare_backup(self) -> bool:
         """Returns whether a backup may have the present state. Otherwise call it again, because a comparison comes first."""
         return True
-
-    def _best_source(self, without: Container[NodeId] = ()) -> NodeId | None:
-        """The member whose state should replace a replay."""
-        return self._reports.best_source(without)
 
     # -- what the node may do
 
@@ -226,7 +194,7 @@ class Auditor:
             "quarantined": self._is_outvoted and is_durable,
             "recording": not is_durable,
             "unusable": self._gate.unusable,
-            "repairing": self.repair.source is not None,
+            "repairing": self.repair.is_running,
             "without checkpoints": not self._has_checkpoints or self._checkpoints.awaits_removal,
         }
 
@@ -251,11 +219,6 @@ class Auditor:
         elif self._others_differ:
             remedy = "choose a state, because the other members differ too"
         return f"node {id} differs from a majority: {self._checkpoints.quarantine}: remove the cause, and {remedy}"
-
-    @property
-    def _others_differ(self) -> bool:
-        reports = self._reports
-        return bool(reports.in_service) and not reports.majority(None)
 
     @property
     def diverged(self) -> str | None:
@@ -309,7 +272,7 @@ class Auditor:
     @property
     def is_busy(self) -> bool:
         """Whether somebody waits for `tick`."""
-        return self.is_verifying or self._request is not None or self.repair.source is not None
+        return self.is_verifying or self.repair.is_pending
 
     @property
     def unconfirmed_index(self) -> LogIndex:
@@ -320,10 +283,6 @@ class Auditor:
             return self._progress.restored_index + 1
         is_due = self._local.takes_snapshots and self._recheck_index > self.comparer.point_index
         return self._recheck_index if is_due else 0
-
-    @property
-    def _doubt(self) -> _Doubt | None:
-        return None if self._check is None else self._check.doubt
 
     @property
     def _has_checkpoints(self) -> bool:
@@ -357,10 +316,10 @@ class Auditor:
             # The state differed from the checksums before, so they cannot judge a replay. The node keeps its state and its vote.
             self._progress.replayed_index = 0
         elif not self._is_unchanged and self._local.takes_snapshots and not self._is_outvoted:
-            self._hold_calls(self._doubt)
+            self._hold_calls(self._check and self._check.need)
 
-    def _hold_calls(self, doubt: _Doubt | None) -> None:
-        self._check = _Check(self._progress.replayed_index, self._after(1), doubt=doubt)
+    def _hold_calls(self, need: Need | None) -> None:
+        self._check = _Check(self._progress.replayed_index, self._after(1), need=need)
         self._gate_calls()
 
     def reached_new_entry(self, index: LogIndex) -> None:
@@ -369,12 +328,11 @@ class Auditor:
 
     def review_check(self) -> None:
         """Let the calls continue if the replay is confirmed, or if no confirmation can be expected."""
+        self.repair.review()
         check, context, reports = self._check, self._context, self._reports
         if check is None:
             return
-        if check.doubt is not None and self.repair.source is None and not self.awaits_skipped:
-            self._ask_next(check.doubt)
-        if self.repair.source is not None or self.awaits_skipped:
+        if self.repair.is_pending or self.awaits_skipped:
             check.deadline_ns = self._after(1)
             return
         raft = context.raft
@@ -388,16 +346,11 @@ class Auditor:
         )
         is_replaced = not self._progress.replayed_index
         if is_impossible or is_shared or is_replaced or context.clock.now_ns() >= check.deadline_ns:
-            if check.doubt and not is_replaced:
+            if check.need and not is_replaced:
                 cause = "the edited program may have given old commands another effect, and no member supplied a state"
                 context.log("warning", "repair_failed", cause=cause)
             self._check = None
             self._gate_calls()
-
-    def _ask_next(self, doubt: _Doubt) -> None:
-        if (source := self._reports.best_source(without=doubt.asked)) is not None:
-            doubt.asked.append(source)
-            self.repair.start(source, was_served=False, may_be_right=True, kept_index=doubt.restored_index)
 
     def contradicted(self, index: LogIndex, difference: str, *, is_fatal: bool) -> None:
         """The replay up to `index` had another outcome than the original execution."""
@@ -432,29 +385,18 @@ class Auditor:
         self._check, self._mismatch = None, mismatch
         self._reports.disputed_index = index
         self._reports.forget()
+        self.repair.rounds = Rounds()
         self._context.log("error", "diverged", index=index, why=self.diverged)
         self._review_mismatch(mismatch)
         self._gate_calls()
 
     def _review_mismatch(self, mismatch: Mismatch) -> None:
-        now = self._context.clock.now_ns()
-        if self.repair.source is not None:
+        """End the wait of the calls if no member has supplied a state."""
+        if mismatch.is_reported or self.repair.is_pending:
             return
         if self.awaits_skipped and not mismatch.is_fatal:
             mismatch.deadline_ns = self._after(1)
-            return
-        may_repeat = now >= self._retry_ns and mismatch.error is None
-        may_repair = (may_repeat or not mismatch.is_reported) and not self.repair.restore_has_failed
-        if may_repair and (source := self._best_source(() if may_repeat else mismatch.asked)) is not None:
-            if source not in mismatch.asked:
-                mismatch.asked.append(source)
-            was_served = mismatch.is_reported
-            # No declaration lets a program read the state of a later one, although the error of the restore suggests that.
-            refusal = self._refusal(mismatch) if self._has_gone_back and mismatch.error is None else None
-            may_stop = mismatch.is_fatal and not was_served
-            self._remember_mismatch(mismatch)
-            self.repair.start(source, was_served=was_served, may_stop=may_stop, refusal=refusal)
-        elif not mismatch.is_reported and now >= mismatch.deadline_ns:
+        elif self._context.clock.now_ns() >= mismatch.deadline_ns:
             if mismatch.error is not None:
                 self._context.fail(mismatch.error)
             elif mismatch.is_fatal and not self._has_replayed_before:
@@ -533,7 +475,7 @@ class Auditor:
             self.contradicted(view.index, difference, is_fatal=is_fatal)
         elif not self._difference and self.diverged is None:
             self._difference, self._reports.disputed_index = difference, view.index
-            self._reports.ask_all(self._report())
+            self.ask_members()
         if self._reports.latest:
             self._decide()
 
@@ -547,8 +489,10 @@ class Auditor:
 
     def _confirmed(self, finding: Finding) -> None:
         if finding.may_differ and self._mismatch is None and not self._is_outvoted:
-            self._hold_calls(self._doubt or _Doubt(self._progress.restored_index))
-        if self._check is None or self._check.doubt or finding.entry.point_index < self._check.index:
+            claim = Claim("unconfirmed", finding.view.index)
+            need = Need(claim, was_served=False, kept_index=self._progress.restored_index)
+            self._hold_calls((self._check and self._check.need) or need)
+        if self._check is None or self._check.need or finding.entry.point_index < self._check.index:
             return
         if finding.entry.is_replayed:
             self._check.checksums_index = finding.view.index
@@ -556,7 +500,7 @@ class Auditor:
             self._check = None
             self._gate_calls()
 
-    def _report(self) -> StateReport:
+    def report(self) -> StateReport:
         views = self._reports.views
         id, found = self._context.raft.id, self.audit.found
         return StateReport(
@@ -578,8 +522,9 @@ class Auditor:
         """Begin a poll. The reports that the members have sent so far may be outdated."""
         self._reports.polled.clear()
 
-    def ask_members(self) -> None:
-        self._reports.ask_all(self._report())
+    def ask_members(self, *, was_repaired: bool = False) -> None:
+        report = replace(self.report(), wanted_index=self.repair.wanted_index, was_repaired=was_repaired)
+        self._reports.ask_all(report, self.repair.source)
 
     def compare_after(self, index: LogIndex) -> None:
         """Have the leader write a comparison point after this entry."""
@@ -601,12 +546,14 @@ class Auditor:
     def polled(self) -> dict[NodeId, StateReport | None]:
         """The reports of this node and the connected members since `forget_answers`. None: it has not answered."""
         reports = self._reports
-        return {self._context.raft.id: self._report(), **{id: reports.polled.get(id) for id in reports.peers}}
+        return {self._context.raft.id: self.report(), **{id: reports.polled.get(id) for id in reports.peers}}
 
     def received(self, peer: NodeId, report: StateReport) -> None:
         if report.was_repaired:
             self.audit.forget(only_disputes=True)
-        self._reports.received(peer, report, self._report())
+        self._reports.received(peer, report, self.report())
+        if report.checkpoint is not None:
+            self.repair.offered(peer, report.checkpoint)
         self._decide()
         self.review_check()
 
@@ -614,7 +561,7 @@ class Auditor:
         raft, reports = self._context.raft, self._reports
         if self._is_outvoted or self.is_contradicted:
             return
-        all_reports = {raft.id: self._report(), **reports.latest}
+        all_reports = {raft.id: self.report(), **reports.latest}
         verdict = decide(raft.id, all_reports, raft.configuration)
         if verdict is None:
             if self._checkpoints.is_disputed:
@@ -684,20 +631,42 @@ class Auditor:
             self._context.log("error", "diverged", index=self._reports.disputed_index, why=self.diverged)
 
     def tick(self) -> None:
-        repair = self.repair
         self.audit.write()
         self.review_check()
-        if repair.wanted_index and repair.source is not None and not self._reports.can_supply(repair.source):
-            repair.give_up(f"node {repair.source} cannot be reached, or cannot supply its state")
-        if self._request is not None and repair.source is None and not self.awaits_skipped:
-            self._review_request(self._request)
+        self._others_differ = self._is_outvoted and self.repair.choice(Claim("outvoted")).is_disputed
         if self._mismatch is not None:
             self._review_mismatch(self._mismatch)
         differs = self._mismatch or self._difference or self._dispute or self._checkpoints.is_disputed
         if self.is_busy or self._is_outvoted or differs or self.unconfirmed_index:
-            self._reports.ask_all(self._report())
+            self.ask_members()
 
     # -- repairs
+
+    def need(self) -> Need | None:
+        """Why the node should take the state of a member by itself. None: it should not."""
+        if self._mismatch is not None:
+            return self._need_for(self._mismatch)
+        # Each member is asked once, because the state may well be right.
+        if self._check is None or self.awaits_skipped or self.repair.rounds.failed:
+            return None
+        return self._check.need
+
+    def _need_for(self, mismatch: Mismatch) -> Need | None:
+        if self.repair.restore_has_failed or (self.awaits_skipped and not mismatch.is_fatal):
+            return None
+        # No declaration lets a program read the state of a later one, although the error of the restore suggests that.
+        is_later_state = self._has_gone_back and mismatch.error is None
+        return Need(
+            Claim(
+                "contradicted" if mismatch.error is None else "unconfirmed",
+                self._reports.disputed_index,
+                self._first_index,
+            ),
+            was_served=mismatch.is_reported,
+            needs_copy=mismatch.is_reported,
+            may_stop=mismatch.is_fatal and not mismatch.is_reported,
+            refusal=self._refusal(mismatch) if is_later_state else None,
+        )
 
     def request_repair(
         self, source: NodeId | None, resolve: Callable[[RepairStatus | RaftError], None]
@@ -711,8 +680,6 @@ class Auditor:
             raise RepairFailed(
                 "its state allows no checkpoints: restart the node, which executes the log again"
             )
-        if self._request is not None or self.repair.source is not None:
-            raise RepairFailed("another repair is in progress")
         if source is None and self._local.unrepeatable is not None:
             source = self._context.raft.leader_id
             if source is None or source in self._context.raft.state.unusable:
@@ -721,40 +688,16 @@ class Auditor:
             raise RepairFailed(
                 "it does not differ from a majority: name the member whose state it should take"
             )
-        if source is not None and source not in self._reports.peers:
-            raise RepairFailed(f"node {source} is not another member that is connected and runs this release")
-        self._reports.forget()
-        index, wait_ns = self._context.raft.commit_index, 0
-        if source is None and self._reports.peers:
-            wait_ns = min(self._checkpoints.interval_ns, COMPARE_NS)
-            self.compare_after(index)
-        compared_ns = self._context.clock.now_ns() + wait_ns
-        self._request = _Request(source, index, compared_ns, self._after(1) + wait_ns, resolve)
+        self.repair.request(source, Claim("outvoted", self._context.raft.commit_index), resolve)
 
-    def _review_request(self, request: _Request) -> None:
-        """The members may have begun to differ since they outvoted this node. A repair would then decide between them."""
-        if request.source is not None:
-            self.repair.start(request.source, was_served=True)
-            return
-        reports, now = self._reports, self._context.clock.now_ns()
-        point_index, checksums_index = self.last_comparison
-        is_fresh = point_index >= request.index and reports.have_compared(checksums_index)
-        majority = reports.majority(checksums_index if is_fresh else None)
-        if is_fresh:  # A member may still report a dispute that this comparison ends.
-            request.compared_ns = min(request.compared_ns, self._after(1))
-        if not (is_fresh and majority) and now < request.compared_ns:
-            return
-        if (source := reports.best_source(without=reports.latest.keys() - majority)) is not None:
-            self.repair.start(source, was_served=True)
-        elif not majority and reports.in_service:
-            self.repair.give_up(f"the other members differ, and {NO_MAJORITY}: {CHOOSE_A_STATE}")
-        elif now >= request.deadline_ns:
-            self.repair.give_up("no member of the majority can supply its state")
+    def repairing(self) -> None:
+        """An automatic repair begins."""
+        if self._mismatch is not None:
+            self._remember_mismatch(self._mismatch)
 
-    def _repaired(self, outcome: RepairStatus | RaftError) -> None:
+    def repaired(self, outcome: RepairStatus | RaftError, *, is_requested: bool) -> None:
+        """A repair has ended."""
         if isinstance(outcome, RaftError):
-            if self._check is None:
-                self._retry_ns = self._context.clock.now_ns() + RETRY_NS
             self._context.log("warning", "repair_failed", cause=str(outcome))
             if (mismatch := self._mismatch) is not None and mismatch.error is not None:
                 mismatch.error = ConfigurationError(
@@ -763,23 +706,16 @@ class Auditor:
                 )
         else:
             self._reset()
-            if self._request is not None:
+            if is_requested:
                 self.audit.forget(only_disputes=False)
-                self._reports.ask_all(replace(self._report(), was_repaired=True))
-        self.end_request(outcome)
+                self.ask_members(was_repaired=True)
 
     def _reset(self) -> None:
         self._check = self._mismatch = self._recording_index = self._state_view = None
-        self._retry_ns = self._recheck_index = self._outvoted_recheck_index = 0
+        self._recheck_index = self._outvoted_recheck_index = 0
         self._difference = self._dispute = self._legacy_difference = ""
         self._reports.views.clear()
         self.comparer.reset()
         self._gate_calls()
-        self._reports.ask_all(self._report())
+        self.ask_members()
         self.audit.repaired()
-
-    def end_request(self, outcome: RepairStatus | RaftError) -> None:
-        """Answer the operator who waits for a repair, if there is one."""
-        request, self._request = self._request, None
-        if request is not None:
-            request.resolve(outcome)

@@ -1,6 +1,7 @@
-"""`Repair`: replaces the state of this node with that of another member. The log stays as it is.
+"""`Repair`: owns all repairs of a node. A repair replaces its state with that of another member, and leaves its log as it is.
 
-save a copy of the own state -> ask the member for a checkpoint -> download it -> restore it, or else the copy
+    an operator asks, or the auditor has a `Need` -> the members are asked -> `choose_sources`, unless the operator names one
+    -> copying the own state -> fetching a checkpoint of the source -> verifying it -> restoring it, or else the copy
 
 A download belongs to one repair, and ends with it. Otherwise a start would use the file of a repair that has failed.
 """
@@ -8,12 +9,15 @@ A download belongs to one repair, and ends with it. Otherwise a start would use 
 from __future__ import annotations
 
 from collections.abc import Callable
+from dataclasses import dataclass, field
 from functools import partial
-from typing import Final
+from typing import Final, NamedTuple, Protocol, TypeAlias
 
 from ....errors import ConfigurationError, RaftError, RepairFailed
-from ....types import LogIndex, NodeId, RepairStatus
+from ....types import FAR_NS, LogIndex, NodeId, RepairStatus
+from ...core.messages import StateReport
 from ...core.summary import Snapshot
+from ...session.differences import CHOOSE_A_STATE, NO_MAJORITY
 from ...storage.audit import Download
 from ...storage.checkpoints import CheckpointFiles, Label, state_of
 from ...storage.snapshots import SnapshotWriter
@@ -21,11 +25,130 @@ from ..apply.local_machine import LocalMachine
 from .audit_keeper import AuditKeeper
 from .checkpoints import Checkpoints
 from .context import Context
+from .reports import Reports
 from .restoring import index_of
 from .saver import SaveJob
+from .verdict import Choice, Claim, choose_sources
 
 COPIES_MAX: Final = 3
 """The number of replaced states that are kept."""
+
+PAUSE_NS: Final = 60_000_000_000
+"""The longest pause between two rounds of automatic repairs."""
+
+COMPARE_NS: Final = 60_000_000_000
+"""The longest time that a repair waits for a comparison of the other members. Then their known differences decide."""
+
+STALL_NS: Final = 60_000_000_000
+"""Another member is asked if one has not saved its state in this time. It doubles with each round, for a large state."""
+
+
+class Need(NamedTuple):
+    """What a repair must know about the state that it replaces.
+
+    was_served: callers have seen it. Otherwise only the replay is in doubt, so the node can still go back to an earlier program.
+    needs_copy: it is only replaced if its copy succeeds.
+    kept_index: it is not in doubt up to this entry, so the snapshots up to there stay in use.
+    may_stop: the node must not continue with it, so an error of the restore stops the node.
+    refusal: the node then stops with this, if this program cannot read the member's state. None: with that error.
+    """
+
+    claim: Claim
+    was_served: bool = True
+    needs_copy: bool = True
+    kept_index: LogIndex = 0
+    may_stop: bool = False
+    refusal: ConfigurationError | None = None
+
+
+class Judge(Protocol):
+    """What the repairs need of the `Auditor`."""
+
+    awaits_skipped: bool
+    last_comparison: tuple[LogIndex, LogIndex]
+
+    def need(self) -> Need | None: ...
+
+    def report(self) -> StateReport: ...
+
+    def compare_after(self, index: LogIndex) -> None: ...
+
+    def repairing(self) -> None: ...
+
+    def repaired(self, outcome: RepairStatus | RaftError, *, is_requested: bool) -> None: ...
+
+
+@dataclass(slots=True)
+class _Plan:
+    """former: the checkpoints of earlier programs that stay. copy: of the own state. None: there is none, or none yet."""
+
+    source: NodeId
+    need: Need
+    former: tuple[Snapshot, ...]
+    copy: Snapshot | None = None
+
+
+class _Idle:
+    """No repair is running."""
+
+
+@dataclass(slots=True)
+class _Copying:
+    """The node saves its own state."""
+
+    plan: _Plan
+
+
+@dataclass(slots=True)
+class _Fetching:
+    """The source saves its state after `wanted_index`, and sends it. download: None: it has offered no file yet."""
+
+    plan: _Plan
+    wanted_index: LogIndex
+    began_ns: int
+    download: Snapshot | None = None
+
+
+@dataclass(slots=True)
+class _Verifying:
+    """The whole file is here, and is about to get its name. So the loss of the source no longer ends the repair."""
+
+    plan: _Plan
+    download: Snapshot
+
+
+@dataclass(slots=True)
+class _Restoring:
+    """The state machine reads the file."""
+
+    plan: _Plan
+
+
+_Stage: TypeAlias = _Idle | _Copying | _Fetching | _Verifying | _Restoring
+
+
+@dataclass(slots=True)
+class _Request:
+    """An operator waits for a repair. source: None: the members decide, at most until `compared_ns`."""
+
+    source: NodeId | None
+    claim: Claim
+    resolve: Callable[[RepairStatus | RaftError], None]
+    compared_ns: int
+    deadline_ns: int
+
+
+@dataclass(slots=True)
+class Rounds:
+    """Automatic repairs try each source once in a round. The pauses between the rounds double.
+
+    failed: the number of rounds that brought no state. failure: why the last attempt did not. next_ns: the end of the pause.
+    """
+
+    failed: int = 0
+    failure: str = ""
+    tried: set[NodeId] = field(default_factory=set[NodeId])
+    next_ns: int = FAR_NS
 
 
 def restore_difference(local: LocalMachine) -> str | None:
@@ -37,66 +160,136 @@ def restore_difference(local: LocalMachine) -> str | None:
 
 
 class Repair:
-    """The repairs of one node, one at a time.
+    """The repairs of one node, one at a time. Nothing else replaces its state, except a snapshot of the leader.
 
-    done: called at the end of each one.
-    source: the member that supplies the state; None: there is no repair.
-    wanted_index: its checkpoint must include this entry; 0: nothing is needed from it at the moment.
-    download: the file that this repair is fetching or verifying.
     restore_has_failed: the last checkpoint could not be restored, so the node has returned to its own state.
     """
 
     def __init__(
-        self,
-        context: Context,
-        checkpoints: Checkpoints,
-        audit: AuditKeeper,
-        done: Callable[[RepairStatus | RaftError], None],
+        self, context: Context, checkpoints: Checkpoints, audit: AuditKeeper, reports: Reports, judge: Judge
     ) -> None:
         self._context, self._applier = context, context.applier
         self._local, self._progress = context.local, context.progress
-        self._checkpoints, self._audit = checkpoints, audit
-        self._kept_index: LogIndex = 0
-        self._done = done
+        self._checkpoints, self._audit, self._reports, self._judge = checkpoints, audit, reports, judge
         self._copies = CheckpointFiles(checkpoints.files.disk, "replaced")
-        self._copy: Snapshot | None = None
-        self._former: tuple[Snapshot, ...] = ()
-        """The checkpoints of earlier programs that this repair keeps."""
-        self._may_stop = self.restore_has_failed = False
-        self._refusal: ConfigurationError | None = None
-        self.source: NodeId | None = None
-        self.wanted_index: LogIndex = 0
-        self.download: Snapshot | None = None
+        self._stage: _Stage = _Idle()
+        self._request: _Request | None = None
+        self.rounds = Rounds()
+        self.restore_has_failed = False
 
-    def start(
-        self,
-        source: NodeId,
-        *,
-        was_served: bool,
-        may_stop: bool = False,
-        refusal: ConfigurationError | None = None,
-        may_be_right: bool = False,
-        kept_index: LogIndex = 0,
+    @property
+    def is_running(self) -> bool:
+        return not isinstance(self._stage, _Idle)
+
+    @property
+    def is_pending(self) -> bool:
+        """Whether a repair is running, or may be about to begin. That ends in a limited time."""
+        return self.is_running or self._request is not None
+
+    @property
+    def source(self) -> NodeId | None:
+        return None if isinstance(self._stage, _Idle) else self._stage.plan.source
+
+    @property
+    def wanted_index(self) -> LogIndex:
+        """See `StateReport`."""
+        return self._stage.wanted_index if isinstance(self._stage, _Fetching) else 0
+
+    @property
+    def download(self) -> Snapshot | None:
+        """The file that the node is fetching or verifying."""
+        return self._stage.download if isinstance(self._stage, _Fetching | _Verifying) else None
+
+    # -- when, and from whom
+
+    def request(
+        self, source: NodeId | None, claim: Claim, resolve: Callable[[RepairStatus | RaftError], None]
     ) -> None:
-        """Begin a repair.
+        """An operator asks for the state of `source`; None: of the member that the reports choose. Raises RepairFailed."""
+        if self.is_running or self._request is not None:
+            raise RepairFailed("another repair is in progress")
+        if source is not None and source not in self._reports.peers:
+            raise RepairFailed(f"node {source} is not another member that is connected and runs this release")
+        self._reports.forget()
+        compared_ns = self._context.clock.now_ns()
+        if source is None and self._reports.peers:
+            compared_ns += min(self._checkpoints.interval_ns, COMPARE_NS)
+            self._judge.compare_after(claim.index)
+        deadline_ns = compared_ns + self._context.settings.election_max_ns
+        self._request = _Request(source, claim, resolve, compared_ns, deadline_ns)
 
-        was_served: callers have seen the present state, so it is only replaced if its copy succeeds. Otherwise only
-            the replay is in doubt, and the node can still go back to an earlier program.
-        may_be_right: no difference is known, so the copy must succeed too.
-        may_stop: the node must not continue with the present state, so an error of the restore stops it.
-        refusal: the node then stops with this, if this program cannot read the member's state. None: with that error.
-        kept_index: the state is not in doubt up to this entry, so the snapshots up to it stay in use.
-        """
-        self.source, self._may_stop, self._kept_index = source, may_stop, kept_index
-        self._refusal = refusal
-        self._former = () if was_served else self._checkpoints.former
-        is_required = (was_served or may_be_right) and self._local.state.unrestored is None
-        self._applier.at(0, partial(self._save_copy, is_required=is_required))
+    def end_request(self, outcome: RepairStatus | RaftError) -> None:
+        """Answer the operator who waits for a repair, if there is one."""
+        request, self._request = self._request, None
+        if request is not None:
+            request.resolve(outcome)
 
-    def _save_copy(self, *, is_required: bool) -> None:
-        files = self._copies
+    def review(self) -> None:
+        """Begin a repair that is due, or end one that cannot go on."""
+        if isinstance(self._stage, _Fetching):
+            self._watch(self._stage)
+        if self.is_running or self._progress.is_restoring:
+            return
+        if self._request is not None and not self._judge.awaits_skipped:
+            self._review_request(self._request)
+        elif (need := self._judge.need()) is not None:
+            self._review_need(need)
+
+    def choice(self, claim: Claim) -> Choice:
+        raft, reports = self._context.raft, self._reports
+        all_reports = {raft.id: self._judge.report(), **reports.latest}
+        return choose_sources(raft.id, claim, all_reports, reports.peers, raft.configuration)
+
+    def _review_request(self, request: _Request) -> None:
+        """The members may have begun to differ since they outvoted this node. A repair would then decide between them."""
+        if request.source is not None:
+            self._begin(request.source, Need(request.claim))
+            return
+        now = self._context.clock.now_ns()
+        point_index, checksums_index = self._judge.last_comparison
+        is_fresh = point_index >= request.claim.index and self._reports.have_compared(checksums_index)
+        choice = self.choice(Claim("outvoted", checksums_index if is_fresh else 0))
+        if is_fresh:  # A member may still report a dispute that this comparison ends.
+            request.compared_ns = min(request.compared_ns, now + self._context.settings.election_max_ns)
+        if (choice.is_disputed or not is_fresh) and now < request.compared_ns:
+            return
+        if (source := next(filter(self._reports.can_supply, choice.sources), None)) is not None:
+            self._begin(source, Need(request.claim))
+        elif choice.is_disputed:
+            self.give_up(f"the other members differ, and {NO_MAJORITY}: {CHOOSE_A_STATE}")
+        elif now >= request.deadline_ns:
+            self.give_up("no member of the majority can supply its state")
+
+    def _review_need(self, need: Need) -> None:
+        rounds, now = self.rounds, self._context.clock.now_ns()
+        if now >= rounds.next_ns:
+            rounds.tried, rounds.next_ns = set(), FAR_NS
+        choice = self.choice(need.claim)
+        untried = (peer for peer in choice.sources if peer not in rounds.tried)
+        if (source := next(filter(self._reports.can_supply, untried), None)) is not None:
+            rounds.tried.add(source)
+            self._judge.repairing()
+            self._begin(source, need)
+        elif choice.sources and rounds.next_ns == FAR_NS:
+            if not rounds.tried:
+                rounds.failure = f"node {choice.sources[0]} cannot supply its state"
+            pause_ns = self._context.settings.election_min_ns << min(rounds.failed, 32)
+            rounds.next_ns = now + min(pause_ns, PAUSE_NS)
+            rounds.failed += 1
+
+    # -- the stages
+
+    def _begin(self, source: NodeId, need: Need) -> None:
+        self._stage = stage = _Copying(
+            _Plan(source, need, () if need.was_served else self._checkpoints.former)
+        )
+        self._applier.at(0, partial(self._save_copy, stage))
+
+    def _save_copy(self, stage: _Copying) -> None:
+        files, plan = self._copies, stage.plan
         files.log_needs_bytes = self._checkpoints.files.log_needs_bytes
         index, term = self._progress.applied_index, self._local.time.term
+        is_required = plan.need.needs_copy and self._local.state.unrestored is None
 
         def create() -> SnapshotWriter:
             files.inspect()
@@ -106,55 +299,74 @@ class Repair:
             )
 
         def saved(job: SaveJob) -> None:
+            plan.copy = job.snapshot
             if job.snapshot is None and is_required:
                 self.give_up(
                     f"no copy of the present state could be saved: {job.failure or 'it was interrupted'}"
                 )
             else:
-                self._copy, self.wanted_index = job.snapshot, max(index, 1)  # Even the first entry can fail.
+                self._fetch(plan, max(index, 1))  # Even the first entry can fail.
 
         self._context.saver.start(SaveJob(create, saved))
 
+    def _fetch(self, plan: _Plan, wanted_index: LogIndex) -> None:
+        self._stage = _Fetching(plan, wanted_index, self._context.clock.now_ns())
+
+    def _watch(self, stage: _Fetching) -> None:
+        source = stage.plan.source
+        # Its `snapshot` may hang. A repair that an operator has requested keeps its source.
+        is_late = self._context.clock.now_ns() >= stage.began_ns + (STALL_NS << self.rounds.failed)
+        if not self._reports.can_supply(source):
+            self.give_up(f"node {source} cannot be reached, or cannot supply its state")
+        elif is_late and self._request is None and stage.download is None:
+            self.give_up(f"node {source} has not saved its state in time")
+
     def give_up(self, why: str) -> None:
-        self.source, self.wanted_index = None, 0
         self._end_download()
-        self._done(RepairFailed(why))
+        self._stage, self.rounds.failure = _Idle(), why
+        self._end(RepairFailed(why))
+
+    def _end(self, outcome: RepairStatus | RaftError) -> None:
+        self._judge.repaired(outcome, is_requested=self._request is not None)
+        self.end_request(outcome)
 
     def _end_download(self) -> None:
         if self.download is not None:
             self._context.engine.snapshots.end(self.download)
-            self.download = None
 
     def offered(self, peer: NodeId, checkpoint: Snapshot) -> None:
         """Download this file, or continue to, once the log of this node has reached it."""
-        raft = self._context.raft
-        reached_index = min(raft.commit_index, raft.log.durable_index)
-        if peer == self.source and 0 < self.wanted_index <= checkpoint.last_included_index <= reached_index:
-            if checkpoint != self.download:
+        raft, stage = self._context.raft, self._stage
+        if not isinstance(stage, _Fetching) or peer != stage.plan.source:
+            return
+        if (
+            stage.wanted_index
+            <= checkpoint.last_included_index
+            <= min(raft.commit_index, raft.log.durable_index)
+        ):
+            if checkpoint != stage.download:
                 self._end_download()
-                self.download = checkpoint
+                stage.download = checkpoint
             self._context.engine.snapshots.fetch(peer, checkpoint)
 
-    def arrived(self) -> None:
-        """The whole file is here, and is about to get its name. So the loss of the source no longer ends the repair."""
-        self.wanted_index = 0
-
-    def record_download(self, checkpoint: Snapshot) -> None:
-        """Runs on the keeper before the file gets its name, because a start would use it from then on."""
-        self._audit.record_download(Download(checkpoint, self._kept_index))
+    def arrived(self, checkpoint: Snapshot) -> Callable[[], None]:
+        """The whole file is here. Call the result on the keeper before the file gets its name, from when a start would use it."""
+        assert isinstance(self._stage, _Fetching), "a download ends with its repair"
+        plan = self._stage.plan
+        self._stage = _Verifying(plan, checkpoint)
+        return partial(self._audit.record_download, Download(checkpoint, plan.need.kept_index))
 
     def downloaded(self, checkpoint: Snapshot) -> None:
         """The file is verified and durable."""
-        context, index = self._context, checkpoint.last_included_index
-        assert self.source is not None, "a download ends with its repair"
+        assert isinstance(self._stage, _Verifying), "a download ends with its repair"
+        context, index, plan = self._context, checkpoint.last_included_index, self._stage.plan
         self._end_download()
         if index < context.snapshot_index:  # The leader has sent a snapshot in the meantime.
-            self.wanted_index = context.snapshot_index
+            self._fetch(plan, context.snapshot_index)
             return
-        copy = self._copy
-        path = "no file" if copy is None else f"{self._copies.disk.path}/{self._copies.name_of(copy)}"
-        status = RepairStatus(source=self.source, index=index, copy=path)
-        fallback = None if self._may_stop or index_of(copy) < context.snapshot_index else copy
+        self._stage = _Restoring(plan)
+        has_fallback = not plan.need.may_stop and index_of(plan.copy) >= context.snapshot_index
+        fallback = plan.copy if has_fallback else None
         former_index = self._progress.applied_index if fallback is None else index_of(fallback)
 
         def restored(failure: str | None, error: BaseException | None) -> None:
@@ -163,38 +375,38 @@ class Repair:
             elif failure is not None:
                 context.guard(self._returned, former_index, failure)
             else:
-                context.guard(self._restored, checkpoint, status)
+                context.guard(self._restored, plan, checkpoint)
 
         context.saver.cancel()
         self._applier.suspend()
-        context.keeper.submit(partial(self._restore, checkpoint, fallback), restored)
+        context.keeper.submit(partial(self._restore, plan, checkpoint, fallback), restored)
 
-    def _restore(self, checkpoint: Snapshot, fallback: Snapshot | None) -> str | None:
+    def _restore(self, plan: _Plan, checkpoint: Snapshot, fallback: Snapshot | None) -> str | None:
         """Returns why the fallback was restored instead; None: it was not."""
         files, copies = self._checkpoints.files, self._copies
         try:
             self._local.state.restore(state_of(files.parts(checkpoint)))
             if (difference := restore_difference(self._local)) is not None:
                 raise ConfigurationError(difference)
-            self._audit.record_repair(Download(checkpoint, self._kept_index))
+            self._audit.record_repair(Download(checkpoint, plan.need.kept_index))
         except Exception as error:
-            if not self._start_needs(checkpoint, has_fallback=fallback is not None):
+            if not self._start_needs(plan, checkpoint, has_fallback=fallback is not None):
                 self._remove(checkpoint)
             if fallback is None:
                 if (
                     self._local.state.unrestored is not None
                 ):  # The node has had no usable state before either.
                     return str(error)
-                if self._refusal is not None and isinstance(error, ConfigurationError):
-                    raise self._refusal from error
+                if plan.need.refusal is not None and isinstance(error, ConfigurationError):
+                    raise plan.need.refusal from error
                 raise
             self._local.state.restore(state_of(copies.parts(fallback)))
             self._remove(checkpoint)
             return str(error) or type(error).__name__
-        files.keep_only([checkpoint, *self._former])
+        files.keep_only([checkpoint, *plan.former])
         return None
 
-    def _start_needs(self, checkpoint: Snapshot, *, has_fallback: bool) -> bool:
+    def _start_needs(self, plan: _Plan, checkpoint: Snapshot, *, has_fallback: bool) -> bool:
         """Whether a start would need this download, whose restore has just failed."""
         # A stored machine may have a part of the data now, with the index 0. A start without a saved state would take that
         # for empty data, and execute the log on it.
@@ -202,7 +414,7 @@ class Repair:
             return True
         # The download has replaced any file with its index. If that was the last checkpoint of another program, the
         # next start needs the download in its place, or it would not know what was acknowledged.
-        return not has_fallback and checkpoint.last_included_index in map(index_of, self._former)
+        return not has_fallback and checkpoint.last_included_index in map(index_of, plan.former)
 
     def _remove(self, checkpoint: Snapshot) -> None:
         files = self._checkpoints.files
@@ -215,9 +427,12 @@ class Repair:
         self._checkpoints.save_again()  # The download has replaced any checkpoint with the same index.
         self.give_up(f"this node cannot use the state of node {self.source}: {failure}")
 
-    def _restored(self, checkpoint: Snapshot, status: RepairStatus) -> None:
-        self.source, self.restore_has_failed = None, False
-        self._checkpoints.replaced(checkpoint, self._former)
+    def _restored(self, plan: _Plan, checkpoint: Snapshot) -> None:
+        copies = self._copies
+        path = "no file" if plan.copy is None else f"{copies.disk.path}/{copies.name_of(plan.copy)}"
+        status = RepairStatus(source=plan.source, index=checkpoint.last_included_index, copy=path)
+        self._stage, self.rounds, self.restore_has_failed = _Idle(), Rounds(), False
+        self._checkpoints.replaced(checkpoint, plan.former)
         self._applier.restored(status.index)
         self._context.log("warning", "repaired", peer=status.source, index=status.index, copy=status.copy)
-        self._done(status)
+        self._end(status)

@@ -262,7 +262,7 @@ class Replica(Observer):
         """The node stops."""
         self._is_stopped = True
         self._arm()
-        self.auditor.end_request(NodeStopped(None))
+        self.auditor.repair.end_request(NodeStopped(None))
 
     async def save(self) -> None:
         """Take the checkpoint of a node that has stopped without an error."""

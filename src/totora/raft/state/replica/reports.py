@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Container
+from collections.abc import Callable
 from functools import partial
 from typing import Final
 
@@ -10,13 +10,11 @@ import msgspec
 
 from ....types import LogIndex, NodeId
 from ...core.messages import Message, StateReport, StateView
-from ...core.quorum import has_quorum
 from ...core.roles import Leader
 from ...core.rules import Rule
 from ...core.summary import Snapshot
 from .checkpoints import Checkpoints
 from .context import Context
-from .repair import Repair
 
 VIEWS_MAX: Final = 32
 
@@ -24,7 +22,7 @@ VIEWS_MAX: Final = 32
 class Reports:
     """The reports that one node sends and receives.
 
-    is_wrong: whether this node must not pass its state on.
+    may_send: whether this node may pass its state on.
     views: of the latest checksum entries on this node. The one at `disputed_index` is kept in any case.
     """
 
@@ -32,15 +30,13 @@ class Reports:
         self,
         context: Context,
         checkpoints: Checkpoints,
-        repair: Repair,
         send: Callable[[NodeId, Message], object],
-        is_wrong: Callable[[], bool],
+        may_send: Callable[[], bool],
     ) -> None:
         self._context = context
         self._checkpoints = checkpoints
-        self._repair = repair
         self._send = send
-        self._is_wrong = is_wrong
+        self._may_send = may_send
         self._received: dict[NodeId, StateReport] = {}
         self._wanted: dict[NodeId, LogIndex] = {}
         self._offers: dict[NodeId, Snapshot | None] = {}
@@ -71,18 +67,6 @@ class Reports:
         views = self._received[peer].views if peer in self._received else ()
         return next((view for view in views if view.index == index), None)
 
-    def best_source(self, without: Container[NodeId] = ()) -> NodeId | None:
-        """The member whose state should replace that of this node. Those that agree with the log come first."""
-
-        def rank(peer: NodeId) -> tuple[bool, int]:
-            view = self.view_of(peer, self.disputed_index)
-            return (False, 1) if view is None else (view.is_replayed, view.checksum)
-
-        trusted = [
-            peer for peer, report in self.latest.items() if report.is_trusted and self.can_supply(peer)
-        ]
-        return min((peer for peer in trusted if peer not in without), key=rank, default=None)
-
     @property
     def in_service(self) -> dict[NodeId, StateReport]:
         """The last reports of the other members that are connected and not quarantined."""
@@ -93,23 +77,6 @@ class Reports:
         """Whether all connected members have reported their views of this checksum entry, or a quarantine."""
         has_all = all(peer in self._received for peer in self.peers)
         return has_all and all(self.view_of(peer, index) for peer in self.in_service)
-
-    def majority(self, index: LogIndex | None) -> set[NodeId]:
-        """The other members that may stand for the majority that has outvoted this node. Empty: they differ among themselves.
-
-        index: of a checksum entry that all of them `have_compared`. None: there is none, so only known differences count.
-        """
-        members = self.in_service
-        groups: dict[int, set[NodeId]] = {}
-        for peer, report in members.items():
-            view = None if index is None else self.view_of(peer, index)
-            if not report.diverged:
-                groups.setdefault(0 if view is None else view.checksum, set()).add(peer)
-        configuration = self._context.raft.configuration
-        for group in groups.values():
-            if group == members.keys() or has_quorum(configuration, group.__contains__):
-                return group
-        return set()
 
     def can_supply(self, peer: NodeId) -> bool:
         """Whether the member is connected, can catch up, and has not said that it supplies no state."""
@@ -127,21 +94,20 @@ class Reports:
         if progress is None or progress.phase != "snapshot":
             return False
         # A node takes no new snapshot during a repair.
-        return self._is_wrong() or progress.snapshot is None
+        return not self._may_send() or progress.snapshot is None
 
     def forget(self) -> None:
         """Decide by new reports only."""
         self._received.clear()
 
-    def ask_all(self, own: StateReport) -> None:
+    def ask_all(self, own: StateReport, source: NodeId | None) -> None:
+        """source: the only member that gets the `wanted_index`."""
         for peer in self.peers:
-            wanted_index = self._repair.wanted_index if peer == self._repair.source else 0
+            wanted_index = own.wanted_index if peer == source else 0
             self._send_to(peer, msgspec.structs.replace(own, wants_answer=True, wanted_index=wanted_index))
 
     def received(self, peer: NodeId, report: StateReport, own: StateReport) -> None:
         self._received[peer] = self.polled[peer] = report
-        if report.checkpoint is not None:
-            self._repair.offered(peer, report.checkpoint)
         if report.wants_answer:
             self._prepare_offer(peer, report.wanted_index if own.can_supply else 0)
             self._send_to(peer, own)

@@ -248,14 +248,12 @@ class Snapshots:
 
     def keep_snapshot(self, snapshot: Snapshot) -> None:
         repair = None if self._replica is None else self._replica.auditor.repair
-        if repair is not None and snapshot == repair.download:
-            repair.arrived()
-        else:
+        if repair is not None and snapshot != repair.download:
             repair = None
+        record = ignore if repair is None else repair.arrived(snapshot)
 
         def keep() -> LogSummary:
-            if repair is not None:
-                repair.record_download(snapshot)
+            record()
             incoming, self._incoming = self._incoming, None
             assert incoming is not None, "a file ends after it began"
             return incoming.finish()

@@ -6,7 +6,7 @@ A node takes only the state of a member whose original data reaches further, so 
 
 from __future__ import annotations
 
-from collections.abc import Callable, Container
+from collections.abc import Callable
 from functools import partial
 from typing import Final
 
@@ -21,9 +21,11 @@ from ..replica.checkpoints import INTERVAL_NS, Checkpoints
 from ..replica.checksum_writer import QUIET_NS
 from ..replica.comparing import Finding
 from ..replica.context import Context
-from ..replica.divergence import RETRY_NS, Auditor, Mismatch
+from ..replica.divergence import Auditor, Mismatch
 from ..replica.opening import Opened
+from ..replica.repair import Need
 from ..replica.restoring import index_of
+from ..replica.verdict import Claim, better_members, is_flagged
 from .comparing import PAUSE_FACTOR, StoredComparer
 from .history import History
 from .local import LocalStored
@@ -33,11 +35,8 @@ RESULTS_NS: Final = 3 * QUIET_NS
 
 NO_VOTE: Final = "this node has no vote in comparisons"
 
-ATTEMPTS_MAX: Final = 8
-"""Calls wait for this many attempts to get the state of a member. The pauses between them double."""
-
-OFFER_NS: Final = 60_000_000_000
-"""Another member is asked if one has not saved its state in this time. It doubles with each attempt, for a large state."""
+ROUNDS_MAX: Final = 8
+"""Calls wait for this many rounds of attempts to get the state of a member."""
 
 ABSENT_TIMEOUTS: Final = 2
 """Calls wait for this many election timeouts for a member that is not connected, and may have the original data."""
@@ -73,13 +72,7 @@ class StoredAuditor(Auditor):
         """No member could spare an empty node its replay."""
         self._logged_index: LogIndex = 0
         """The leader has logged its results of the replayed commands before this entry. 0: that is not known."""
-        self._failed_attempts = 0
-        self._failure = ""
-        """Why the last attempt to get the state of a member has failed."""
-        self._last_tried: tuple[NodeId, ...] = ()
-        """The source of the last download, if there was one. Another member comes first then."""
-        self._results_ns = self._absent_ns = self._evidence_ns = self._offer_ns = FAR_NS
-        self._download_ns = self._download_pause_ns = 0
+        self._results_ns = self._absent_ns = self._evidence_ns = FAR_NS
         self._asked_ns: int | None = None
         """When the node last asked for a comparison of its unconfirmed data."""
         super().__init__(context, checkpoints, opened, send)
@@ -206,7 +199,7 @@ class StoredAuditor(Auditor):
         if not progress.restore_count:  # It is the start.
             return
         self._blocked_index = 0
-        if self.repair.source is not None:  # A repair that has failed returns to the node's own data.
+        if self.repair.is_running:  # A repair that has failed returns to the node's own data.
             history.hold_unchecked(self._context.raft.commit_index)
         elif self._mismatch is None:
             history.forget()
@@ -218,8 +211,8 @@ class StoredAuditor(Auditor):
 
     # -- the members
 
-    def _report(self) -> StateReport:
-        history, progress, report = self._history, self._progress, super()._report()
+    def report(self) -> StateReport:
+        history, progress, report = self._history, self._progress, super().report()
         last_index = max(progress.applied_index, self._data.passed_index)
         data = DataReport(
             original_index=history.replayed_index - 1 if history.replayed_index else last_index,
@@ -244,26 +237,12 @@ class StoredAuditor(Auditor):
 
     def _better_members(self) -> dict[NodeId, StateReport]:
         """The connected members that have the original effect of that command, and whose own replay is not contradicted."""
-        return {
-            id: report
-            for id, report in self._reports.in_service.items()
-            if _original_index(report) >= self._first_index and (report.is_trusted or not report.diverged)
-        }
+        return better_members(self._reports.in_service, self._first_index)
 
     @property
     def _sees_original(self) -> bool:
         """Whether one of these members has no replay in its data, so that a comparison with it decides."""
-        return not all(map(_replayed_index, self._better_members().values()))
-
-    def _best_source(self, without: Container[NodeId] = ()) -> NodeId | None:
-        better = self._better_members()
-        if not better:
-            return None
-        originals = {id for id, report in better.items() if not _replayed_index(report)}
-        best = originals or {max(better, key=lambda id: _original_index(better[id]))}
-        excluded = [id for id in self._reports.latest if id in without or id not in best]
-        untried = super()._best_source([*excluded, *self._last_tried])
-        return super()._best_source(excluded) if untried is None else untried
+        return not all(map(is_flagged, self._better_members().values()))
 
     def _is_own_at_member(self, index: LogIndex) -> bool:
         """Whether a member with original data has executed the commands from this one on with the program of this node."""
@@ -300,48 +279,31 @@ class StoredAuditor(Auditor):
     @property
     def _expects_state(self) -> bool:
         """Whether calls should wait for the state of a member."""
-        attempts_max = 1 if self._may_skip_state else ATTEMPTS_MAX
-        return self._has_members and bool(self._better_members()) and self._failed_attempts < attempts_max
+        rounds_max = 1 if self._may_skip_state else ROUNDS_MAX
+        return self._has_members and bool(self._better_members()) and self.repair.rounds.failed < rounds_max
 
-    def _next_source(self) -> NodeId | None:
-        """The member to ask now. If none can supply its state, that counts as a failed attempt."""
-        if self._context.clock.now_ns() < self._download_ns:
+    def need(self) -> Need | None:
+        history = self._history
+        if self._is_judged:
+            return super().need()
+        if not (self._first_index and self._knows_members) or history.unchecked_index:
             return None
-        source, better = self._best_source(), self._better_members()
-        # A member that is not trusted still checks its own replay, which has its own limit.
-        if source is None and better and all(report.is_trusted for report in better.values()):
-            self._attempt_failed(f"node {min(better)} cannot supply its state")
-        return source
-
-    def _take_state(self, *, was_served: bool) -> None:
-        if (source := self._next_source()) is not None:
-            self.repair.start(source, was_served=was_served, kept_index=self._first_index - 1)
-
-    def _review_source(self, source: NodeId) -> None:
-        """Its `snapshot` may hang. A repair that an operator has requested keeps its source."""
-        self._last_tried = (source,)
-        report, now = self._reports.latest.get(source), self._context.clock.now_ns()
-        if self._request is not None or not self.repair.wanted_index or (report and report.checkpoint):
-            return
-        self._offer_ns = min(self._offer_ns, now + (OFFER_NS << self._failed_attempts))
-        if now >= self._offer_ns and self._best_source(without=[source]) is not None:
-            self.repair.give_up(f"node {source} has not saved its state in time")
-
-    def _attempt_failed(self, why: str) -> None:
-        self._failed_attempts += 1
-        self._failure = why
-        pause_ns = max(2 * self._download_pause_ns, self._context.settings.election_min_ns)
-        self._download_pause_ns = min(pause_ns, RETRY_NS)
-        self._download_ns = self._context.clock.now_ns() + self._download_pause_ns
+        claim, kept_index = Claim("unconfirmed", first_index=self._first_index), self._first_index - 1
+        if self._is_holding:
+            is_needed = self._expects_state and not self._is_held_in_vain
+            return (
+                Need(claim, was_served=False, needs_copy=False, kept_index=kept_index) if is_needed else None
+            )
+        # After a restore that has failed, each further one would make calls wait, and fail again.
+        may_copy = self._context.clock.now_ns() >= self._evidence_ns and not self.repair.restore_has_failed
+        return Need(claim, kept_index=kept_index) if may_copy and not self._can_compare else None
 
     # -- replays
 
     def review_check(self) -> None:
         history = self._history
-        if self._progress.is_restoring:
-            return
-        if self.repair.source is not None:
-            self._review_source(self.repair.source)
+        self.repair.review()
+        if self._progress.is_restoring or self.repair.is_running:
             return
         was_doubted = not history.has_vote
         if self._is_judged and self._is_holding:
@@ -384,22 +346,25 @@ class StoredAuditor(Auditor):
         self._results_ns = min(self._results_ns, context.clock.now_ns() + RESULTS_NS)
         return context.clock.now_ns() < self._results_ns
 
+    @property
+    def _is_held_in_vain(self) -> bool:
+        """Whether a member shows that the program of this node gives the held commands their original effect."""
+        history = self._history
+        return not history.is_inherited and self._is_own_at_member(history.held_index or self._blocked_index)
+
     def _review_held(self) -> None:
         """Decide about the commands for which calls are held, or about those that an empty node has before it."""
         history = self._history
         index = history.held_index or self._blocked_index
-        if not history.is_inherited and self._is_own_at_member(index):
+        if self._is_held_in_vain:
             history.own_index, history.held_index = index - 1, 0
             self._end_hold()
-        elif not self._knows_members:
+        elif self._expects_state or not self._knows_members:
             self._absent_ns = FAR_NS
-        elif self._expects_state:
-            self._absent_ns = FAR_NS
-            self._take_state(was_served=False)
         elif self._has_members and self._better_members() and not self._may_skip_state:
             why = (
                 f"it may give the commands from entry {index:,} on another effect, and the original data could "
-                f"not be copied ({self._failure}). Remove that cause, and start this node again"
+                f"not be copied ({self.repair.rounds.failure}). Remove that cause, and start this node again"
             )
             self._context.fail(ReplayMismatch(why, self._context.raft.log.last_index))
         else:
@@ -467,12 +432,7 @@ class StoredAuditor(Auditor):
         self._evidence_ns = min(self._evidence_ns, self._after(1))  # The calls that have waited come first.
         if self._context.clock.now_ns() < self._evidence_ns:
             return
-        if not self._can_compare:
-            if (
-                not self.repair.restore_has_failed
-            ):  # Each further restore would make calls wait, and fail again.
-                self._take_state(was_served=True)
-        elif self._comparer.can_compare_beside_commands and self._sees_original:
+        if self._can_compare and self._comparer.can_compare_beside_commands and self._sees_original:
             self._ask_for_comparison()
 
     def _ask_for_comparison(self) -> None:
@@ -523,14 +483,15 @@ class StoredAuditor(Auditor):
         self._update()
         super().contradicted(index, difference, is_fatal=is_fatal)
 
+    def _need_for(self, mismatch: Mismatch) -> Need | None:
+        is_recorded = self.audit.has_history or not mismatch.is_fatal  # A restart must repeat the refusal.
+        return super()._need_for(mismatch) if is_recorded else None
+
     def _review_mismatch(self, mismatch: Mismatch) -> None:
-        if mismatch.is_fatal and not self.audit.has_history:  # A restart must repeat the refusal.
+        if mismatch.is_fatal and not self.audit.has_history:
             return
         # The member may still check its own replay, or a download from another one may have failed.
-        is_waiting = mismatch.is_fatal and self.repair.source is None and not self.repair.restore_has_failed
-        if is_waiting and not mismatch.is_reported and self._expects_state:
-            if self._next_source() is not None:
-                self._retry_ns = 0
+        if mismatch.is_fatal and self._expects_state and not self.repair.restore_has_failed:
             mismatch.deadline_ns = max(mismatch.deadline_ns, self._after(1))
         super()._review_mismatch(mismatch)
 
@@ -541,26 +502,11 @@ class StoredAuditor(Auditor):
         )
         return ReplayMismatch(f"{mismatch.difference}. {remedy}", self._context.raft.log.last_index)
 
-    def _repaired(self, outcome: RepairStatus | RaftError) -> None:
-        self._offer_ns = FAR_NS
-        if isinstance(outcome, RaftError):
-            self._attempt_failed(str(outcome))
-        else:
+    def repaired(self, outcome: RepairStatus | RaftError, *, is_requested: bool) -> None:
+        if isinstance(outcome, RepairStatus):
             self._unconfirmed_warning = None
-            self._failed_attempts = self._download_pause_ns = 0
             self._history.forget()
             self._history.inherit(self._state.saved_replayed_index, outcome.index)
         self.audit.history = self._history.record
-        super()._repaired(outcome)
+        super().repaired(outcome, is_requested=is_requested)
         self.audit.write()
-
-
-def _original_index(report: StateReport) -> LogIndex:
-    """Release 0.7.0 does not know whether its data is original."""
-    return report.applied_index if report.data is None else report.data.original_index
-
-
-def _replayed_index(report: StateReport) -> LogIndex:
-    """The first command that is not known to be original at a member. 0: there is none."""
-    index = _original_index(report)
-    return index + 1 if index < report.applied_index else 0
