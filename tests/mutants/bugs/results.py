@@ -6,6 +6,7 @@ from typing import Final
 
 from tests.mutants.bug import Bug
 from totora.raft.state.apply.batches import encode_outcomes
+from totora.raft.state.replica.comparing import Comparer
 
 __all__ = ["BUGS"]
 
@@ -25,5 +26,13 @@ BUGS: Final = (
         [(encode_outcomes, "rules >= Rule.KEYED_RESULTS", "True")],
         tests=["test_checksums_are_a_format"],
         unlikely="All nodes of a run have the same release of totora.",
+    ),
+    Bug(
+        "results_of_another_type_count_as_equal",
+        "A replay whose results cannot be compared is reported as unverified.",
+        "totora 0.8.0",
+        [(Comparer._compare_results, "self._report_unverified(index, wrong)", "pass")],
+        tests=["test_replay_with_another_type_of_result_is_not_reported_as_agreeing"],
+        unlikely="No workload changes the type of a result.",
     ),
 )
