@@ -56,7 +56,7 @@ _INDEX_BYTES: Final = 2 * FOOTER_PAIR_BYTES
 SMALL_BYTES: Final = 32 << 10
 """A group of records of at most this size takes longer to sync than to write."""
 
-REMOVAL_BYTES: Final = 64 << 20
+REMOVAL_BYTES: Final = 32 << 20
 """One call of `compact` removes about this much. A gigabyte would delay writes for a second, and a leader would step down."""
 
 RECENT_BYTES_MAX: Final = 4 * SUMMARY_EVERY_BYTES
