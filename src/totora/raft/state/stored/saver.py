@@ -15,8 +15,12 @@ from ..replica.saver import GROUPS_IN_FLIGHT_MAX, SaveJob, StateSaver
 from .local import LocalStored
 
 GROUP_BYTES: Final = 1 << 20
-GROUP_NS: Final = 20_000_000
-"""The thread reads pieces up to this size or for this time. Then waiting commands have their turn."""
+GROUP_NS_MIN: Final = 2_000_000
+GROUP_NS_MAX: Final = 20_000_000
+"""The thread reads pieces up to this size, or for as long as it has spent on other things since the last group.
+
+A command needs several turns of the thread, and each waits for a group. So groups are long only beside much other work.
+"""
 
 
 class _Group(NamedTuple):
@@ -32,6 +36,7 @@ class StoredSaver(StateSaver):
         self._progress, self._data, self._state = applier.progress, local.data, local.stored_state
         self._fail = node.fail
         self._group_bytes = node.settings.threshold(GROUP_BYTES)
+        self._group_ended_ns = 0
         self._reading: SaveJob | None = None
         """The job of which the thread reads a group."""
 
@@ -71,13 +76,15 @@ class StoredSaver(StateSaver):
             raise
 
     def _next_group(self, pieces: Iterator[Piece]) -> _Group:
-        until_ns = self._clock.awake_ns() + GROUP_NS
+        now_ns = self._clock.awake_ns()
+        until_ns = now_ns + min(max(now_ns - self._group_ended_ns, GROUP_NS_MIN), GROUP_NS_MAX)
         group: list[Piece] = []
         size_bytes = 0
         for piece in pieces:
             group.append(piece)
             size_bytes += len(piece.data)
             if size_bytes >= self._group_bytes or self._clock.awake_ns() >= until_ns:
+                self._group_ended_ns = self._clock.awake_ns()
                 return _Group(group, is_last=False)
         self._data.end_reading()
         return _Group(group, is_last=True)
