@@ -11,6 +11,7 @@ import pytest
 from totora import NodeStatus, PeerStatus, RaftError, Unavailable
 from totora.cli.commands.status import report
 from totora.raft.client.diagnosis import describe_margins, diagnose, why_unavailable
+from totora.raft.wire.handshake import EMPTY_MEMBER
 from totora.types import RoleName
 
 NODES = {1: ("127.0.0.1", 7001), 2: ("127.0.0.1", 7002), 3: ("node-three.example.org", 7003)}
@@ -129,6 +130,35 @@ def test_outdated_node_list() -> None:
         "--nodes lacks 4=10.0.0.4:7000",
         "node 1 is not a member: remove it from --nodes",
     ]
+
+
+def empty(id: int) -> NodeStatus:
+    why = f"node {id} waits to be added to a cluster"
+    return status(id, member=None, last_index=0, commit_index=0, cluster_id=None, why=why)
+
+
+CLAIMED = PeerStatus(id=3, address="10.0.0.3:7000", linked=False, refused=f"node 3 {EMPTY_MEMBER}: restore")
+
+
+@pytest.mark.parametrize("role", ["leader", "pre-candidate"])
+def test_member_that_was_not_restored_does_not_wait_to_be_added(role: RoleName) -> None:
+    found = diagnose({2: status(2, role, peers=(FOLLOWERS[0], CLAIMED)), 3: empty(3)})
+    assert CLAIMED.refused in found
+    assert not any("waits to be added" in each for each in found)
+    assert all("unless it was left out of a restore" in each for each in found if "members remove" in each)
+
+
+def test_former_cluster_does_not_claim_an_empty_node() -> None:
+    old = status(2, "pre-candidate", cluster_id="old", peers=(CLAIMED,))
+    waits, mixed = diagnose({1: status(1, "leader"), 2: old, 3: empty(3)}, NODES)
+    assert (waits, "one was restored" in mixed) == (empty(3).why, True)
+
+
+def test_node_that_is_missing_after_a_restore_may_be_added() -> None:
+    leader = status(2, "leader", peers=FOLLOWERS[:1], removed=(3,))
+    *_, few_voters, no_member = diagnose({1: status(1), 2: leader, 3: REFUSED}, NODES)
+    assert "start node 3 with --join" in few_voters
+    assert no_member.startswith("node 3 is not a member: start it with --join and add it, or ")
 
 
 def test_sentence_about_a_node_is_printed_once() -> None:

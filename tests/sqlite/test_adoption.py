@@ -92,7 +92,7 @@ def test_rows_come_back_unchanged(case, file, start):
     before = execute(file, script).read_bytes()
     tables = "\ufeff" + schema_of(file).replace("\n", "\r\n")
     start(machine_of(tables))  # It also works without the file.
-    assert report_of(file, tables)["warnings"] == []
+    assert len(report_of(file, tables)["warnings"]) == (case in ("statistics", "UTF-16"))
     assert list(file.parent.iterdir()) == [file]
     out = round_trip(file, machine_of(tables))
     assert file.read_bytes() == before
@@ -281,6 +281,26 @@ def test_index_without_text_is_refused_in_each_spelling(option, file):
 def test_index_of_another_table_warns_that_it_gets_all_rows(file):
     execute(file, SIMPLE + "CREATE VIRTUAL TABLE f USING fts5(a, content=t)")
     assert "gets all rows of t" in report_of(file, schema_of(file).replace(", content=t", ""))["warnings"][-1]
+
+
+@pytest.mark.parametrize(
+    ("before", "after", "words"),
+    [
+        ("", "ANALYZE", "statistics of ANALYZE"),
+        ("PRAGMA encoding = 'UTF-16le'", "", "UTF-16le becomes UTF-8"),
+        ("PRAGMA auto_vacuum = FULL", "", "does not shrink"),
+        ("PRAGMA auto_vacuum = INCREMENTAL", "", "does not shrink"),
+        ("PRAGMA user_version = 3", "", "user_version = 3"),
+        ("PRAGMA application_id = 3", "", "application_id = 3"),
+        ("", "DROP TRIGGER a; CREATE TRIGGER a AFTER INSERT ON t BEGIN SELECT 1; END", "create them as b, a"),
+        ("PRAGMA page_size = 512; PRAGMA journal_mode = WAL", "ANALYZE; DELETE FROM sqlite_stat1", None),
+    ],
+)
+def test_loss_that_changes_behaviour_gets_a_warning(before, after, words, file):
+    triggers = "".join(f"CREATE TRIGGER {name} AFTER INSERT ON t BEGIN SELECT 1; END;" for name in "ab")
+    tables = schema_of(execute(file, f"{before}; {SIMPLE} {triggers}"))
+    warnings = report_of(execute(file, after), tables)["warnings"]
+    assert [words in each for each in warnings] == [True] * bool(words)
 
 
 def test_migrations_run_once_on_the_rows(file):

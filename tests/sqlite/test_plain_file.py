@@ -55,6 +55,24 @@ def test_each_source_has_all_rows(tmp_path):
     assert values_in(out) == [1, 2, 3, 4]
 
 
+def test_tools_say_what_they_do(tmp_path):
+    data = tmp_path / "data"
+    with Node(1, nodes := free_addresses(1), machine=Shop(), data_dir=data, settings=QUICK) as node:
+        add(node, 1)
+    assert totora("export", "--sqlite", tmp_path / "out", "--data", data).stderr.startswith(
+        "exporting the rows\n"
+    )
+    assert "migration" not in totora("check-upgrade", "--data", data, machine=Shop).output
+    assert (
+        "the migrations up to version 2 have run"
+        in totora("check-upgrade", "--data", data, machine=NewShop).stdout
+    )
+    with Node(1, nodes, machine=NewShop(), data_dir=data, settings=QUICK) as node:
+        eventually_in_thread("migrated", lambda: node.status().upgrade.version_in_force == 2)
+    report = json.loads(totora("check-upgrade", "--data", data, "--json", machine=NewShop).stdout)
+    assert report["migrated_to"] is None
+
+
 @pytest.mark.parametrize(("lost", "expected"), [("command", [1, 2]), ("migration", [10])])
 def test_lost_transactions_are_not_left_out_silently(lost, expected, tmp_path):
     nodes, data, out = free_addresses(1), tmp_path / "data", tmp_path / "out.db"

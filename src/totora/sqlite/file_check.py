@@ -7,6 +7,7 @@ constraint no longer accepts makes each snapshot unusable. So the header of the 
 from __future__ import annotations
 
 import platform
+import re
 import sqlite3
 from collections.abc import Iterator
 from contextlib import closing
@@ -14,9 +15,10 @@ from typing import Final
 from zlib import crc32
 
 from ..errors import ConfigurationError
+from ..raft.machine.local_failures import is_locked, remedy_for
 from . import snapshots
 from .builds import describe_build
-from .failures import code_of, is_local_to_command
+from .failures import code_of, is_corruption, is_local_to_command
 from .files import DatabaseFile
 from .own_tables import OWN
 from .reading import Reader
@@ -29,6 +31,17 @@ _GENERATED_COLUMNS: Final = (
 )
 _DAMAGED_PAGES: Final = "*** in database"
 """How `quick_check` begins such a report."""
+_NO_MEMORY: Final = re.compile(
+    rf"unable to get the page\. error code=({sqlite3.SQLITE_NOMEM}|{sqlite3.SQLITE_IOERR_NOMEM})\b"
+)
+
+
+def check_pages(connection: sqlite3.Connection, pragma: str) -> str:
+    """The first problem that `quick_check` or `integrity_check` finds, or "ok". Raises sqlite3.Error and MemoryError."""
+    ((report,),) = connection.execute(f"PRAGMA {pragma}(1)").fetchall()
+    if _NO_MEMORY.search(report):  # SQLite lists that among the damaged pages.
+        raise MemoryError("SQLite has no memory to read a page")
+    return str(report)
 
 
 def _own_mark() -> tuple[int, int]:
@@ -73,7 +86,13 @@ def _check_unmarked(file: DatabaseFile, connection: sqlite3.Connection) -> str |
 
     Each index that can be rebuilt is kept. A file with a problem stays unmarked, so that a restart does not hide it.
     """
-    if problems := list(_problems_of(file, connection)):
+    try:
+        problems = list(_problems_of(file, connection))
+    except sqlite3.Error as error:
+        if code_of(error) == sqlite3.SQLITE_IOERR:  # It may be a failed sync.
+            raise
+        return f"{file.path} could not be checked ({error}): {remedy_for(error).text}, and restart the node"
+    if problems:
         return f"{_describe(file, problems[0])}. Its snapshots may be unusable: correct that, and restart the node"
     mark_as_checked(connection)
     return None
@@ -85,7 +104,7 @@ def _describe(file: DatabaseFile, problem: str) -> str:
 
 def _problems_of(file: DatabaseFile, connection: sqlite3.Connection) -> Iterator[str]:
     try:
-        ((report,),) = connection.execute("PRAGMA quick_check(1)").fetchall()
+        report = check_pages(connection, "quick_check")
         if report != "ok":
             yield report
         if report.startswith(_DAMAGED_PAGES):  # Writing could spread the damage.
@@ -95,9 +114,18 @@ def _problems_of(file: DatabaseFile, connection: sqlite3.Connection) -> Iterator
         if connection.execute(_GENERATED_COLUMNS).fetchall():
             _try_restore(file)
     except sqlite3.Error as error:
-        if code_of(error) == sqlite3.SQLITE_IOERR:  # It may be a failed sync.
+        if is_of_host(error):
             raise
         yield str(error)
+
+
+def is_of_host(error: sqlite3.Error) -> bool:
+    """Whether the error says nothing about the content of a file, as with a full disk or a lock."""
+    if (
+        is_corruption(error) or code_of(error) == sqlite3.SQLITE_ERROR
+    ):  # The latter includes a missing module.
+        return False
+    return is_local_to_command(error) or is_locked(error)
 
 
 def _rebuild_indexes(connection: sqlite3.Connection) -> Iterator[str]:
@@ -105,7 +133,7 @@ def _rebuild_indexes(connection: sqlite3.Connection) -> Iterator[str]:
         try:
             connection.execute(f"REINDEX main.{quoted(index)}")
         except sqlite3.Error as error:
-            if is_local_to_command(error):
+            if is_local_to_command(error) or is_locked(error):
                 raise
             yield f"the index {index} cannot be built: {error}"
 

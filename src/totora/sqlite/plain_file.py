@@ -110,6 +110,7 @@ def write_plain_file(rows: SavedRows, file: str, report: Callable[[int], None]) 
             connection.executescript("PRAGMA journal_mode = OFF; PRAGMA synchronous = OFF")
             snapshots.build(connection, None, None, parts())
     except sqlite3.Error as error:
-        if code_of(error) == sqlite3.SQLITE_CORRUPT:  # It is of the node's file, which `read_only` reports.
+        # These are of the node's file, which `read_only` reports.
+        if code_of(error) in (sqlite3.SQLITE_CORRUPT, sqlite3.SQLITE_BUSY):
             raise
         raise StorageError(file, None, f"SQLite cannot write it: {error}") from error

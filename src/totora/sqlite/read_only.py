@@ -24,10 +24,13 @@ _NEEDS_RECOVERY: Final = (
 _MESSAGES: Final[dict[int | None, str]] = {
     sqlite3.SQLITE_CORRUPT: DAMAGED,
     sqlite3.SQLITE_NOTADB: DAMAGED,
-    sqlite3.SQLITE_READONLY: _NEEDS_RECOVERY,
-    sqlite3.SQLITE_CANTOPEN: _NEEDS_RECOVERY,
     sqlite3.SQLITE_BUSY: "{}: stop the program that uses it",
 }
+_MESSAGES_AT_FIRST: Final = _MESSAGES | {
+    sqlite3.SQLITE_READONLY: _NEEDS_RECOVERY,
+    sqlite3.SQLITE_CANTOPEN: _NEEDS_RECOVERY,
+}
+"""After the first read, these codes concern a copy or a temporary file."""
 
 
 @contextmanager
@@ -38,11 +41,14 @@ def read_only(file: Path) -> Generator[sqlite3.Connection]:
     # SQLite would create the missing WAL and leave it behind, or fail in a read-only directory.
     is_immutable = _has_wal_mode(path) and not Path(f"{path}-wal").exists()
     uri = f"{path.as_uri()}?mode=ro&immutable={int(is_immutable)}"
+    messages = _MESSAGES_AT_FIRST
     try:
         with closing(sqlite3.connect(uri, uri=True, timeout=LOCK_TIMEOUT_S, isolation_level=None)) as opened:
+            opened.execute("PRAGMA schema_version").close()
+            messages = _MESSAGES
             yield opened
     except sqlite3.Error as error:
-        if (message := _MESSAGES.get(code_of(error))) is None:
+        if (message := messages.get(code_of(error))) is None:
             raise
         raise StorageError(str(file), None, message.format(error)) from error
     except UnicodeDecodeError as error:  # A message of SQLite quotes a damaged schema.

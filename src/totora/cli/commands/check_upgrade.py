@@ -32,8 +32,8 @@ def check_upgrade(source: Path, name: str, allow_unchecked: bool, as_json: bool)
     unless they start with the acknowledged state. Then it prints all changes that the data does not allow, and the missing
     declarations as code to paste.
 
-    --json: an object with index, warnings, and unchecked, why_not_back and back_unless (each a text or null). If the
-    data does not allow some changes: with conflicts, version (that of the declarations) and code.
+    --json: an object with index, warnings, migrated_to (a version or null), and unchecked, why_not_back and back_unless (each
+    a text or null). If the data does not allow some changes: with conflicts, version (that of the declarations) and code.
     """
     program = import_named(name)
     check = partial(upgrade_check.check_upgrade, source, allow_unchecked=allow_unchecked)
@@ -61,3 +61,5 @@ def check_upgrade(source: Path, name: str, allow_unchecked: bool, as_json: bool)
         click.echo(f"the program starts with the same state, up to entry {report.index:,}")
     else:
         click.echo(f"the program starts, but {report.unchecked}")
+    if report.migrated_to is not None:
+        click.echo(f"the migrations up to version {report.migrated_to} have run on a copy of the data")

@@ -21,6 +21,8 @@ _HAS_STARTED: Final = "totora.has_started"
 _WRONG_FILE: Final = FileNotFoundError, NotADirectoryError, IsADirectoryError, PermissionError, ssl.SSLError
 _WRONG_PROGRAM: Final = ConfigurationError, ImportError, SyntaxError
 """Any other error of an import, even a NameError, may follow from a database that is still starting."""
+_SHORTAGES_OF_LOADER: Final = "failed to map segment", "cannot allocate memory", "too many open files"
+"""If an extension module cannot be loaded, only the text of the ImportError has the cause."""
 
 
 class NodeCommand(GroupedCommand):
@@ -47,7 +49,7 @@ def _reporting_mistakes(context: click.Context, *, is_supervised: bool) -> Gener
     try:
         yield
     except click.UsageError as error:
-        if is_supervised:
+        if is_supervised and not any(map(_is_of_host, _chain(error))):
             vars(error)["exit_code"] = MISCONFIGURED  # click declares it as a variable of the class.
         raise
     except (Failed, RaftError, OSError) as error:
@@ -61,12 +63,26 @@ def is_permanent(error: BaseException) -> bool:
     """Whether only an operator can remove this error of a start. In doubt it is not, because a further start costs little."""
     chain = list(_chain(error))
     # For example, a name does not resolve yet, or the previous process still has the port or the directory.
-    if any(isinstance(each, OSError | MemoryError) and not isinstance(each, _WRONG_FILE) for each in chain):
+    if any(isinstance(each, OSError) and not isinstance(each, _WRONG_FILE) for each in chain):
+        return False
+    if any(map(_is_of_host, chain)):
         return False
     if isinstance(error, Failed):
         # Its cause may come from the import of the user's module, which can wait for a database or a file.
         return error.__cause__ is None or isinstance(error.__cause__, _WRONG_PROGRAM)
     return isinstance(error, (ConfigurationError, *_WRONG_FILE))
+
+
+def _is_of_host(error: BaseException) -> bool:
+    """Whether this very error is a lack of space, memory or descriptors, or a lock. All of them may pass."""
+    from ...raft.machine.local_failures import (  # `--help` starts faster without `raft`.
+        is_locked,
+        is_shortage,
+    )
+
+    if isinstance(error, ImportError):
+        return any(words in str(error).lower() for words in _SHORTAGES_OF_LOADER)
+    return isinstance(error, MemoryError) or is_shortage(error) or is_locked(error)
 
 
 def _chain(error: BaseException | None) -> Iterator[BaseException]:

@@ -11,6 +11,7 @@ from typing import Final, TypeAlias
 from ...errors import RaftError, Unavailable
 from ...types import BEHIND, SOURCE_CODE, Address, NodeId, NodeStatus, PeerStatus, format_address
 from ..session.differences import CHOOSE_A_STATE, NO_MAJORITY, describe_unacknowledged
+from ..wire.handshake import EMPTY_MEMBER
 
 Statuses: TypeAlias = Mapping[NodeId, NodeStatus | RaftError]
 """The status of each node that was asked, or the reason why there is none."""
@@ -22,6 +23,9 @@ _PREFIX: Final = re.compile(r"^(node \d+):")
 
 _FINISHED_CALL: Final = re.compile(r"node \d+ took ")
 """All releases report a slow call that has ended with these words in `NodeStatus.slow`."""
+
+_SHORTAGES: Final = {"database or disk is full": "free disk space", "MemoryError": "free memory"}
+"""Remedies by the ending of `failed_migration`. A status has only the text of that error."""
 
 ASK_S: Final = 1.0
 """Timeout for the status of a node."""
@@ -91,8 +95,9 @@ def diagnose(found: Statuses, nodes: Mapping[NodeId, Address] | None = None) -> 
     answered, leader = _answered(found), leader_of(found)
     lines = [_absent_leader(answered, nodes)] if answered and leader is None else []
     lines += _unreachable(found)
+    overruled = tuple(_overruled(answered, leader))
     for status in answered:
-        lines += _problems_of(status)
+        lines += (line for line in _problems_of(status) if not line.startswith(overruled))
     lines += _missing_links(answered)
     if leader is not None:
         lines += leader.paused_timers
@@ -157,6 +162,19 @@ def _problems_of(status: NodeStatus) -> Iterator[str]:
         yield f"node {status.id} keeps its log in memory only"
 
 
+def _overruled(answered: list[NodeStatus], leader: NodeStatus | None) -> Iterator[str]:
+    """The beginnings of sentences that are wrong. An empty node waits to be added, even if a cluster has it as a member.
+
+    After a restore, a node of the former cluster may still claim it, so the leader's members count.
+    """
+    for id in (each.id for each in answered if each.member is None and not each.last_index):
+        claim = f"node {id} {EMPTY_MEMBER}"
+        if leader is not None and all(peer.id != id for peer in leader.peers):
+            yield claim
+        elif any((peer.refused or "").startswith(claim) for each in answered for peer in each.peers):
+            yield f"node {id} waits to be added"
+
+
 def _missing_links(answered: list[NodeStatus]) -> Iterator[str]:
     """Members that work but cannot reach each other. Two followers notice that only when the leader stops."""
     working = {status.id: status for status in answered if status.why is None}
@@ -206,10 +224,10 @@ def _failed_migration(answered: list[NodeStatus]) -> Iterator[str]:
     failed = [each for each in waiting if each[1].failed_migration and each[1].version_in_force == in_force]
     if failed:
         _, upgrade = max(failed, key=lambda each: each[0])
-        yield (
-            f"version {upgrade.version_in_force} stays in force, because {upgrade.failed_migration}: correct it, start "
-            "that release on all members, and run `totora finalize`"
-        )
+        why = str(upgrade.failed_migration)
+        remedies = (remedy for ending, remedy in _SHORTAGES.items() if why.endswith(ending))
+        remedy = next(remedies, "correct it, start that release on all members")
+        yield f"version {upgrade.version_in_force} stays in force, because {why}: {remedy}, and run `totora finalize`"
 
 
 def describe_release(found: Statuses) -> list[str]:
@@ -335,7 +353,10 @@ def _stopped_voters(found: Statuses, leader: NodeStatus) -> Iterator[str]:
     empty = {status.id for status in _answered(found) if status.member is None and not status.last_index}
     emptied = [peer.id for peer in voters if not peer.linked and peer.id in empty]
     remedies = [f"start {' and '.join(stopped)}"] if stopped else []
-    remedies += [f"remove node {id} with `totora members remove {id}`, and add it again" for id in emptied]
+    remedies += [
+        f"remove node {id} with `totora members remove {id}`, and add it again, unless it was left out of a restore"
+        for id in emptied
+    ]
     others = _other_voters(leader)
     has_quorum = 2 * (1 + sum(peer.linked for peer in others)) > 1 + len(others)
     if remedies and has_quorum:  # Otherwise the leader reports that it has none.
@@ -362,14 +383,21 @@ def _list_errors(found: Statuses, nodes: Mapping[NodeId, Address]) -> Iterator[s
     if len(clusters) > 1:
         yield (
             f"these nodes belong to {len(clusters)} clusters: --nodes is wrong, or they were first started with "
-            "different lists of nodes; to move a node to another cluster, start it with --join and an empty directory, and add it"
+            "different lists of nodes, or one was restored; to move a node to another cluster, start it with --join and an empty "
+            "directory, and add it"
         )
     elif (leader := leader_of(found)) is not None:
         members = {peer.id: peer.address for peer in leader.peers if peer.member != "leaving"}
         if missing := [f"{id}={address}" for id, address in sorted(members.items()) if id not in nodes]:
             yield f"--nodes lacks {','.join(missing)}"
         gone = [id for id, status in found.items() if isinstance(status, RaftError) and id not in members]
-        yield from (f"node {id} is not a member: remove it from --nodes" for id in gone)
+        # After a restore, the list is right, and its nodes have yet to be added.
+        remedy = (
+            "remove it from --nodes"
+            if missing
+            else "start it with --join and add it, or remove it from --nodes"
+        )
+        yield from (f"node {id} is not a member: {remedy}" for id in gone)
 
 
 def summarize(leader: NodeStatus) -> str:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import errno
 from collections.abc import Iterator
-from typing import Final
+from typing import Final, NamedTuple
 
 from ...errors import LocalFailure
 from ..core.rules import Rule
@@ -20,6 +20,13 @@ _SQLITE_SHORTAGES: Final = (
     "SQLITE_IOERR_WRITE",
     "SQLITE_IOERR_NOMEM",
 )
+
+
+class Remedy(NamedTuple):
+    """text: what an operator does. may_be_of_command: the command itself may cause the error, and so stop every node."""
+
+    text: str
+    may_be_of_command: bool = True
 
 
 def is_local(error: BaseException, rules: int, outer: BaseException | None = None) -> bool:
@@ -47,6 +54,32 @@ def is_shortage(error: BaseException) -> bool:
     if isinstance(error, OSError):
         return error.errno in _CODES and error.errno != errno.EIO
     return vars(error).get("sqlite_errorname") in _SQLITE_SHORTAGES
+
+
+def is_locked(error: BaseException) -> bool:
+    """Whether this very error says that another program has locked a file of SQLite."""
+    return str(vars(error).get("sqlite_errorname")).startswith("SQLITE_BUSY")
+
+
+def remedy_for(error: BaseException) -> Remedy:
+    """What lets a node continue after this error. Errors that wrap others say little, so the first known cause counts."""
+    for each in causes_of(error):
+        code = each.errno if isinstance(each, OSError) else vars(each).get("sqlite_errorname")
+        if is_locked(each):
+            return Remedy("stop the program that has locked its file", may_be_of_command=False)
+        if isinstance(each, MemoryError) or code in (errno.ENOMEM, "SQLITE_IOERR_NOMEM"):
+            return Remedy("free memory")
+        if code in (errno.EMFILE, errno.ENFILE):
+            return Remedy("raise its limit of open files")
+        if code == errno.EROFS or str(code).startswith("SQLITE_READONLY"):
+            return Remedy("make its files writable", may_be_of_command=False)
+        if code in ("SQLITE_CANTOPEN", "SQLITE_IOERR_GETTEMPPATH"):
+            return Remedy("check its limit of open files, and that it can write to its directories")
+        if is_shortage(each):
+            return Remedy("free disk space")
+        if is_of_the_disk(each):
+            return Remedy("check its disk and its files for damage", may_be_of_command=False)
+    return Remedy("remove the cause")
 
 
 def causes_of(error: BaseException, outer: BaseException | None = None) -> Iterator[BaseException]:

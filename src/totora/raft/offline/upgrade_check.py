@@ -17,6 +17,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass, replace
 from os import PathLike
 from pathlib import Path
+from tempfile import gettempdir
 from types import UnionType
 from typing import Any, Final, NoReturn, Self, TypeAlias
 
@@ -29,6 +30,7 @@ from ...types import Address, LogIndex, NodeId
 from ..core.batch import Batch, Kind
 from ..core.version_numbers import program_of
 from ..machine.listing import Listed
+from ..machine.local_failures import causes_of, is_shortage, remedy_for
 from ..node.node import Node
 from ..service.machine import ServiceMachine
 from ..service.service import Service
@@ -80,6 +82,7 @@ class UpgradeReport:
         value that `__post_init__` rejects, or duplicates in a unique index.
     why_not_back: why the previous release may be unable to read what this one stores under a hold; None: it can.
     back_unless: what the program must not do under a hold, because going back would then be impossible.
+    migrated_to: the version up to which the check has run the migrations; None: the version in force has stayed.
     """
 
     index: LogIndex
@@ -87,6 +90,7 @@ class UpgradeReport:
     warnings: tuple[str, ...]
     why_not_back: str | None = None
     back_unless: str | None = None
+    migrated_to: int | None = None
 
 
 def check_upgrade(
@@ -134,6 +138,7 @@ def check_upgrade(
         with frozen(RealDisk(str(copy), read_only=True), random.SystemRandom()) as found:
             unchecked = _uncertain_migration(found, node) or _unchecked(found, node._local_machine, checked)
             why_not_back, back_unless = checked.way_back(found, execute_on) if checked else (None, None)
+            former_version = program_of(found.recovered.summary.machine_version)
         try:
             warnings = _run(_try_start(node))
         except ConfigurationError as error:
@@ -151,7 +156,10 @@ def check_upgrade(
         unchecked = None
     if unchecked is not None and not allow_unchecked:
         raise ConfigurationError(f"the program starts, but {unchecked}")
+    migrated_to = None
     if node._local_machine is not None:
+        if (version := program_of(node._local_machine.time.version)) > max(former_version, 1):
+            migrated_to = version
         warnings += (
             node._local_machine.state.values.problems() + node._local_machine.state.unmarked_conversions
         )
@@ -161,7 +169,7 @@ def check_upgrade(
         warnings += (f"going back is not possible, even under a hold: {why_not_back}",)
     elif back_unless is not None:
         warnings += (f"going back is possible under a hold, unless {back_unless}",)
-    return UpgradeReport(index, unchecked, warnings, why_not_back, back_unless)
+    return UpgradeReport(index, unchecked, warnings, why_not_back, back_unless, migrated_to)
 
 
 @contextmanager
@@ -302,6 +310,9 @@ async def _try_start(node: _Node, *, is_held: bool = False) -> tuple[str, ...]:
         error = await node.stopped() or stopped
     if isinstance(error, ConfigurationError | StorageError):
         raise error
+    if any(isinstance(each, MemoryError) or is_shortage(each) for each in causes_of(error)):
+        why = f"the trial on a copy has failed ({error}): {remedy_for(error).text}, and try again"
+        raise StorageError(gettempdir(), None, why) from error
     raise ConfigurationError(str(error)) from error
 
 

@@ -111,10 +111,7 @@ EVENTS: Final[Mapping[str, str]] = {
     "repaired": "took the state of node {peer} after entry {index:,}; its former state is in {copy}",
     "repair_failed": "keeps its state: {cause}",
     "checkpoint_failed": "could not save its state at entry {index:,}, so a restart executes earlier commands again: {cause}",
-    "local_failure": (
-        "got {cause} in entry {index} ({command}): free memory or disk space, and start it again. If this command stops "
-        "every node, start all with Settings(skip_entries=({index},))"
-    ),
+    "local_failure": "got {cause} in entry {index} ({command}): {remedy}",
     "command_not_skipped": (
         "applied entry {index:,} although it is in skip_entries: the leader has executed it, so this node runs no code "
         "for it, and later commands have read its effects. To undo it, send a command that corrects the data"

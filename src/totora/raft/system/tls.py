@@ -12,6 +12,7 @@ from typing import Any, Final, NoReturn, TypeAlias
 
 from ...class_names import encoded_as
 from ...errors import ConfigurationError
+from ..machine.local_failures import is_of_the_disk, remedy_for
 from .certificate_fields import Certificate, certificates_in
 from .intermediates import has_only_intermediates, issuers_without_root, trust_as_root
 from .log_messages import log_event
@@ -292,8 +293,9 @@ def _check_readable(name: str, path: str | PathLike[str]) -> None:
         with open(path, "rb"):
             pass
     except OSError as error:
+        remedy = remedy_for(error).text if is_of_the_disk(error) else "give a PEM file"
         raise ConfigurationError(
-            f"tls: the {name} {fspath(path)} cannot be read: {error.strerror or error}: give a PEM file"
+            f"tls: the {name} {fspath(path)} cannot be read: {error.strerror or error}: {remedy}"
         ) from error
 
 

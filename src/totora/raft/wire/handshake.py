@@ -34,6 +34,7 @@ MAGIC: Final = "totora"
 NAMES_CHARS_MAX: Final = 200
 """The maximum length of names that a refusal quotes, because it must fit into a frame of the handshake."""
 
+EMPTY_MEMBER: Final = "has an empty data directory, but is a member already"
 _ADD_AGAIN: Final = "if its own was lost, remove the member and add it again"
 
 Name: TypeAlias = Annotated[bytes, msgspec.Meta(max_length=64)]
@@ -530,7 +531,10 @@ def _no_member(hello: Hello, local: Local) -> str:
     id = hello.node_id
     if not local.configuration.voters and hello.cluster_id is not None and hello.to is not None:
         # A node dials only the members of its cluster.
-        return f"node {local.node_id} has an empty data directory, but is a member already: {_ADD_AGAIN}"
+        return (
+            f"node {local.node_id} {EMPTY_MEMBER}: {_ADD_AGAIN}; if it was left out of a restore with --nodes, "
+            "stop it, delete that directory, and restore the same file there"
+        )
     if not local.configuration.voters:
         return f"node {local.node_id} waits to be added to a cluster, and that of node {id} has not added it"
     if id in local.configuration.removed:

@@ -5,6 +5,7 @@ not create, and an edit of `tables` corrects one, which in the file would mean c
 
 - `adopting`: the steps from the file to an open machine.
 - `later_failures`: finds the definitions that are accepted, but fail when a command uses them.
+- `losses`: finds what a file has besides its definitions and rows, if the cluster behaves differently without it.
 - `report`: what the checks have found.
 - `rows`: copies the rows, and finds those that are refused.
 - `schemas`: reads the definitions of the file and of `tables`, and compares them.

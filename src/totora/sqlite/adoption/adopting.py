@@ -13,9 +13,10 @@ from pathlib import Path
 from typing import Final
 
 from ...errors import ConfigurationError, LocalFailure, StorageError
+from ...raft.machine.local_failures import is_shortage, remedy_for
 from ...raft.system.files import temporary_directory
 from ..failures import code_of
-from ..file_check import mark_as_checked
+from ..file_check import check_pages, mark_as_checked
 from ..files import DatabaseFile
 from ..machine import SqliteMachine
 from ..own_tables import OwnTables, Position
@@ -23,6 +24,7 @@ from ..read_only import DAMAGED, read_only
 from ..reading import definitions_in
 from ..scripts import Scripts
 from ..sql_text import tokens_of, unquoted
+from .losses import losses
 from .report import OnProgress, Report
 from .rows import RowCopier
 from .schemas import matching_tables, try_tables
@@ -54,9 +56,7 @@ def adopted(file: Path, machine: SqliteMachine, on_progress: OnProgress) -> Gene
                     may_draw=machine.__totora_methods__ is not None,
                 )
         except sqlite3.Error as error:
-            remedy = (
-                ": set TMPDIR to a directory with more room" if code_of(error) == sqlite3.SQLITE_FULL else ""
-            )
+            remedy = f": {remedy_for(error).text}, or set TMPDIR" if is_shortage(error) else ""
             raise StorageError(
                 str(file), None, f"it cannot be copied to {folder}: {error}{remedy}"
             ) from error
@@ -78,11 +78,11 @@ def _require_intact(file: Path, source: sqlite3.Connection) -> None:
     # Comparing the indexes with the rows needs their real collations and functions.
     check = "quick_check" if collations else "integrity_check"
     try:
-        (verdict,) = source.execute(f"PRAGMA {check}(1)").fetchone()
+        verdict = check_pages(source, check)
     except sqlite3.OperationalError as error:
         if code_of(error) != sqlite3.SQLITE_ERROR:
             raise
-        (verdict,) = source.execute("PRAGMA quick_check(1)").fetchone()
+        verdict = check_pages(source, "quick_check")
     if verdict != "ok":
         raise StorageError(str(file), None, DAMAGED.format(f"{' '.join(verdict.split()):.200}"))
 
@@ -125,9 +125,7 @@ def _fill(
     target.execute("COMMIT")
     copier.checksum.update(scripts.checksum(scripts.latest_version).encode())
     report.checksum = copier.checksum.hexdigest()
-    for pragma in ("user_version", "application_id"):
-        if value := source.execute(f"PRAGMA {pragma}").fetchone()[0]:
-            report.warnings.append(f"PRAGMA {pragma} = {value} is not kept: set it again if you leave totora")
+    report.warnings += losses(source, target)
 
 
 def _migrate(machine: SqliteMachine, report: Report, on_progress: OnProgress) -> None:

@@ -9,6 +9,7 @@ from typing import NamedTuple
 
 from ..commands import CommandConnection
 from ..database import Database
+from ..file_check import is_of_host
 from ..files import connect_to_memory
 from ..implicit_tables import implicit_among
 from ..migrations import advice_for
@@ -185,6 +186,8 @@ def _why_not_copied(source: sqlite3.Connection, target: sqlite3.Connection, old:
     try:
         different = _columns_of(source, old.name) ^ _columns_of(target, old.name)
     except sqlite3.OperationalError as error:  # For example, it needs a tokenizer of the former program.
+        if is_of_host(error):
+            raise
         return f"{_label(old)} cannot be read ({error}): drop it in a copy of the file"
     if not different:
         return None

@@ -14,7 +14,7 @@ from ....errors import (
     RaftError,
 )
 from ....types import LogIndex
-from ...machine.local_failures import is_local
+from ...machine.local_failures import is_local, remedy_for
 from .local_machine import LocalMachine
 from .progress import Surroundings
 
@@ -29,8 +29,14 @@ class Failures:
 
     def fail_locally(self, index: LogIndex, name: str, error: BaseException) -> NoReturn:
         """Stop the node, because other nodes may not get this error."""
-        self._around.log("error", "local_failure", index=index, command=name, cause=type(error).__name__)
-        place = f"in entry {index} ({name}); if it stops every node, see Settings.skip_entries"
+        remedy = remedy_for(error)
+        advice, place = f"{remedy.text}, and start it again", f"in entry {index} ({name})"
+        # A node with methods refuses that setting, because later records rely on each entry.
+        if remedy.may_be_of_command and not self._local.signature.has_methods:
+            advice += f". If this command stops every node, start all with Settings(skip_entries=({index},))"
+            place += "; if it stops every node, see Settings.skip_entries"
+        cause = type(error).__name__
+        self._around.log("error", "local_failure", index=index, command=name, cause=cause, remedy=advice)
         # The event loop would ignore other errors.
         if not isinstance(error, Exception | SystemExit | KeyboardInterrupt):
             raise LocalFailure(f"{type(error).__name__} {place}") from error

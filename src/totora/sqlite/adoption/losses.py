@@ -1,0 +1,55 @@
+"""Finds what a file has besides its definitions and rows, if the cluster behaves differently without it.
+
+The size of the pages and the mode of the journal change no result, and the node chooses them.
+"""
+
+from __future__ import annotations
+
+import sqlite3
+from collections import defaultdict
+from collections.abc import Iterator
+
+
+def losses(source: sqlite3.Connection, target: sqlite3.Connection) -> Iterator[str]:
+    """A sentence for each. target: the complete copy. Raises sqlite3.Error."""
+
+    def value_of(pragma: str) -> object:
+        return source.execute(f"PRAGMA {pragma}").fetchone()[0]
+
+    for pragma in ("user_version", "application_id"):
+        if value := value_of(pragma):
+            yield f"PRAGMA {pragma} = {value} is not kept: set it again if you leave totora"
+    if _has_statistics(source):
+        yield (
+            "the statistics of ANALYZE are not kept, so a query may get a slower plan, and another order without ORDER BY: "
+            "compare EXPLAIN QUERY PLAN, and add an index or INDEXED BY"
+        )
+    if (encoding := value_of("encoding")) != "UTF-8":
+        yield (
+            f"the encoding {encoding} becomes UTF-8, so text beyond ASCII may sort differently, and hex() and CAST between "
+            "text and BLOB give other bytes: check the queries that rely on that"
+        )
+    if value_of("auto_vacuum"):
+        yield "PRAGMA auto_vacuum is not kept: the file reuses the space of deleted rows, but does not shrink"
+    old, new = _triggers_of(source), _triggers_of(target)
+    for table, names in old.items():
+        if [each for each in names if each in new[table]] != [each for each in new[table] if each in names]:
+            yield (
+                f"`tables` creates the triggers of {table} in another order than the file, so they may run in another "
+                f"order: create them as {', '.join(names)}"
+            )
+
+
+def _has_statistics(source: sqlite3.Connection) -> bool:
+    """SQLite uses its other tables of statistics only together with this one."""
+    exists = source.execute("SELECT 1 FROM sqlite_master WHERE name = 'sqlite_stat1'").fetchall()
+    return bool(exists and source.execute("SELECT 1 FROM sqlite_stat1 LIMIT 1").fetchall())
+
+
+def _triggers_of(connection: sqlite3.Connection) -> defaultdict[str, list[str]]:
+    """Their names by table, in the order of their creation."""
+    found = defaultdict[str, list[str]](list)
+    select = "SELECT lower(tbl_name), lower(name) FROM sqlite_master WHERE type = 'trigger' ORDER BY rowid"
+    for table, name in connection.execute(select):
+        found[table].append(name)
+    return found
