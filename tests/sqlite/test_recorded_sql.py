@@ -16,6 +16,7 @@ from totora.raft.state.stored.data import Commands, Run
 from totora.raft.wire.recorded import decode_recorded
 from totora.sqlite import stored_expressions
 from totora.sqlite.methods.data import RecordedData
+from totora.sqlite.rowids import LARGEST_ROWID, REFUSAL_OF_ROWID
 
 
 class Scripted(SqliteMachine):
@@ -46,6 +47,14 @@ def execute(tmp_path, monkeypatch):
             node.open(tmp_path / name)
             stack.callback(node.close)
         yield execute
+
+
+def test_exhausted_counter_is_not_called_a_shortage(execute):
+    assert not execute("INSERT INTO counted VALUES (1, 1)")
+    assert REFUSAL_OF_ROWID in execute(
+        f"INSERT OR IGNORE INTO counted VALUES ({LARGEST_ROWID}, 1), (NULL, 2)"
+    )
+    assert not execute("INSERT INTO counted DEFAULT VALUES")
 
 
 def test_check_cannot_use_the_clock_or_random_numbers(execute):

@@ -24,6 +24,7 @@ from ..builds import is_older
 from ..commands import CommandConnection
 from ..failures import code_of, is_corruption, is_io_error, is_local_to_command
 from ..own_tables import OWN, OwnTables
+from ..rowids import REFUSAL_OF_ROWID
 from ..sql_text import Statement, statement_of, tokens_of
 from ..stored_expressions import RowTrials, refusals_of_expressions
 from ..watchdog import Watchdog
@@ -34,6 +35,7 @@ T = TypeVar("T")
 
 _ENCODE: Final = msgspec.msgpack.Encoder().encode
 _LAST_ROWID: Final = f"{OWN}SELECT last_insert_rowid()"
+_SHORTAGE: Final = "needed more memory or disk space than the leader has"
 _TOO_LONG: Final = "did not end within command_timeout_s"
 
 
@@ -292,7 +294,16 @@ class RecordingConnection(CommandConnection):
 
     def _execute(self, sql: str, parameters: Any, refusal: str | None) -> sqlite3.Cursor:
         self._draws.rewind()  # An insert may get a second attempt (`rowids`).
-        return super()._execute(sql, parameters, refusal)
+        try:
+            return super()._execute(sql, parameters, refusal)
+        except TransactionLost:
+            # SQLite reports an exhausted counter as a full disk.
+            if self._loss == _SHORTAGE and self._has_counters and self._connection.in_transaction:
+                with self._own_statements():
+                    if self._counter_trial.overflows(sql, parameters):
+                        self._loss = f"has exhausted a counter of AUTOINCREMENT ({REFUSAL_OF_ROWID})"
+                self._require_transaction()
+            raise
 
     def _follow_schema(self) -> None:
         super()._follow_schema()
@@ -347,7 +358,7 @@ def _loss_by(error: Exception) -> str:
     if code_of(error) == sqlite3.SQLITE_INTERRUPT:
         return _TOO_LONG
     if isinstance(error, MemoryError) or is_shortage(error):  # An endless INSERT may fill the disk in time.
-        return "needed more memory or disk space than the leader has"
+        return _SHORTAGE
     if is_corruption(error):
         return f"got the error '{error!s:.200}', but a check of the leader's data found no damage"
     return f"got the error '{error!s:.200}', after which SQLite cannot continue it"
