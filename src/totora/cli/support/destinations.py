@@ -47,7 +47,7 @@ def destination(name: str | Path, writing: Writing, *, others: Iterable[str | Pa
             f"{name} also gets what this command prints: give another file, or do not redirect to it"
         )
     path = _target(name, may_be_descriptor=writing in ("update", "stream"))
-    for other in filter(None, others):
+    for other in (each for each in others if each is not None):
         is_same = found and os.path.exists(other) and os.path.samefile(name, other)
         if is_same or path.is_relative_to(os.path.realpath(other)):
             raise Failed(f"{name} would change {other}: choose another name")
