@@ -204,7 +204,7 @@ def test_query_with_an_unknown_argument_is_refused():
     with (
         Node(1, addresses, machine=Library()),
         Client(addresses, machine=newer),
-        pytest.raises(RaftError, match="not a query"),
+        pytest.raises(RaftError, match="the parameter `only`"),
     ):
         newer.column.using(timeout_s=1).wait(only="a")
 

@@ -8,12 +8,11 @@ from inspect import Parameter
 from types import MethodType
 from typing import Any, get_args
 
-from ...errors import ConfigurationError
 from ...raft.core.version_numbers import joined
 from ...raft.machine.steps import Steps, advance, steps_of
 from ...raft.methods.messages import declaring_class, hints_of, message_of
 from ...raft.methods.method import Method
-from ...raft.methods.results import result_schema
+from ...raft.methods.results import query_schema, result_schema
 from ...raft.schema.interface import CallTypes
 from ...raft.schema.schema import Schema
 from ...raft.schema.schema_reader import schema_of
@@ -104,7 +103,7 @@ class CallType:
         if is_of_user:
             # After the wrappers above, because their errors explain an invalid annotation better.
             self.types = CallTypes(
-                changes, self.schema or _query_schema(self.message), result_schema(self.returns)
+                changes, self.schema or query_schema(self.message), result_schema(self.returns)
             )
             function = with_stored_result(function, self.types.result, tag, changes=changes)
         if is_transactional and changes:
@@ -136,13 +135,6 @@ def _with_added_fields(function: Callable[..., Any]) -> Callable[..., Any]:
         return function(replica, *values)
 
     return run
-
-
-def _query_schema(message: type) -> Schema:
-    try:
-        return result_schema(message)
-    except ConfigurationError:  # A query that only nodes call may have any type.
-        return Schema("any")
 
 
 def _with_names(function: Callable[..., Any], names: Sequence[str]) -> Callable[..., Any]:

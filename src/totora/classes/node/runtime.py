@@ -16,6 +16,7 @@ from ...raft.node.health.faults import Fault
 from ...raft.node.health.metrics import Metric
 from ...raft.node.machine_runtime import MachineRuntime
 from ...raft.node.node_links import NodeLinks
+from ...raft.node.releases import Releases
 from ...raft.node.requests.requests import Requests
 from ...raft.schema.catalog import Catalog
 from ...raft.schema.schema import Schema
@@ -34,7 +35,6 @@ from .job_types import JobTypes
 from .replica.confirmation import Confirmation
 from .replica.tentative_migration import TentativeMigration
 from .requests.admission import Admission
-from .requests.releases import Releases
 from .requirements import Requirements
 from .threads.local_results import LocalResults
 from .threads.local_values import LocalValues

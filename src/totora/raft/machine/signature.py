@@ -42,7 +42,7 @@ class Signature(msgspec.Struct, frozen=True):
     needs_marks: see `Catalog`.
     saves_since: the last version that removed an attribute or a field. Before it, there are no snapshots.
     with_key: makes the command for a call with an idempotency key, from the key, the call, and its encoding.
-    interface: the calls of the replicated objects.
+    interface: the calls of the replicated objects, or the queries of a machine with methods.
     is_stored: it keeps its own data on disk (`stored.StoredMachine`).
     declared: the annotations from which the types were read; None: the machine provides its own signature.
     methods_side: the `NodeSide` of a `SqliteMachine` with methods, as `module:name`.

@@ -34,6 +34,14 @@ def result_schema(returns: Any) -> Schema:
     return schema_of(returns, allows_custom=True) if is_supported else Schema("any")
 
 
+def query_schema(message: type) -> Schema:
+    """The schema of the arguments of a query."""
+    try:
+        return result_schema(message)
+    except ConfigurationError:  # A query that only nodes call may have any type.
+        return Schema("any")
+
+
 def result_decoder(returns: Any, name: str) -> Callable[[bytes], Any]:
     """Raises ConfigurationError for an invalid annotation, or one with a model that is not supported."""
     if models := list(filter(is_model, custom_types(returns))):

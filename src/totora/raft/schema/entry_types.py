@@ -103,7 +103,7 @@ class EntryTypes:
     version: the latest version of the state machine that the program knows; 0: there is no state machine.
     values: the form of the values of each object, by the name of the object.
     objects, baseline, needs_marks: see `Catalog`.
-    interface: that of the objects; None: there are none.
+    interface: that of the objects or methods; None: there are none.
     """
 
     fingerprint: bytes

@@ -80,7 +80,7 @@ class Hello(msgspec.Struct, frozen=True, array_like=True, tag=64):
     program: the fingerprint of its program. stored_types: see `EntryTypes.stored_digest`. 0: it sends none.
     storage: see `Release.storage_digest`. 0: it sends none.
     declarations: what its objects declare about stored data. None: it has none, or runs release 0.4.0 or earlier.
-    interface: see `Interface.digest`. 0: it has no objects, or runs release 0.5.0 or earlier.
+    interface: see `Interface.digest`. 0: it has no objects or methods, or its release does not describe them.
     object_bits: see `EntryTypes.object_bits`. Only clients send them.
     fixed: the `EntryTypes.fixed_digest` of its latest version. 0: its release cannot run beside one with additions.
     has_catalog: its log has one. fixed_before: like `fixed`, for the version before its latest.

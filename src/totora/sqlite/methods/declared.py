@@ -17,8 +17,10 @@ from ...raft.methods.machines import EXECUTING
 from ...raft.methods.messages import hints_of, message_of
 from ...raft.methods.method import Method, methods_of
 from ...raft.methods.parameters import function_signature, require_parameters, require_runnable
-from ...raft.methods.results import result_decoder, result_schema, result_translation
+from ...raft.methods.results import query_schema, result_decoder, result_schema, result_translation
 from ...raft.schema.depth import TOO_DEEP, is_too_deep
+from ...raft.schema.interface import CallMatch, CallTypes, Interface
+from ...raft.schema.matching import Mismatch
 from ...raft.schema.models import encode
 from ...raft.schema.schema_reader import schema_of
 from ...raft.schema.type_info import format_type
@@ -48,7 +50,9 @@ class MethodType:
         self.name: Final = f"{kind.__name__}.{method.name}"
         hints = hints_of(kind, method)
         self.message: Any = message_of(kind, method, self.name, hints)
-        if not method.changes:  # Queries have no marks, and a node must not drop an argument that it lacks.
+        if (
+            not method.changes
+        ):  # A caller of release 0.8.0 describes no query, and no argument may be dropped.
             self.message = msgspec.defstruct(self.name, (), bases=(self.message,), forbid_unknown_fields=True)
         self.returns: Final = hints.get("return", Any)
         self._decode: Final = result_decoder(self.returns, self.name)
@@ -62,13 +66,22 @@ class MethodType:
     def digests(self) -> Digests:
         return Digests(schema_of(self.message), may_grow=True)
 
+    @cached_property
+    def query_types(self) -> CallTypes:
+        return CallTypes(False, query_schema(self.message), result_schema(self.returns))
+
     def own(self, call: object) -> object:
         """A simulated node gets calls without a network, so one may have the type of another release."""
         if type(call) is self.message:
             return call
+        encoded = encode(call)
         try:
-            return EntryReader[object](self.message).decode(encode(call))
-        except ValueError as error:
+            if not self.method.changes:
+                caller = Interface({self.name: CallTypes(False, query_schema(type(call)))}, {})
+                convert = CallMatch(self.name, caller, Interface({self.name: self.query_types}, {})).arguments
+                encoded = encoded if convert is None else convert(encoded)
+            return EntryReader[object](self.message).decode(encoded)
+        except (ValueError, Mismatch) as error:
             raise ConfigurationError(f"{self.name} has other parameters at this node: {error}") from None
 
     def run(self, machine: object, call: Any) -> bytes:
@@ -143,6 +156,7 @@ class Declared:
         """It has no `classes` and `result_types`, because no replay depends on the user's code."""
         commands = {message: each.method for message, each in self.by_message.items() if each.method.changes}
         queries: list[Any] = [message for message in self.by_message if message not in commands]
+        described = {each.name: each.query_types for each in map(self.by_message.__getitem__, queries)}
         command: Any = reduce(or_, commands, KeyedCall)
         versions = [
             *schema_of(command, "the command").versions,
@@ -158,6 +172,7 @@ class Declared:
             since={message: each.since for message, each in commands.items() if each.since > 1},
             removed={message: each.removed for message, each in commands.items() if each.removed},
             with_key=self._with_key,
+            interface=Interface(dict(sorted(described.items())), {}),
             is_stored=True,
             methods_side="totora.sqlite.methods.runtime:NODE_SIDE",
         )

@@ -14,6 +14,8 @@ from ...raft.core.batch import Batch
 from ...raft.core.version_numbers import program_of
 from ...raft.node.machine_runtime import StoredRuntime
 from ...raft.node.node_links import NodeLinks
+from ...raft.node.releases import Releases
+from ...raft.node.requests.other_releases import QueryAdmission
 from ...raft.node.requests.requests import Requests
 from ...raft.state.apply.batches import payloads_of
 from ...raft.state.apply.progress import Surroundings
@@ -107,6 +109,9 @@ class RecordedRuntime(StoredRuntime):
             self.context, local.recorded, Jobs(local, node.guard), self._watch, executors
         )
         self.executor = self._proposer
+        assert local.signature.interface is not None, "methods describe their queries"
+        self._releases = links.releases = Releases(node, local.signature.interface, links.links.send)
+        self.admission = QueryAdmission(self.context.raft.state, self._releases)
         local.recorded.new_trial_limit = self._new_trial_limit
 
     def _new_trial_limit(self) -> Callable[[], bool]:
@@ -126,6 +131,7 @@ class RecordedRuntime(StoredRuntime):
     def tick(self) -> None:
         super().tick()
         self._watch.tick()
+        self._releases.ask()
 
 
 class _NodeSide:

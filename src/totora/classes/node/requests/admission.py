@@ -1,9 +1,8 @@
-"""`Admission`: a call of another release is converted, sent to a node that understands it, or refused (docs/design/schemas.md).
+"""`Admission`: converts or refuses the commands and queries of other releases (docs/design/schemas.md).
 
 The node that computes the result decides. That is the leader for commands that run once, and otherwise the client's node.
 
-A command that every node executes is therefore passed on like a query. Before a call is refused, it waits up to 3
-seconds for a member that is not connected, or a version that is due. A session has no gaps, so an entry with the error
+A command that every node executes is therefore passed on like a query. A session has no gaps, so an entry with the error
 takes the place of a refused command.
 """
 
@@ -15,32 +14,31 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from ....errors import InvalidRequest, RaftError, Unavailable
+from ....errors import InvalidRequest, Unavailable
 from ....raft.core.batch import HEADER_BYTES, join_payloads, split_payloads
 from ....raft.core.events import Proposed
 from ....raft.core.messages import Propose
 from ....raft.core.proposals import is_appended
 from ....raft.core.version_numbers import program_of
 from ....raft.node.peers import Peers
+from ....raft.node.releases import Releases
+from ....raft.node.requests.other_releases import (
+    INTERFACES_MAX,
+    MATCHES_MAX,
+    CallConverter,
+    Route,
+    answer_with,
+    leave_to_client,
+    name_of,
+)
 from ....raft.schema.interface import CallMatch, Interface, refused_call
-from ....raft.schema.matching import Matching, Mismatch
+from ....raft.schema.matching import Mismatch
 from ....raft.session.forwarded import check_shape
 from ....raft.state.replica.context import Context
 from ....raft.wire.handshake import Hello
-from ....raft.wire.object_entries import name_of_call
-from ....raft.wire.results import EncodedAnswer, encode_answer, listed
-from ....types import NodeId
 from ...declaring.idempotency import inner_call, with_inner_call
 from ...program.program import Program
 from .puts import Puts
-from .releases import Releases
-
-INTERFACES_MAX: Final = 64
-MATCHES_MAX: Final = 256
-"""The sizes of the caches."""
-
-_Route = Callable[[list[NodeId]], bool]
-"""Gets the peers that understand a call, and returns whether one of them will serve it."""
 
 
 class Admission:
@@ -56,7 +54,7 @@ class Admission:
         self.releases: Final = releases
         self.own: Final = releases.own
         self.puts: Final = Puts(context, program, releases, peers)
-        self._decoded = lru_cache(INTERFACES_MAX)(Interface.decode)
+        self._converter: Final = CallConverter(self._raft, releases, self._match_in_force)
         self._assumed = lru_cache(INTERFACES_MAX)(self.own.assumed_at)
         self._only = lru_cache(MATCHES_MAX)(Interface.only)
         self._match = lru_cache(MATCHES_MAX)(CallMatch)
@@ -65,18 +63,14 @@ class Admission:
         """That of a client; None: it has this release, perhaps without some objects. Raises ProtocolError."""
         if not hello.interface:
             return self._assumed(max(hello.commands.versions, default=1) if hello.commands else 1)
-        own = self.own
-        theirs = self._decoded(described) if described else own
-        self.releases.on_values(theirs.values)
-        is_part = theirs.calls.items() <= own.calls.items() and theirs.values.items() <= own.values.items()
-        return None if is_part else theirs
+        return self._converter.interface_of(described)
 
     # -- commands
 
     def from_other_release(self, message: Propose, caller: Interface) -> Propose:
         """Like `for_leader`, for a client of another release. Raises Unavailable if it should use another node."""
         if not self._runs_once:  # This node computes the result, so it must understand the calls.
-            body, _ = self._converted(message, caller, _leave_to_client)
+            body, _ = self._converted(message, caller, leave_to_client)
             message = replace(message, body=body)
         return self.for_leader(message, caller)
 
@@ -90,7 +84,7 @@ class Admission:
         leader_checks_calls = leader_digest != 0
         if leader_digest == caller.digest or not leader_checks_calls:
             return message
-        names = frozenset(_name_of(inner_call(call)) for call in _calls_in(message))
+        names = frozenset(name_of(inner_call(call)) for call in _calls_in(message))
         if not self._runs_once:  # Only the leader knows the latest value of a `Dict`.
             names = frozenset(each for each in names if each.rpartition(".")[0] in self.puts.met)
         return replace(message, caller=self._only(caller, names).encoded) if names else message
@@ -104,7 +98,7 @@ class Admission:
             return True
         if is_appended(self._raft, proposal):
             return True  # A retry gets the outcome of its original, even if the calls would be refused now.
-        caller = self._decoded(message.caller) if message.caller else self.own
+        caller = self._converter.decoded(message.caller) if message.caller else self.own
         self.puts.add_types(caller.values)
         try:
             proposal.body, proposal.matches = self._converted(message, caller, self.releases.hand_over)
@@ -118,7 +112,7 @@ class Admission:
         return executor is not None and executor.is_active
 
     def _converted(
-        self, message: Propose, caller: Interface, route: _Route
+        self, message: Propose, caller: Interface, route: Route
     ) -> tuple[bytes, dict[str, CallMatch]]:
         """The body with each call in the form of this release, or replaced by its refusal. Raises Unavailable."""
         room_bytes = max(0, self._context.settings.batch_limit_bytes - HEADER_BYTES - len(message.body))
@@ -126,11 +120,13 @@ class Admission:
         matches: dict[str, CallMatch] = {}
         for position, whole in enumerate(calls):
             call = inner_call(whole)  # without its idempotency key
-            name = _name_of(call)
+            name = name_of(call)
             if name not in caller.calls:
                 continue  # Its execution reports that.
             try:
-                converted, matches[name] = self._understood(name, call, caller, route, message.remaining_ns)
+                converted, matches[name] = self._converter.understood(
+                    name, call, caller, route, message.remaining_ns
+                )
                 converted = self.puts.checked(name, converted, caller, message.remaining_ns)
                 converted = with_inner_call(whole, converted)
             except InvalidRequest as error:
@@ -147,9 +143,9 @@ class Admission:
         self, query: bytes, caller: Interface, remaining_ns: int, respond: Callable[[object], None]
     ) -> tuple[bytes, Callable[[object], None]]:
         """The query in the form of this release, and the callback for its answer. Raises Unavailable, InvalidRequest."""
-        if not (name := _name_of(query)):
+        if not (name := name_of(query)):
             return query, respond
-        understood = partial(self._understood, name, query, caller, _leave_to_client, remaining_ns)
+        understood = partial(self._converter.understood, name, query, caller, leave_to_client, remaining_ns)
         agreed = self._program.database.agreed
         query, match = understood()
         if (convert := match.result) is None:
@@ -162,47 +158,19 @@ class Admission:
                     understood()
                 except (Unavailable, InvalidRequest) as error:
                     answer = error
-            _answer(name, convert, respond, answer)
+            answer_with(name, convert, respond, answer)
 
         return query, answered
 
     # -- both
 
-    def _understood(
-        self, name: str, call: bytes, caller: Interface, route: _Route, remaining_ns: int
-    ) -> tuple[bytes, CallMatch]:
-        """Raises Unavailable if another node will serve the call, and InvalidRequest if none can."""
-        here = self._read_by(self.own, name, call, caller)
-        if not isinstance(here, Mismatch):
-            return here
-        peers = [
-            id
-            for id, interface in self.releases.others.items()
-            if not isinstance(self._read_by(interface, name, call, caller), Mismatch)
-        ]
-        usable = [id for id in peers if id not in self._raft.unusable]
-        text = f"node {self._context.raft.id} has another release than the caller of {name[:200]}: {here}"
-        if route(usable) or self.releases.awaits_member(remaining_ns):
-            raise Unavailable(text)
-        if usable:
-            rest = f"node {min(usable)} may not lead now"
-        elif peers:
-            rest = f"node {min(peers)} understands the call, but cannot use the stored data"
-        else:
-            rest = "no connected member understands the call"
-        raise InvalidRequest(f"{text}; {rest}, so it had no effect")
-
-    def _read_by(
-        self, node: Interface, name: str, call: bytes, caller: Interface
-    ) -> tuple[bytes, CallMatch] | Mismatch:
-        try:
-            version = program_of(self._raft.log.summary.machine_version) or 1
-            match = self._match(name, caller, node, self._program.database.in_force(version))
-            if node.calls[name].is_command and not self._runs_once:
-                self._require_certain(match)
-            return call if match.arguments is None else match.arguments(call), match
-        except Mismatch as mismatch:
-            return mismatch
+    def _match_in_force(self, name: str, caller: Interface, node: Interface) -> CallMatch:
+        """Raises Mismatch."""
+        version = program_of(self._raft.log.summary.machine_version) or 1
+        match = self._match(name, caller, node, self._program.database.in_force(version))
+        if node.calls[name].is_command and not self._runs_once:
+            self._require_certain(match)
+        return match
 
     def _require_certain(self, match: CallMatch) -> None:
         """The other nodes execute this command too, and know nothing of its caller. So the types alone must decide."""
@@ -220,27 +188,6 @@ class Admission:
         }
 
 
-def _leave_to_client(peers: list[NodeId]) -> bool:
-    """The `_Route` of a call that this node computes: after Unavailable, the client tries the other nodes by itself."""
-    return bool(peers)
-
-
-def _answer(name: str, convert: Matching, respond: Callable[[object], None], answer: object) -> None:
-    if not isinstance(answer, RaftError) and not (results := encode_answer(answer)).raised:
-        try:
-            answer = EncodedAnswer(replace(results, values=listed([convert(results.values[1:])])))
-        except Mismatch as mismatch:
-            answer = InvalidRequest(f"the release of the caller cannot read the answer of {name}: {mismatch}")
-    respond(answer)
-
-
 def _calls_in(message: Propose) -> list[bytes]:
     check_shape("client", message)
     return list(map(bytes, split_payloads(memoryview(message.body), message.count)))
-
-
-def _name_of(call: bytes) -> str:
-    try:
-        return name_of_call(call)
-    except (ValueError, RecursionError):
-        return ""

@@ -18,6 +18,7 @@ from ....errors import InvalidRequest, Unavailable
 from ....raft.core.batch import HEADER_BYTES, UNCOMMITTED_BYTES_MAX, Kind, split_payloads
 from ....raft.core.version_numbers import PROGRAM_VERSION_MAX, program_of
 from ....raft.node.peers import Peers
+from ....raft.node.releases import Releases
 from ....raft.schema.catalog import VALUE_TYPES_MAX, VALUES, Catalog
 from ....raft.schema.compatibility import SchemaComparison, Use
 from ....raft.schema.fitting import Unfit, has_type, is_read_alike
@@ -36,7 +37,6 @@ from ...ready_made.dictionary import Dictionary
 from ...ready_made.plain import Members
 from ...values.parts import Parts
 from ..user_code.passive import is_passive
-from .releases import Releases
 
 COMPARISONS_MAX: Final = 256
 """The size of each cache."""

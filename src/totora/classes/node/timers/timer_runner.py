@@ -18,6 +18,7 @@ from ....errors import ConfigurationError, RaftError
 from ....ports import Timer
 from ....raft.core.roles import Leader
 from ....raft.core.rules import Rule
+from ....raft.node.releases import Releases
 from ....raft.node.requests.requests import Requests
 from ....raft.session.groups import LENGTH_BYTES, Appended
 from ....raft.state.apply.progress import ignore
@@ -28,7 +29,6 @@ from ....types import LogIndex
 from ...declaring.timers import REPEATING_IDS, TIMERS
 from ...effects.timer_pauses import TimerPauses
 from ...program.program import Program
-from ..requests.releases import Releases
 from .held_timers import HeldTimers
 from .timer_arguments import TimerArguments
 

@@ -9,15 +9,15 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final
 
-from ....errors import RaftError
-from ....raft.core.messages import InterfaceReport
-from ....raft.core.roles import Leader
-from ....raft.core.transfer import successor
-from ....raft.core.versions import is_upgrade_due
-from ....raft.schema.interface import Interface
-from ....raft.schema.schema import Schema
-from ....raft.state.replica.node_context import NodeContext
-from ....types import NodeId
+from ...errors import RaftError
+from ...types import NodeId
+from ..core.messages import InterfaceReport
+from ..core.roles import Leader
+from ..core.transfer import successor
+from ..core.versions import is_upgrade_due
+from ..schema.interface import Interface
+from ..schema.schema import Schema
+from ..state.replica.node_context import NodeContext
 
 SECOND_NS: Final = 1_000_000_000
 
