@@ -7,6 +7,7 @@ Both print "runs", and then answer each line of their input with a line of JSON.
 """
 
 import asyncio
+import sqlite3
 import sys
 from contextlib import suppress
 from pathlib import Path
@@ -28,9 +29,22 @@ class Sales(SqliteMachine):
         return [tuple(row) for row in self.db.execute(sql)]
 
 
-async def serve(hold, id, folder, nodes):
+class Calls:
+    """How a node or a client calls the machine."""
+
+    def __init__(self):
+        self.machine = Sales()
+
+    def insert(self, caller, names):
+        return caller.apply(names)
+
+    def rows(self, caller):
+        return caller.query("SELECT id, name FROM sales ORDER BY id")
+
+
+async def serve(calls, hold, id, folder, nodes):
     async def answer(what):
-        rows = await node.query("SELECT id, name FROM sales ORDER BY id")  # It waits for a leader.
+        rows = await calls.rows(node)  # It waits for a leader.
         if what == "lead":
             return await make_leader(node, id)
         if what == "snapshot":
@@ -41,20 +55,21 @@ async def serve(hold, id, folder, nodes):
         return rows
 
     settings = Settings(request_timeout_s=HANG_S, hold=hold)
-    async with Node(id, nodes, machine=Sales(), data_dir=folder / f"node-{id}", settings=settings) as node:
+    data_dir = folder / f"node-{id}"
+    async with Node(id, nodes, machine=calls.machine, data_dir=data_dir, settings=settings) as node:
         await converse(answer)
 
 
-async def call(prefix, nodes):
+async def call(calls, prefix, nodes):
     rows, inserting = [], asyncio.Lock()
 
     async def keep_inserting():
         while True:
             async with inserting:
                 name = f"{prefix}-{len(rows)}"
-                with suppress(CommandFailed):
-                    await client.apply(["rolled back", ""])
-                (id,) = await client.apply([name])
+                with suppress(CommandFailed, sqlite3.IntegrityError):
+                    await calls.insert(client, ["rolled back", ""])
+                (id,) = await calls.insert(client, [name])
                 rows.append((id, name))
             await asyncio.sleep(0.05)  # This limits the load.
 
@@ -65,16 +80,20 @@ async def call(prefix, nodes):
             inserting.release()
         return rows
 
-    async with Client(nodes, machine=Sales, settings=Settings(request_timeout_s=HANG_S)) as client:
+    async with Client(nodes, machine=calls.machine, settings=Settings(request_timeout_s=HANG_S)) as client:
         task = asyncio.create_task(keep_inserting())
         task.add_done_callback(end_at_an_error)
         await converse(answer)
         task.cancel()
 
 
-if __name__ == "__main__":
+def main(calls):
     role, *words = sys.argv[1:]
     if role == "node":
-        asyncio.run(serve(words[0] == "True", int(words[1]), Path(words[2]), addresses(words[3:])))
+        asyncio.run(serve(calls, words[0] == "True", int(words[1]), Path(words[2]), addresses(words[3:])))
     else:
-        asyncio.run(call(words[0], addresses(words[1:])))
+        asyncio.run(call(calls, words[0], addresses(words[1:])))
+
+
+if __name__ == "__main__":
+    main(Calls())

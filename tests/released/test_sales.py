@@ -40,3 +40,18 @@ class Sales(Site):
 def test_sqlite_machine_is_upgraded_and_one_node_goes_back(release, package, tmp_path):
     with ExitStack() as stack:
         Sales(stack, tmp_path, package).upgrade_from(release)
+
+
+class MethodsProcess(Process):
+    module = "tests.released.sales_methods"
+
+
+class SalesWithMethods(Sales):
+    process = MethodsProcess
+
+
+@pytest.mark.ci
+@pytest.mark.parametrize("release", since("44a99c9"))
+def test_sqlite_methods_are_upgraded_and_one_node_goes_back(release, package, tmp_path):
+    with ExitStack() as stack:
+        SalesWithMethods(stack, tmp_path, package).upgrade_from(release)

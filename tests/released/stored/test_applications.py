@@ -62,7 +62,7 @@ class Site:
 def printed_by(script, *arguments):
     """Run the source of a script, and return the JSON that it prints."""
     with patch.object(sys, "argv", ["use.py", *arguments]), redirect_stdout(io.StringIO()) as output:
-        exec(script, {})  # noqa: S102 - a released program
+        exec(script, {"__name__": "__main__"})  # noqa: S102 - a released program
     return json.loads(output.getvalue())
 
 
@@ -119,4 +119,21 @@ def test_sqlite_machine_has_its_rows_and_continues(release, released, tmp_path):
         with Node(1, site.nodes, machine=classes["Library"](), data_dir=tmp_path / directory) as node:
             seen = [printed_by(program, listed, step, "later") for step in ("show", "add")]
             assert seen == site.expected, directory
+            assert node.status().diverged is None
+
+
+@pytest.mark.parametrize("release", since("44a99c9"))
+def test_sqlite_methods_have_their_rows_and_keys(release, released, tmp_path):
+    """The records and a migration use the clock and random numbers. The first rows are those of an adopted file."""
+    program = definitions(released / "write_methods.py", "methods")["RELEASES"]["second"]
+    classes = {"__name__": "__main__"}
+    exec(program[: program.index("if __name__ ==")], classes)  # noqa: S102 - a released program
+    site = Site(tmp_path, release, "methods")
+    shutil.copytree(tmp_path / "stopped", tmp_path / "rebuilt", ignore=shutil.ignore_patterns("machine"))
+    listed = f"1={format_address(site.nodes[1])}"
+    for directory in (*DIRECTORIES, "rebuilt"):
+        with Node(1, site.nodes, machine=classes["Library"](), data_dir=tmp_path / directory) as node:
+            before, after = (printed_by(program, listed, step, "later") for step in ("show", "add"))
+            assert before == site.expected["killed" if directory == "killed" else "stopped"], directory
+            assert len(after[0]) == len(before[0]) + 34, "it adds 40 books, and deletes 6"
             assert node.status().diverged is None
