@@ -1,6 +1,7 @@
-"""Raises an exception at a chosen line, as a signal handler may."""
+"""Raises an exception at a chosen line or after a chosen call, as a signal handler may."""
 
 import asyncio
+import inspect
 import sys
 
 
@@ -41,3 +42,35 @@ class Injector:
                 self.error, self.place = self._kind(), f"{frame.f_code.co_filename}:{frame.f_lineno}"
                 raise self.error
         return self._trace
+
+
+class ReturnInjector(Injector):
+    """Raises the error just after a call has returned, before its caller has the result.
+
+    Python runs signal handlers there, in the middle of a line. Only callers in `files` count.
+    """
+
+    def start(self, *, after=0):
+        self._left += after
+        self._former, self._task = sys.getprofile(), self._current_task()
+        sys.setprofile(self._profile)
+
+    def stop(self):
+        sys.setprofile(self._former)
+
+    def _profile(self, frame, event, _):
+        if frame.f_code.co_name == "__del__":  # No caller gets its errors.
+            return
+        if event == "c_return":
+            caller = frame
+        elif event == "return" and not frame.f_code.co_flags & (inspect.CO_COROUTINE | inspect.CO_GENERATOR):
+            caller = frame.f_back  # Python runs no handler between an `await` and its result.
+        else:
+            return
+        if self.error or not caller.f_code.co_filename.startswith(self._files):
+            return
+        if self._current_task() is self._task:
+            self._left -= 1
+            if self._left < 0:
+                self.error, self.place = self._kind(), f"{caller.f_code.co_filename}:{caller.f_lineno}"
+                raise self.error

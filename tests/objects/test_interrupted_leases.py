@@ -1,4 +1,4 @@
-"""One exception at any line of acquiring or releasing leaves nothing renewed, and does not affect other leases."""
+"""One exception at any step of acquiring or releasing leaves nothing renewed, and does not affect other leases."""
 
 import asyncio
 import gc
@@ -10,7 +10,7 @@ import pytest
 from support.ports import free_addresses
 from support.source import source_path
 from support.waiting import HANG_S, eventually_in_thread
-from tests.machinery.interrupts import AlarmError, Injector
+from tests.machinery.interrupts import AlarmError, Injector, ReturnInjector
 from tests.machinery.marks import LEAVES_COROUTINES
 from totora import Node, Settings
 from totora.objects import Barriers, Dict, Locks, Once, Queue
@@ -143,11 +143,19 @@ def stopping(injector):
 @pytest.mark.parametrize(("way", "loop", "kind"), CASES)
 @pytest.mark.sampled("loop")
 def test_exception_at_any_line_leaves_nothing_renewed(way, loop, kind):
-    check_all_lines(way, loop, kind)
+    check_all_steps(way, loop, kind, Injector)
     gc.collect()  # An interrupted call may leave a coroutine, which must not warn in a later test.
 
 
-def check_all_lines(way, loop, kind):
+@LEAVES_COROUTINES
+@pytest.mark.parametrize(("way", "loop", "kind"), CASES)
+@pytest.mark.sampled("loop")
+def test_exception_after_any_call_leaves_nothing_renewed(way, loop, kind):
+    check_all_steps(way, loop, kind, ReturnInjector)
+    gc.collect()
+
+
+def check_all_steps(way, loop, kind, injector_type):
     program = Program()
     objects = [program.locks, program.jobs, program.barriers]
 
@@ -171,7 +179,7 @@ def check_all_lines(way, loop, kind):
         other = program.locks.lock("other", ttl_s=TTL_S).acquire.wait()
         for number in count():
             use, held = program._prepare(way), None
-            injector = Injector(number, kind, ON_THE_LOOP if loop == "node" else TRACED)
+            injector = injector_type(number, kind, ON_THE_LOOP if loop == "node" else TRACED)
             if loop == "none":
                 with stopping(injector):
                     held = use(injector)
@@ -182,6 +190,6 @@ def check_all_lines(way, loop, kind):
             eventually_in_thread(
                 f"nothing is renewed after {injector.place}", lambda: renewed() == {other.token}
             )
-        assert number > 10, "the lines were traced"
+        assert number > 10, "the steps were traced"
         assert renewed() == {other.token, *([held.token] if held else [])}
         assert not program.locks._keeper._task.done()

@@ -17,6 +17,7 @@ from ..raft.methods.wrapper import Options
 from ..raft.session.requests import timeout_ns_of
 from ..types import FAR_NS
 from .holding import OUTAGE_S, PAUSE_NS, End, Held, LeaseKeeper, alarm, pause
+from .interruptions import Handover
 from .requests import Request, _Method
 
 H = TypeVar("H")
@@ -45,6 +46,14 @@ class _Taking(Request[P, A_co]):
 
     def __call__(self, *args: P.args, **kwargs: P.kwargs) -> A_co:
         return called_by(current_owner(), self)(*args, **kwargs)
+
+    def wait(self, *args: P.args, **kwargs: P.kwargs) -> Any:
+        handover = Handover(self._owner._replica)
+        try:
+            return handover.wait(self.__name__, self._prepared(args, kwargs))
+        except BaseException:
+            handover.give_back()
+            raise
 
 
 def called_by(caller: Owner, request: Request[P, A_co]) -> Request[P, A_co]:

@@ -6,18 +6,22 @@ See docs/design/timers.md#leases-for-locks-elections-and-jobs.
 
 from __future__ import annotations
 
+import asyncio
 import sys
 import threading
 import weakref
 from collections.abc import Awaitable, Callable
-from functools import lru_cache, wraps
+from contextlib import suppress
+from functools import lru_cache, partial, wraps
 from inspect import iscoroutinefunction
 from types import MethodType
 from typing import Any, Concatenate, Final, ParamSpec, Protocol, TypeVar, cast
 
 from ..classes.caller.eager import error_of_start
+from ..classes.declaring.replicated import Replicated
+from ..raft.api.portal import Abandonable
 from ..raft.methods.wrapper import Options
-from .requests import Request, _Method, writes
+from .requests import Request, _Method, wait_for, writes
 
 P = ParamSpec("P")
 R = TypeVar("R")
@@ -88,6 +92,35 @@ def ends_lease(body: Callable[Concatenate[Any, Options, P], A_co]) -> _Method[P,
     method = writes(body)
     method.request_type = _Ending
     return method
+
+
+class Handover:
+    """A thread's call that takes a lease, until the program has its handle.
+
+    A signal handler can raise just after a function has returned the handle, and before its caller has stored it. So the
+    event loop keeps the outcome here, and the outermost function of the call gives it back.
+    """
+
+    def __init__(self, replica: Replicated) -> None:
+        self._replica: Final = replica
+        self._outcome: asyncio.Future[Any] | None = None
+
+    def wait(self, name: str, ask: Callable[[], Awaitable[R]]) -> R:
+        """Like `wait_for`."""
+        return wait_for(self._replica, name, partial(self._start, ask))
+
+    def _start(self, ask: Callable[[], Awaitable[R]]) -> asyncio.Future[R]:
+        outcome = self._outcome = asyncio.ensure_future(ask())
+        return outcome
+
+    def give_back(self) -> None:
+        """The portal cancels a call that has no outcome yet, so this concerns only one that has."""
+        outcome = self._outcome
+        if outcome is None or not outcome.done() or outcome.cancelled() or outcome.exception() is not None:
+            return
+        if isinstance(handle := outcome.result(), Abandonable):
+            with suppress(RuntimeError):  # The loop is closed.
+                outcome.get_loop().call_soon_threadsafe(handle._abandon)
 
 
 class Block:

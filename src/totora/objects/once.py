@@ -25,6 +25,7 @@ from ..raft.deferred import require_finished
 from ..raft.session.requests import timeout_ns_of
 from .collections import Dict
 from .holding import OUTAGE_S, PAUSE_NS, TTL_S, Held, pause
+from .interruptions import Handover
 from .locks import Locks
 from .requests import on_loop, wait_for
 
@@ -142,9 +143,9 @@ class Once:
             nightly = Once("report", per_s=86_400, locks=locks, records=notes)
             await asyncio.to_thread(nightly.wait, lambda run: print(run.period))
         """
-        run, is_recorded = None, False
+        handover, run, is_recorded = Handover(self._replica), None, False
         try:
-            run = wait_for(self._replica, "once", partial(self._begin, timeout_s))
+            run = handover.wait("once", partial(self._begin, timeout_s))
             if run is None:
                 return False
             with run.held:
@@ -159,7 +160,9 @@ class Once:
             if not is_recorded:
                 raise
         except BaseException as error:
-            if run is not None:
+            if run is None:
+                handover.give_back()
+            else:
                 run.held._interrupted(error)
             raise
         return True
