@@ -209,3 +209,62 @@ def test_only_the_parent_ends_its_jobs_and_locks() -> None:
     words = [sys.executable, "-W", "ignore", "-c", HOLDERS]
     ended = subprocess.run(words, capture_output=True, text=True, check=False)
     assert (ended.stdout, ended.stderr) == ("Jobs(waiting=0, taken=0, delayed=0) []\n", "")
+
+
+LIKE_MACOS: Final = """
+import os, socket, stat, sys
+from support.long_timeouts import extend_for_nodes
+from totora import Client, Node
+
+def fstat_without_inodes(descriptor, fstat=os.fstat):
+    found = fstat(descriptor)
+    if descriptor in internet_sockets([descriptor]):
+        return os.stat_result((found.st_mode, 0, 0, *found[3:]))
+    return found
+
+def internet_sockets(descriptors=range(3, 500)):
+    found = set()
+    for descriptor in descriptors:
+        try:
+            sock = socket.socket(fileno=descriptor)
+        except OSError:
+            continue
+        if sock.family == socket.AF_INET:
+            found.add(descriptor)
+        sock.detach()
+    return found
+
+def check_child(own):
+    if os.fork() == 0:
+        os._exit(internet_sockets() != {each.fileno() for each in own})
+    assert os.wait()[1] == 0
+
+os.fstat = fstat_without_inodes
+extend_for_nodes()
+address = "127.0.0.1", int(sys.argv[1])
+with Node(1, {1: address}, entry_type=str), Client({1: address}, entry_type=str) as client:
+    client.wait(client.propose, "x")
+    assert len(internet_sockets()) >= 3
+    check_child([])
+
+def listening_on_the_same_port():
+    return socket.create_server(address, reuse_port=True)
+
+def connected():
+    return socket.create_connection(listener.getsockname())
+
+# These get the numbers of all descriptors that totora has closed.
+listener = socket.create_server(("127.0.0.1", 0))
+for make in socket.socket, lambda: socket.socket(type=socket.SOCK_DGRAM), listening_on_the_same_port, connected:
+    own = [make() for _ in range(50)]
+    check_child([listener, *own])
+    for each in own:
+        each.close()
+"""
+
+
+def test_child_loses_only_the_sockets_of_totora_if_they_have_no_inode() -> None:
+    """macOS gives all TCP and UDP sockets the inode 0."""
+    words = ["-W", "ignore", "-c", LIKE_MACOS, str(free_addresses(1)[1][1])]
+    ended = subprocess.run([sys.executable, *words], capture_output=True, text=True, check=False)
+    assert ended.returncode == 0, ended.stderr

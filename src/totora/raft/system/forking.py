@@ -8,36 +8,67 @@ from __future__ import annotations
 
 import os
 import signal
+import socket
+import stat
 import sys
 import threading
+import weakref
+from collections.abc import Iterator
+from contextlib import suppress
 from typing import Final
 
-_kept: Final[dict[int, tuple[int, int]]] = {}
-"""By descriptor, which file or socket it was: the number may belong to something else by the time of a fork."""
+_kept: Final[dict[int, object]] = {}
+"""By descriptor, which file or connection it was: the number may belong to something else by the time of a fork."""
+
+_sockets: Final = weakref.WeakSet[socket.socket]()
 
 
 def keep_from_children(descriptor: int) -> None:
-    """Close this descriptor in every child that is forked from now on."""
+    """Close this file or connected socket in every child that is forked from now on."""
     if sys.platform != "win32":  # It does not fork, and its sockets are no files.
         _kept[descriptor] = _identity(descriptor)
 
 
-def _identity(descriptor: int) -> tuple[int, int]:
+def keep_socket_from_children(sock: socket.socket) -> None:
+    """The same for a socket without a connection, which has no identity on macOS. Its object knows whether it is open."""
+    _sockets.add(sock)
+
+
+def _identity(descriptor: int) -> object:
+    """What tells this file or connection from all others; None: nothing does."""
     status = os.fstat(descriptor)
-    return status.st_dev, status.st_ino
+    if status.st_ino or not stat.S_ISSOCK(status.st_mode):
+        return status.st_dev, status.st_ino
+    # On macOS, all TCP and UDP sockets have the inode 0.
+    was_blocking = os.get_blocking(descriptor)
+    sock = socket.SocketType(fileno=descriptor)  # gevent does not replace this class.
+    try:
+        return sock.type, sock.getsockname(), sock.getpeername()
+    except OSError:
+        return None
+    finally:
+        sock.detach()
+        os.set_blocking(descriptor, was_blocking)  # After `setdefaulttimeout`, a new object changes that.
+
+
+def _inherited() -> Iterator[int]:
+    """The descriptors that are still open, and still those of totora."""
+    yield from (sock.fileno() for sock in _sockets if sock.fileno() >= 0)
+    for descriptor, identity in _kept.items():
+        with suppress(OSError):  # It was closed before the fork.
+            if identity is not None and _identity(descriptor) == identity:
+                yield descriptor
 
 
 def _close_inherited() -> None:
     """Runs in the child. /dev/null takes the place of each descriptor, because objects of the parent may still close it."""
+    inherited = list(_inherited())
     null = os.open(os.devnull, os.O_RDWR)
-    for descriptor, identity in _kept.items():
-        try:
-            if _identity(descriptor) == identity:
-                os.dup2(null, descriptor, inheritable=False)
-        except OSError:
-            pass  # It was closed before the fork.
+    for descriptor in inherited:
+        os.dup2(null, descriptor, inheritable=False)
     os.close(null)
     _kept.clear()
+    _sockets.clear()
 
 
 if sys.platform != "win32":

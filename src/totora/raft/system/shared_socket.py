@@ -14,7 +14,7 @@ from collections.abc import Callable, Iterable
 from contextlib import suppress
 from typing import Any, Final
 
-from .forking import keep_from_children
+from .forking import keep_from_children, keep_socket_from_children
 from .native_threads import uses_gevent
 from .platforms import IS_POSIX
 from .resolving import AddrInfo
@@ -231,12 +231,13 @@ async def connect_shared(
     sock = socket.socket(family, socket.SOCK_STREAM)
     try:
         sock.setblocking(False)
-        keep_from_children(sock.fileno())
+        keep_socket_from_children(sock)
         with suppress(BlockingIOError):
             sock.connect(address)
         await _ready(sock, loop.add_writer, loop.remove_writer)
         if (error := _take_error(sock)) is not None:
             raise error
+        keep_from_children(sock.fileno())  # TLS replaces the object.
         if tls is not None:
             sock = tls.wrap_socket(sock, server_hostname=name, do_handshake_on_connect=False)
             await _shake_hands(loop, sock)

@@ -13,7 +13,7 @@ from collections.abc import Sequence
 from contextlib import suppress
 from typing import Final
 
-from .forking import keep_from_children
+from .forking import keep_from_children, keep_socket_from_children
 from .platforms import IS_POSIX
 from .resolving import AddrInfo
 
@@ -88,7 +88,7 @@ def bound(found: AddrInfo) -> socket.socket:
     sock = socket.socket(family, kind, protocol)
     try:
         sock.setblocking(False)
-        keep_from_children(sock.fileno())
+        keep_socket_from_children(sock)
         if kind == socket.SOCK_STREAM:
             # Windows frees a port at once without this option, and would let two nodes listen on one port with it.
             if IS_POSIX:
