@@ -46,12 +46,32 @@ is_replaced() {
     [ "$(field "pod/$1" "$pod_revision $ready")" = "$revision True" ]
 }
 
+# with_time_limit COMMAND...
+# macOS has no `timeout`. The timer must not keep the output open, for which the caller would wait.
+with_time_limit() {
+    "$@" &
+    limited=$!
+    (
+        left_s=$exec_s
+        while [ "$left_s" -gt 0 ]; do
+            sleep 1
+            left_s=$((left_s - 1))
+        done
+        kill "$limited"
+    ) >/dev/null 2>&1 &
+    timer=$!
+    exit_code=0
+    wait "$limited" || exit_code=$?
+    kill "$timer" 2>/dev/null || true
+    return "$exit_code"
+}
+
 # status_in POD OPTION...
 # kubectl exec has no time limit of its own, and can hang if the host of the pod is lost.
 status_in() {
     host=$1
     shift
-    timeout "$exec_s" kubectl exec "$host" --container "$container" -- totora status --nodes "$nodes" $security "$@"
+    with_time_limit kubectl exec "$host" --container "$container" -- totora status --nodes "$nodes" $security "$@"
 }
 
 # Kubernetes learns only some seconds later that a member is down, and not that it is behind. So the cluster is asked too.

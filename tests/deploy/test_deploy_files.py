@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import json
-import os
 import re
 import shutil
 import subprocess
@@ -82,6 +81,7 @@ case "$*" in
             refuses) echo "$REFUSAL" >&2; exit 1 ;;
             lost) echo "error: unable to upgrade connection" >&2; exit 1 ;;
             old) exit 2 ;;
+            hangs) exec sleep 600 ;;
         esac ;;
     create*) cat >evicted ;;
 esac
@@ -96,6 +96,8 @@ esac
         ("old lost old", False),
         ("lost old agrees", True),
         ("old old old", True),
+        pytest.param("hangs refuses agrees", False, marks=pytest.mark.ci),
+        pytest.param("hangs agrees refuses", True, marks=pytest.mark.ci),
     ],
 )
 def test_update_script_takes_a_refusal_as_final(pods, evicts, tmp_path, monkeypatch):
@@ -105,7 +107,10 @@ def test_update_script_takes_a_refusal_as_final(pods, evicts, tmp_path, monkeypa
     (tmp_path / "kubectl").write_text(KUBECTL)
     (tmp_path / "kubectl").chmod(0o755)
     variables = {f"POD_{number}": answer for number, answer in enumerate(pods.split())}
-    variables |= {"PATH": f"{tmp_path}:{os.environ['PATH']}", "WAIT_S": "0", "REFUSAL": str(refusal.value)}
+    variables |= {"PATH": str(tmp_path), "WAIT_S": "0", "REFUSAL": str(refusal.value)}
+    variables["EXEC_S"] = "5" if "hangs" in pods else "60"
+    for program in ("sh", "cat", "date", "printenv", "seq", "sleep"):  # macOS has these too.
+        (tmp_path / program).symlink_to(shutil.which(program))
     ended = subprocess.run(["sh", DEPLOY / "kubernetes-update.sh"], cwd=tmp_path, env=variables, check=False)
     assert (tmp_path / "evicted").exists() == evicts
     assert ended.returncode == (0 if evicts else 1)
