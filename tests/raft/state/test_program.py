@@ -97,6 +97,40 @@ def test_fingerprint_follows_imports(head, body, tmp_path, monkeypatch):
     assert load(10, "config") == load(10, "views") != load(7, "views")
 
 
+LAZY_IMPORTS = [
+    ("lazy from .prices import price", "price()"),
+    ("lazy from .prices import (\n    price as cost,  # (net)\n)", "cost()"),
+    ("lazy import store_app.prices", "store_app.prices.price()"),
+    ("lazy import store_app.prices as prices", "prices.price()"),
+    ("X = 1; lazy\tfrom . import prices", "prices.price()"),
+    ("from . import views", "views.price()"),
+]
+
+
+@pytest.mark.parametrize("is_used", [False, True])
+def test_fingerprint_follows_lazy_imports(is_used, tmp_path, monkeypatch):
+    """An earlier Python cannot run them. There, as in a docstring, such a line must not count."""
+
+    def load(number, head, value, rate, *, is_used):
+        folder = tmp_path / f"{number}-{rate}-{is_used}" / "store_app"
+        folder.mkdir(parents=True, exist_ok=True)
+        shop = f"import totora\n{head}\ndef cost_now(): return {value}\nclass Shop(totora.Replicated):\n"
+        shop += " @totora.command\n def sell(self) -> int: return cost_now()"
+        files = {"shop": shop, "rates": f"def rate(): return {rate}", "views": LAZY_IMPORTS[0][0]}
+        for name, text in (FILES | files).items():
+            (folder / f"{name}.py").write_text(text)
+        monkeypatch.syspath_prepend(folder.parent)
+        if is_used:
+            assert importlib.import_module("store_app.shop").cost_now() == rate
+        return fingerprint_in(folder.parent, monkeypatch)
+
+    sentence = '"""\nlazy import store_app.prices\n"""'
+    assert load("text", sentence, "20", 20, is_used=is_used) == load("text", sentence, "20", 7, is_used=False)
+    for number, (head, value) in enumerate(LAZY_IMPORTS if sys.version_info >= (3, 15) else ()):
+        unused, edited = (load(number, head, value, rate, is_used=False) for rate in (20, 7))
+        assert load(number, head, value, 20, is_used=is_used) == unused != edited, head
+
+
 def test_lazy_module_is_not_loaded(tmp_path, monkeypatch):
     (path := tmp_path / "reports.py").write_text("raise ImportError('an optional dependency is missing')")
     spec = importlib.util.spec_from_file_location("lazy_reports", path)

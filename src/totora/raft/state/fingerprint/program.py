@@ -7,7 +7,6 @@ the version of Python. The source of the module counts instead, and that of the 
 
 from __future__ import annotations
 
-import re
 import sys
 import zlib
 from collections.abc import Container, Iterable, Mapping, Sequence
@@ -15,7 +14,6 @@ from contextlib import suppress
 from dataclasses import MISSING, fields, is_dataclass
 from functools import cache, lru_cache
 from importlib.machinery import PathFinder
-from itertools import accumulate
 from pathlib import Path
 from types import CodeType, FunctionType, ModuleType, NoneType
 from typing import Any, Final, NamedTuple
@@ -24,6 +22,7 @@ from zipimport import zipimporter
 from ...machine.members import declared_members
 from ...schema.models import is_model
 from ...system.platforms import portable_source
+from .imports import imports_in, lazy_imports_in
 from .references import each_once, loaded_by, module_of, names_in, variables_of, wrapped_by
 
 LIBRARY_ONLY: Final = 1
@@ -32,9 +31,7 @@ LIBRARY_ONLY: Final = 1
 LIBRARIES: Final = sys.stdlib_module_names | {"totora", "msgspec"}
 _INSTALLED: Final = frozenset(("site-packages", "dist-packages"))
 _CONSTANTS: Final = (NoneType, bool, int, float, str, bytes)
-
-_IMPORT: Final = re.compile(r"^[ \t]*(?:from +(\.*)([\w.]*) +)?import +(\([^)]*|.*)", re.MULTILINE)
-_IGNORED: Final = re.compile(r"#.*|\\\r?\n| as \w+")
+_NOT_FOLLOWED: Final = object()
 
 
 def fingerprint_of(classes: Iterable[type]) -> int:
@@ -117,7 +114,7 @@ class Walk:
         if code.co_name == "__annotate__" or not self._add_module(module):  # Python 3.14 adds these.
             return
         parameters = {"": function.__defaults__, **(function.__kwdefaults__ or {}), **variables_of(function)}
-        used = {name: scope[name] for name in loaded_by(code) if name in scope}
+        used = self._globals_named(loaded_by(code), scope)
         is_generated = code.co_filename.startswith("<")
         if self._source_of(module) and not is_generated:
             self.facts.add(f"{code.co_name} {code.co_firstlineno}")
@@ -129,11 +126,19 @@ class Walk:
         for value in used.values():
             if type(value) is ModuleType and self._add_module(value.__name__):
                 self.modules.append(value)
-                variables += map(vars(value).get, names_in(code))
+                variables += self._globals_named(names_in(code), vars(value)).values()
         self._waiting += variables
         if not (is_generated and is_reserved(code.co_name)):
             self.functions.append(function)
             self.variables += variables
+
+    def _globals_named(self, names: Iterable[str], scope: Mapping[str, object]) -> dict[str, object]:
+        """Those of these names that a module has.
+
+        A lazy import is not followed, because it must make no difference whether it has been used yet. Its source counts.
+        """
+        lazy = lazy_imports_in(self._source_of(str(scope.get("__name__")))).names
+        return {name: _NOT_FOLLOWED if name in lazy else scope[name] for name in names if name in scope}
 
     def _add_parameters(self, owner: type | FunctionType, values: Mapping[str, object]) -> None:
         """Add the constants of a definition that a function or `exec` has made, because no source shows them."""
@@ -150,7 +155,7 @@ class Walk:
             self._module_names.add(module := waiting.pop())
             if self._is_of_user(module) and (source := self._source_of(module)):
                 self.facts.add(str(zlib.crc32(source)))
-                waiting |= _imports_in(source, _locate(module).package) - self._module_names
+                waiting |= imports_in(source, _locate(module).package) - self._module_names
         self.facts.add("user")  # It may have no source.
         return True
 
@@ -234,17 +239,6 @@ def _source_of(module: str) -> bytes:
     except OSError:
         return b""
     return portable_source(source)
-
-
-@lru_cache(maxsize=64)
-def _imports_in(source: bytes, package: str) -> frozenset[str]:
-    """The full names of what a module of this package imports, also in functions. Not all are modules."""
-    found, parents = set[str](), package.split(".")
-    for dots, origin, names in _IMPORT.findall(_IGNORED.sub("", source.decode(errors="replace"))):
-        base = ".".join([*parents[: len(parents) + 1 - len(dots) if dots else 0], origin]).strip(".")
-        for name in ("", *re.findall(r"[\w.]+", names)):  # `import a.b` also gives access to `a`.
-            found.update(f"{base}.{each}".strip(".") for each in accumulate(name.split("."), "{}.{}".format))
-    return frozenset(found)
 
 
 def describe(value: Any) -> str:
