@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import signal
+import subprocess
 import sys
 from contextlib import contextmanager, suppress
 from pathlib import Path
@@ -354,3 +355,19 @@ def test_lock_is_renewed_until_the_cleanup_has_ended(tmp_path):
                 assert (first.wait(HANG_S), second.lines, running()) == (143, ["TERM", "cleaned"], [])
             finally:
                 first.kill()
+
+
+WITHOUT_PROC = """
+from totora.cli.support import supervisor
+
+def missing(*_):
+    raise FileNotFoundError
+
+supervisor.open = missing
+print(supervisor.original_environment()[b"LC_CTYPE"].decode())
+"""
+
+
+def test_locale_of_the_user_is_kept_without_proc():
+    words = [sys.executable, "-c", WITHOUT_PROC]
+    assert subprocess.check_output(words, env={"LC_CTYPE": "C.UTF-8"}, text=True) == "C.UTF-8\n"

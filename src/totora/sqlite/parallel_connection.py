@@ -104,6 +104,10 @@ class ParallelConnection(QueryConnection):
             with self._closing:
                 self._is_closed = True
             self._close_cursors()  # An unfinished one would keep the transaction open.
+            # Without the GIL, another thread may still have to free a statement, so closing would not end it either.
+            self._is_in_call = False  # The authorizer would refuse a rollback.
+            with suppress(sqlite3.Error):
+                self._connection.rollback()
             super().close()
         finally:
             self._using.release()

@@ -99,8 +99,8 @@ _MEMBERS_OF_MODELS: Final = (
 )
 """The other members of `BaseModel` may build schemas or read files."""
 
-_NEVER_CALLED: Final = ("__signature__", "__annotate__", "__annotate_func__")
-"""Only tools that inspect a class use these."""
+_NEVER_CALLED: Final = ("__signature__", "__annotate__", "__annotate_func__", "__doc__")
+"""Only tools that inspect a class use these. Since Python 3.15, the `__doc__` of a dataclass may be a descriptor."""
 
 _WRAPPERS: Final = (property, classmethod, staticmethod, enum.property)
 _BUILT_IN_MEMBERS: Final = (
