@@ -115,7 +115,7 @@ def test_later_format_is_not_applied(nodes):
     ("leader", "is_older"),
     [("3.100.0", True), ("3.45.2", True), ("3.45.1", False), ("3.9.2", False), ("", False)],
 )
-def test_only_an_older_sqlite_is_told_to_upgrade(tmp_path, monkeypatch, work, leader, is_older):
+def test_upgrade_is_advised_only_for_an_older_sqlite(tmp_path, monkeypatch, work, leader, is_older):
     """A later version may lack a feature of the leader's build."""
     monkeypatch.setattr("sqlite3.sqlite_version", "3.45.1")
     sql = "DELETE FROM p WHERE optional_feature()"
