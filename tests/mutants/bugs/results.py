@@ -7,6 +7,7 @@ from typing import Final
 from tests.mutants.bug import Bug
 from totora.raft.state.apply.batches import encode_outcomes
 from totora.raft.state.replica.comparing import Comparer
+from totora.raft.state.replica.divergence import Auditor
 
 __all__ = ["BUGS"]
 
@@ -34,5 +35,21 @@ BUGS: Final = (
         [(Comparer._compare_results, "self._report_unverified(index, wrong)", "pass")],
         tests=["test_replay_with_another_type_of_result_is_not_reported_as_agreeing"],
         unlikely="No workload changes the type of a result.",
+    ),
+    Bug(
+        "new_format_is_a_difference",
+        "Other snapshot bytes raise an alarm exactly if the state differs too.",
+        "docs/design/divergence.md",
+        [(Auditor._concluded_trial, "if differs:", "if True:")],
+        tests=["test_new_format_raises_an_alarm_only_with_another_state"],
+        unlikely="No workload changes the format of its snapshots.",
+    ),
+    Bug(
+        "new_format_hides_a_difference",
+        "Other snapshot bytes raise an alarm exactly if the state differs too.",
+        "docs/design/divergence.md",
+        [(Auditor._concluded_trial, "if differs:", "if False:")],
+        tests=["test_new_format_raises_an_alarm_only_with_another_state"],
+        unlikely="No workload changes the format of its snapshots.",
     ),
 )

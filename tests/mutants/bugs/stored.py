@@ -107,8 +107,8 @@ BUGS: Final = (
         "contradicted_data_kept",
         "A node whose replay is contradicted takes the state of a member.",
         (
-            Auditor.contradicted,
-            "self._await_state(index, Mismatch(difference, is_fatal, deadline_ns))",
+            Auditor._contradict,
+            "self._await_state(index, Mismatch(difference, is_fatal, deadline_ns, trial=trial))",
             "self._history.forget()",
         ),
         [KEPT, SPREADS, REFUSED],
@@ -131,7 +131,7 @@ BUGS: Final = (
     _bug(
         "stored_replay_not_accepted",
         "The setting accept_replay overrides a refusal.",
-        (Auditor.contradicted, "index <= self._accepted_index", "False"),
+        (Auditor._contradict, "index <= self._accepted_index", "False"),
         ["ReplayMismatch: this program changes what was acknowledged"],
         "test_refusal_of_a_replay_lasts_until_it_is_accepted",
     ),

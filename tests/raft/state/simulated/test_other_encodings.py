@@ -1,8 +1,10 @@
 """A release may encode its results and snapshots in another way. That shows neither a difference nor an agreement."""
 
+import asyncio
+
 import pytest
 
-from tests.promises.kinds import MEMORY, Kind
+from tests.promises.kinds import MEMORY, VARYING_SNAPSHOTS, Kind
 from tests.promises.site import Site
 
 WITHOUT_SNAPSHOTS = MEMORY.partition("    def snapshot")[0]
@@ -48,3 +50,52 @@ def test_equal_results_of_another_type_cause_no_warning(run):
         assert not site.problems()
 
     run(WITHOUT_SNAPSHOTS, scenario)
+
+
+SILENT = MEMORY.replace("self.cents if amount else 0", "10")
+"""Its results show no difference."""
+FORMATS = {
+    "the same": "",
+    "another part": """
+    def snapshot(self):
+        return iter([b"%d" % self.cents, b" "])
+""",
+    "of each process": VARYING_SNAPSHOTS,
+    "of each call": VARYING_SNAPSHOTS.replace("id(self)", "next(self.calls)")
+    + "    calls = iter(range(10**9))\n",
+}
+
+
+@pytest.mark.ci
+@pytest.mark.parametrize("is_busy", [False, True])
+@pytest.mark.parametrize("way", ["first", "last", "join"])
+@pytest.mark.parametrize(
+    ("name", "rate"), [*((name, 1) for name in FORMATS), ("the same", 2), ("another part", 2)]
+)
+def test_new_format_raises_an_alarm_only_with_another_state(run, name, rate, way, is_busy):
+    """A node executes a command of the old release: as the first or last one of a deploy, or as a new member."""
+
+    async def keep_busy(site):
+        while True:
+            await site.caller.add(0, timeout_s=60)
+            await asyncio.sleep(0.2)
+
+    async def scenario(site):
+        id = 4 if way == "join" else 3
+        if way != "join":
+            await site.hosts[3].stop()
+        await site.caller.add(1)
+        await site.world.sleep(7)
+        site.edit(rate, FORMATS[name] + "\n    edited = True\n")
+        if way != "first":
+            await site.deploy()
+        task = site.world.task(keep_busy(site)) if is_busy else None
+        await (site.join(4) if way == "join" else site.start(3))
+        await site.world.sleep(8)
+        if task is not None:
+            task.cancel()
+        await site.expect_total(11)
+        assert bool(site.node(id).status().unacknowledged) == bool(site.logged("diverged")) == (rate == 2)
+        assert await site.probe(id) == (503 if rate == 2 else 200)
+
+    run(SILENT, scenario)

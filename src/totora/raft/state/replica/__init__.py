@@ -19,6 +19,7 @@
 - `rights`: what a node may do with its state.
 - `saver`: writes the state to a snapshot or a checkpoint, one at a time.
 - `skipped`: compares a replay with the newest checkpoint, which this program cannot restore.
+- `snapshot_trial`: finds out whether a replay with other snapshot bytes than the leader's has another state too.
 - `snapshots`: takes and restores snapshots, and reads and stores their chunks for transfers.
 - `verdict`: which replica is right if they differ.
 

@@ -14,6 +14,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import dataclass
+from functools import partial
 from typing import Final
 
 from msgspec.structs import replace
@@ -36,6 +37,7 @@ from .opening import Opened
 from .repair import Need, Repair, Rounds
 from .reports import Reports
 from .rights import Right, may
+from .snapshot_trial import SnapshotTrial
 from .verdict import Claim, decide
 
 _DISPUTED: Final = "the members have differed, and no comparison has shown since that they agree"
@@ -61,6 +63,7 @@ class Mismatch:
 
     is_reported: that time is over, so the node serves and reports the difference.
     error: the state can never be used, so the node stops with this if it gets no other.
+    trial: only the bytes of a custom snapshot differ, so there is no alarm unless this shows another state.
     """
 
     difference: str
@@ -69,6 +72,7 @@ class Mismatch:
     error: ConfigurationError | None = None
     is_reported: bool = False
     is_remembered: bool = False
+    trial: SnapshotTrial | None = None
 
 
 class Auditor:
@@ -113,6 +117,8 @@ class Auditor:
         self._reports = Reports(context, checkpoints, send, lambda: self.may("send"))
         self.repair: Repair = Repair(context, checkpoints, self.audit, self._reports, self)
         self._check: _Check | None = None
+        self._awaits_trial = False
+        """A repair has ended, and calls wait for the outcome of its `SnapshotTrial`."""
         self._mismatch = (
             None
             if checkpoints.mismatch is None
@@ -185,8 +191,8 @@ class Auditor:
     def _conditions(self) -> dict[str, object]:
         is_durable = self.audit.is_durable
         return {
-            "unchecked": self._check,
-            "unchecked edit": self._check and self.comparer.is_changed,
+            "unchecked": self._check or self._awaits_trial,
+            "unchecked edit": (self._check and self.comparer.is_changed) or self._awaits_trial,
             "gone back": self.awaits_skipped,
             "contradicted": self.is_contradicted,
             "reported": self._mismatch and self._mismatch.is_reported,
@@ -230,7 +236,7 @@ class Auditor:
         """A sentence about the known difference. None: there is none."""
         if self._is_outvoted:
             return self._explain_quarantine()
-        if self._mismatch is not None:
+        if self._mismatch is not None and self._mismatch.trial is None:
             return f"the replay of the log differs from what was acknowledged: {self._mismatch.difference}"
         if self._dispute:
             return f"the members differ, and {NO_MAJORITY}: {self._dispute}"
@@ -354,6 +360,13 @@ class Auditor:
 
     def contradicted(self, index: LogIndex, difference: str, *, is_fatal: bool) -> None:
         """The replay up to `index` had another outcome than the original execution."""
+        if self._mismatch is not None and self._mismatch.trial is not None:
+            self._end_trial(self._mismatch, index, difference)
+        self._contradict(index, difference, is_fatal=is_fatal)
+
+    def _contradict(
+        self, index: LogIndex, difference: str, *, is_fatal: bool, trial: SnapshotTrial | None = None
+    ) -> None:
         if self._mismatch is not None or self._is_outvoted:
             return
         if index <= self._accepted_index:
@@ -363,7 +376,22 @@ class Auditor:
         else:
             timeouts = 2 if is_fatal else 1
             deadline_ns = self._after(timeouts if self._has_members else 0)
-            self._await_state(index, Mismatch(difference, is_fatal, deadline_ns))
+            self._await_state(index, Mismatch(difference, is_fatal, deadline_ns, trial=trial))
+
+    def _end_trial(self, mismatch: Mismatch, index: LogIndex, difference: str) -> None:
+        """Raise the alarm, because more than the bytes differ, or no member supplies a state to compare with."""
+        mismatch.trial, mismatch.difference = None, difference
+        self._context.log("error", "diverged", index=index, why=self.diverged)
+        if self.repair.is_running:
+            self._remember_mismatch(mismatch)
+
+    def _concluded_trial(self, mismatch: Mismatch, index: LogIndex, differs: bool) -> None:
+        self._awaits_trial, mismatch.trial = False, None
+        if differs:
+            why = f"the replay of the log differed from what was acknowledged: {mismatch.difference}"
+            self._context.log("error", "diverged", index=index, why=why)
+            self._remember_mismatch(mismatch)
+        self._gate_calls()
 
     def compared_skipped(self, index: LogIndex, difference: str | None) -> None:
         """The replay was compared with the checkpoint of a later program. difference: None: they agree."""
@@ -386,7 +414,8 @@ class Auditor:
         self._reports.disputed_index = index
         self._reports.forget()
         self.repair.rounds = Rounds()
-        self._context.log("error", "diverged", index=index, why=self.diverged)
+        if mismatch.trial is None:
+            self._context.log("error", "diverged", index=index, why=self.diverged)
         self._review_mismatch(mismatch)
         self._gate_calls()
 
@@ -397,6 +426,8 @@ class Auditor:
         if self.awaits_skipped and not mismatch.is_fatal:
             mismatch.deadline_ns = self._after(1)
         elif self._context.clock.now_ns() >= mismatch.deadline_ns:
+            if mismatch.trial is not None:
+                self._end_trial(mismatch, self._reports.disputed_index, mismatch.difference)
             if mismatch.error is not None:
                 self._context.fail(mismatch.error)
             elif mismatch.is_fatal and not self._has_replayed_before:
@@ -410,7 +441,7 @@ class Auditor:
     def _remember_mismatch(self, mismatch: Mismatch) -> None:
         """Called when the node goes on. A refusal needs no record, because the operator sees it, and a restart repeats it."""
         if (
-            mismatch.error is None and not mismatch.is_remembered
+            mismatch.error is None and mismatch.trial is None and not mismatch.is_remembered
         ):  # An entry that cannot be executed is no difference.
             mismatch.is_remembered = True
             program, has_peers = self._context.program, bool(self._context.raft.link_peers)
@@ -471,6 +502,13 @@ class Auditor:
             self.contradicted(view.index, finding.lost_difference, is_fatal=True)
         elif difference is None:
             self._confirmed(finding)
+        elif (
+            view.is_replayed
+            and entry.point_index
+            and self._local.is_in_memory
+            and not self._local.state.is_canonical
+        ):
+            self._contradict(view.index, difference, is_fatal=is_fatal, trial=SnapshotTrial(self._context))
         elif view.is_replayed:
             self.contradicted(view.index, difference, is_fatal=is_fatal)
         elif not self._difference and self.diverged is None:
@@ -552,10 +590,14 @@ class Auditor:
         if report.was_repaired:
             self.audit.forget(only_disputes=True)
         self._reports.received(peer, report, self.report())
-        if report.checkpoint is not None:
+        if report.checkpoint is not None and self._may_fetch(report.checkpoint.last_included_index):
             self.repair.offered(peer, report.checkpoint)
         self._decide()
         self.review_check()
+
+    def _may_fetch(self, index: LogIndex) -> bool:
+        trial = None if self._mismatch is None else self._mismatch.trial
+        return trial is None or (self.repair.wanted_index > 0 and trial.prepare(index))
 
     def _decide(self) -> None:
         raft, reports = self._context.raft, self._reports
@@ -705,6 +747,11 @@ class Auditor:
                     f"because {mismatch.difference}"
                 )
         else:
+            if (mismatch := self._mismatch) is not None and mismatch.trial is not None and not is_requested:
+                self._awaits_trial = True
+                mismatch.trial.conclude(
+                    partial(self._concluded_trial, mismatch, self._reports.disputed_index)
+                )
             self._reset()
             if is_requested:
                 self.audit.forget(only_disputes=False)
