@@ -16,10 +16,10 @@ from bench.harness.folders import ROOT
 from bench.harness.options import argument_parser
 from bench.report import pages
 from bench.report.recording import new_results, run_case
-from bench.report.results import Case, Results
+from bench.report.results import SPREAD_MAX, Case, Results
 
 RESULTS: Final = ROOT / "bench/results.json"
-MINUTES: Final = 29.5
+MINUTES: Final = 85.0
 
 
 class Plan(NamedTuple):
@@ -27,11 +27,13 @@ class Plan(NamedTuple):
 
     usual_s: its duration in a real run on two cores, from which its time limit follows.
     real: its arguments. trial: further ones for a trial run, which override the sizes.
+    spread_max: see `Case`.
     """
 
     usual_s: int
     real: str
     trial: str
+    spread_max: float = SPREAD_MAX
 
     def arguments(self, is_trial: bool) -> list[str]:
         return self.real.split() + (self.trial.split() if is_trial else [])
@@ -39,16 +41,20 @@ class Plan(NamedTuple):
 
 TINY_SHOP: Final = "--rounds 1 --seconds 0.05 --workers 1 --customers 2"
 CASES: Final = {
-    "compare": Plan(100, "--seconds 0.6 --only append --without raft-rs", "--rounds 1 --seconds 0.2"),
-    "failover": Plan(25, "--trials 3", "--trials 1"),
-    "sqlite_shop": Plan(215, "--seconds 0.6", TINY_SHOP),
-    "shop": Plan(235, "--seconds 0.6 --calls order transfer page row mix", TINY_SHOP),
+    "compare": Plan(
+        750, "--rounds 5 --seconds 5 --only append --without raft-rs", "--rounds 1 --seconds 0.2"
+    ),
+    # Election timeouts are random, so the spread is part of the result.
+    "failover": Plan(75, "--trials 9", "--trials 1", spread_max=0),
+    "steady": Plan(780, "", "--seconds 2 --scale 0.01", spread_max=0),
+    "sqlite_shop": Plan(950, "--seconds 5", TINY_SHOP),
+    "shop": Plan(850, "--seconds 5 --calls order transfer page row mix", TINY_SHOP),
     "web_workers": Plan(
-        65,
-        "--seconds 0.3 --styles blocking --links plain",
+        250,
+        "--seconds 2 --styles blocking --links plain",
         "--rounds 1 --seconds 0.1 --workers 1,2",
     ),
-    "etcd_api": Plan(70, "", "--rounds 1 --seconds 0.3"),
+    "etcd_api": Plan(120, "--seconds 2", "--rounds 1 --seconds 0.3"),
     "transactions": Plan(
         120, "--parts scans calls large migration", "--rows 2000 --transfers 400 --rounds 1"
     ),
@@ -95,6 +101,7 @@ def run(is_trial: bool, limit_s: float, only: Sequence[str] = ()) -> None:
         timeout_s = left_s / 2 if is_trial else time_limit_s(names[number:], left_s)
         results.cases[name] = case = run_case(arguments, timeout_s)
         case.commit = current.commit if only else ""
+        case.spread_max = CASES[name].spread_max
         results.save(RESULTS)
         _print_outcome(name, case)
 

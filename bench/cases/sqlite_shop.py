@@ -1,9 +1,10 @@
-"""Measure the shop of `bench.shop` on `SqliteMachine`, PostgreSQL and dqlite.
+"""Measure the shop of `bench.shop` on `SqliteMachine`, PostgreSQL, dqlite and rqlite.
 
     python -m bench.sqlite_shop [--rounds 5] [--seconds 1] [--workers 12] [--customers 1000] [--round-trip-ms 20]
         [--calls mix row transfer mix+report]
-        [--systems methods threads apply apply@0e73440 psycopg dqlite]
+        [--systems methods threads apply psycopg dqlite rqlite rqlite-weak]
 
+`rqlite` has linearizable reads, and `rqlite-weak` unconfirmed ones. Both need `rqlited`.
 `threads` is `apply` with `query_threads`. `SYSTEM@SOURCE` imports totora from a folder or from a released commit.
 Afterwards, methods and apply repeat the transfers with --round-trip-ms between their nodes.
 The output is that of `bench.shop`.
@@ -14,12 +15,13 @@ from __future__ import annotations
 from typing import Final
 
 from bench.systems.shop.comparison import compare, plan_of, shop_parser
+from bench.systems.shop.rqlite import READ_LEVELS
 from bench.systems.shop.sqlite_nodes import MACHINES
 from bench.systems.shop.workload import BESIDE_REPORT, CALLS
 
 __all__ = ["main"]
 
-SYSTEMS: Final = ("methods", "threads", "apply", "apply@0e73440", "psycopg", "dqlite")
+SYSTEMS: Final = ("methods", "threads", "apply", "psycopg", "dqlite", *READ_LEVELS)
 DISTANT: Final = ("methods", "apply")
 
 
@@ -31,7 +33,7 @@ def main() -> None:
     options = parser.parse_args()
     if options.round_trip_ms < 0:
         parser.error("--round-trip-ms must not be negative")
-    plan = plan_of(parser, options, MACHINES, ("psycopg", "procedures", "dqlite"))
+    plan = plan_of(parser, options, MACHINES, ("psycopg", "procedures", "dqlite", *READ_LEVELS))
     compare(plan, options.folder)
     if options.round_trip_ms:
         distant = [name for name in plan.systems if name in DISTANT]

@@ -8,10 +8,10 @@ from statistics import median
 from typing import Final
 
 from bench.report.markdown import NOT_MEASURED, TRIAL
-from bench.report.results import Results
+from bench.report.results import VARIES, Results
 from bench.report.summary import Comparison, main_figures
 
-__all__ = ["chart"]
+__all__ = ["MARGIN", "ROW", "WIDTH", "chart", "image", "text"]
 
 WIDTH: Final = 380
 """About the width of a phone, so that the text keeps its size there."""
@@ -32,8 +32,8 @@ text { fill: #e6edf3 } .note { fill: #aab3bd }
 </style>"""
 
 
-def _text(x: int, top: int, text: str, classes: str = "") -> str:
-    return f'<text x="{x}" y="{top + 14}" class="{classes}">{escape(text, quote=False)}</text>'
+def text(x: int, top: int, words: str, classes: str = "") -> str:
+    return f'<text x="{x}" y="{top + 14}" class="{classes}">{escape(words, quote=False)}</text>'
 
 
 def _bar(top: int, width: float, classes: str) -> str:
@@ -45,15 +45,15 @@ def _group(figure: Comparison, top: int) -> Iterator[str]:
     systems = {"totora": figure.own, **figure.others}
     scale = BARS_WIDTH / (max(map(max, systems.values())) or 1)
     better = "lower is better" if figure.is_time else "higher is better"
-    yield _text(MARGIN, top, figure.title, "title") + _text(WIDTH - MARGIN, top, better, "note end")
+    yield text(MARGIN, top, figure.title, "title") + text(WIDTH - MARGIN, top, better, "note end")
     for name, samples in systems.items():
         top += ROW
         low, high = (BARS_LEFT + scale * value for value in (min(samples), max(samples)))
         yield (
-            f"{_text(MARGIN, top, name)}"
+            f"{text(MARGIN, top, name)}"
             f"{_bar(top, scale * median(samples), 'own' if name == 'totora' else 'other')}"
             f'<path d="M{low:.1f} {top + 9.5}H{high:.1f}" class="range"/>'
-            f"{_text(WIDTH - MARGIN, top, samples.median, 'end')}"
+            f"{text(WIDTH - MARGIN, top, VARIES if samples.varies else samples.median, 'end')}"
         )
 
 
@@ -66,15 +66,20 @@ def chart(results: Results) -> str:
             elements += (rows := list(_group(figure, top)))
             top += len(rows) * ROW + MARGIN
     note = "A bar is the median of the rounds, and a line their range." if elements else NOT_MEASURED
+    return image(results, "totora beside other systems", elements, top, note)
+
+
+def image(results: Results, title: str, elements: list[str], top: int, note: str) -> str:
+    """top: where the elements end, and the note begins."""
     height = top + ROW + MARGIN
     size = f'width="{WIDTH}" height="{height}"'
     lines = [
         f'<svg xmlns="http://www.w3.org/2000/svg" {size} viewBox="0 0 {WIDTH} {height}" role="img">',
-        "<title>totora beside other systems</title>",
+        f"<title>{title}</title>",
         STYLE,
         f'<rect {size} rx="6" class="back"/>',
         *elements,
-        _text(MARGIN, top, TRIAL if results.is_trial else note, "note"),
+        text(MARGIN, top, TRIAL if results.is_trial else note, "note"),
         "</svg>\n",
     ]
     return "\n".join(lines)

@@ -10,9 +10,12 @@ from typing import Any, Final
 
 import msgspec
 
-__all__ = ["Case", "Results", "Samples", "format_number"]
+__all__ = ["SPREAD_MAX", "VARIES", "Case", "Results", "Samples", "format_number"]
 
 MISSING: Final = "not measured"
+VARIES: Final = "varies"
+SPREAD_MAX: Final = 2.0
+"""If rounds differ by more than this factor, their median says too little."""
 ROUNDS_MIN: Final = 3
 """Fewer rounds say too little about the spread for a comparison."""
 PAIRED_ROUNDS: Final = 9
@@ -25,23 +28,43 @@ def format_number(value: float) -> str:
     return f"{round(value, digits):,.{max(0, digits)}f}"
 
 
-class Samples(tuple[float, ...]):
-    """The values of one figure in all rounds. As text: their median and their range."""
+class Samples(tuple[float, ...]):  # noqa: SLOT001  A tuple cannot have a slot for an attribute.
+    """The values of one figure in all rounds. As text: their median and their range.
 
-    __slots__ = ()
+    spread_max: see `Case`.
+    """
+
+    spread_max = 0.0
+
+    def limited_to(self, spread_max: float) -> Samples:
+        limited = Samples(self)
+        limited.spread_max = spread_max
+        return limited
+
+    @property
+    def varies(self) -> bool:
+        """Whether the median is left out. The range stays, so that no unfavourable result disappears."""
+        return bool(self and self.spread_max) and max(self) > self.spread_max * min(self) > 0
+
+    @property
+    def _range(self) -> str:
+        return f"{format_number(min(self))} to {format_number(max(self))}"
 
     @property
     def median(self) -> str:
+        if self.varies:
+            return self._range
         return format_number(median(self)) if self else MISSING
 
     def __str__(self) -> str:
         if len(self) < 2:
             return self.median
-        return f"{self.median} ({format_number(min(self))} to {format_number(max(self))})"
+        return f"{VARIES if self.varies else self.median} ({self._range})"
 
     def relative_to(self, other: Samples) -> Samples:
         """The systems take turns, so each round has its own ratio."""
-        return Samples(ours / theirs for ours, theirs in zip(self, other, strict=False))
+        ratios = Samples(ours / theirs for ours, theirs in zip(self, other, strict=False))
+        return ratios.limited_to(self.spread_max)
 
     def differs_from(self, other: Samples) -> bool:
         """Whether the rounds decide which of the two figures is larger. The systems took turns in them.
@@ -65,6 +88,7 @@ class Case(msgspec.Struct):
     """The output of one benchmark. lines: the JSON objects that it printed.
 
     commit: the one that it measured; empty: that of the whole run.
+    spread_max: a figure whose rounds differ by more than this factor has no median on the pages; 0: each has one.
     """
 
     command: str = ""
@@ -72,6 +96,10 @@ class Case(msgspec.Struct):
     errors: list[str] = msgspec.field(default_factory=list)
     lines: list[dict[str, Any]] = msgspec.field(default_factory=list)
     commit: str = ""
+    spread_max: float = 0.0
+
+    def with_lines(self, lines: list[dict[str, Any]]) -> Case:
+        return msgspec.structs.replace(self, lines=lines)
 
     def select(self, **where: object) -> list[dict[str, Any]]:
         return [line for line in self.lines if where.items() <= line.items()]
@@ -83,7 +111,7 @@ class Case(msgspec.Struct):
 
     def samples(self, field: str, **where: object) -> Samples:
         """Return this field of all lines that have the given values. A list has a value for each round."""
-        return Samples(self._values(field, where))
+        return Samples(self._values(field, where)).limited_to(self.spread_max)
 
     def distinct(self, field: str, **where: object) -> list[Any]:
         """Return the different values of this field, in the order of the lines."""

@@ -23,7 +23,7 @@ COLUMNS: Final = {
 def usual_size(results: Results) -> Case:
     """The lines without those of the run with more rows."""
     case = results["shop"]
-    return Case(lines=case.select(rows=min(case.distinct("rows"), default=0)))
+    return case.with_lines(case.select(rows=min(case.distinct("rows"), default=0)))
 
 
 def _title(system: str) -> str:
@@ -65,7 +65,7 @@ def shop(results: Results) -> str:
         [
             _title(line["system"]),
             f"{line['rows']:,}",
-            *(Samples(line[field]).median for field in COLUMNS),
+            *(case.with_lines([line]).samples(field).median for field in COLUMNS),
             Samples(line.get("peak_mib", ())),
         ]
         for line in results["shop"].select(call="mix")

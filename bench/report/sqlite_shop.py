@@ -16,6 +16,8 @@ SYSTEMS: Final = {
     "apply": "`apply`",
     "psycopg": "PostgreSQL, psycopg",
     "dqlite": "dqlite",
+    "rqlite": "rqlite, linearizable reads",
+    "rqlite-weak": "rqlite, default reads",
 }
 CALLS: Final = {"mix": "mix", "row": "row", "transfer": "transfer", BESIDE_REPORT: "mix beside a report"}
 
@@ -34,7 +36,8 @@ def sqlite_shop(results: Results) -> str:
     case = results["sqlite_shop"]
     if not case.distinct("system"):
         return NOT_MEASURED
-    rates = [[title, *(_rates(case, system, call) for call in CALLS)] for system, title in SYSTEMS.items()]
+    systems = {name: title for name, title in SYSTEMS.items() if case.select(system=name)}
+    rates = [[title, *(_rates(case, system, call) for call in CALLS)] for system, title in systems.items()]
     transfers = listed([_transfers(case, each) for each in case.distinct("round_trip_ms")])
     return "\n\n".join(
         [

@@ -57,7 +57,7 @@ def _compare(title: str, case: Case, field: str, systems: Sequence[str], **where
 
 
 def main_figures(results: Results) -> MainFigures:
-    servers, on_sqlite = ("totora", "PySyncObj", "etcd"), ("methods", "psycopg", "dqlite")
+    servers, on_sqlite = ("totora", "PySyncObj", "etcd"), ("methods", "psycopg", "dqlite", "rqlite")
     return MainFigures(
         _compare("Log entries per second", results["compare"], "per_s", ("totora", *LIBRARIES), load=BUSY),
         _compare("Failover after kill -9, ms", results["failover"], "failover_ms", servers),

@@ -10,6 +10,7 @@ from bench.report.markdown import NOT_MEASURED, paragraph, table, with_trial_war
 from bench.report.results import Case, Results
 from bench.report.shop import shop
 from bench.report.sqlite_shop import sqlite_shop
+from bench.report.steady import steady
 from bench.report.summary import BUSY, LIBRARIES, headline, opening
 from bench.report.transactions import COSTS, SCANS
 from bench.report.web_workers import web_workers
@@ -85,15 +86,14 @@ def machine(results: Results) -> str:
 
 def _appends(results: Results) -> Case:
     """The loads of the log. `bench.compare` can also measure a dictionary."""
-    return Case(
-        lines=[line for line in results["compare"].lines if line.get("load", "").startswith("append")]
-    )
+    case = results["compare"]
+    return case.with_lines([line for line in case.lines if line.get("load", "").startswith("append")])
 
 
 def throughput(results: Results) -> str:
     """The loads of the log, and its variants under one of them."""
     case = _appends(results)
-    own = Case(lines=case.select(system="totora"))
+    own = case.with_lines(case.select(system="totora"))
     columns = {
         "per_s": "entries/s",
         "p50_ms": "p50, ms",
@@ -154,6 +154,7 @@ def scans(results: Results) -> str:
 MEASURED_BY: Final[dict[Block, str]] = {
     throughput: "compare",
     libraries: "compare",
+    steady: "steady",
     failover: "failover",
     sqlite_shop: "sqlite_shop",
     shop: "shop",

@@ -128,6 +128,25 @@ def test_figures_have_three_digits_and_a_range():
     assert str(Samples((234_250, 0.716, 12.34))) == "12.3 (0.72 to 234,000)"
 
 
+@pytest.mark.parametrize(
+    ("rates", "cell", "sentence"),
+    [([100, 150, 200], "150 (100 to 200)", "150"), ([100, 150, 201], "varies (100 to 201)", "100 to 201")],
+)
+def test_rounds_that_differ_too_much_have_a_range_but_no_median(rates, cell, sentence):
+    results = with_systems()
+    lines = [{"system": name, "load": BUSY, "per_s": rates} for name in ("totora", "PySyncObj")]
+    results.cases["compare"] = Case(lines=lines, spread_max=CASES["compare"].spread_max)
+    assert f"| {BUSY} | {cell} | {cell} |" in BLOCKS["libraries"](results)
+    assert f"commits {sentence} small" in items_of(headline(results))[0]
+    assert (">varies<" in chart(results)) == cell.startswith("varies")
+
+
+@pytest.mark.parametrize("name", ["compare", "sqlite_shop", "shop"])
+def test_rates_of_the_readme_come_from_long_rounds(name):
+    arguments = CASES[name].arguments(is_trial=False)
+    assert float(arguments[arguments.index("--seconds") + 1]) >= 5
+
+
 def test_failed_case_keeps_its_measurements():
     case = run_case(["-Sc", """print('{"ms": 1}\\n{text}\\n{"error": "full"}\\n{"ms"'); 1 / 0"""], HANG_S)
     assert (case.samples("ms"), case.errors) == ((1,), ["exit code 1", "full"])

@@ -43,8 +43,9 @@ func startEtcd(id int, dir string, addresses []string) node {
 	check(storage.ApplySnapshot(raftpb.Snapshot{Metadata: first}))
 	n := &etcdNode{
 		raw: must(raft.NewRawNode(&raft.Config{
+			// The library has no defaults. The limits of messages are those of etcd's server.
 			ID: uint64(id), ElectionTick: 20, HeartbeatTick: 2, Storage: storage, Applied: 1,
-			MaxSizePerMsg: 4 << 20, MaxInflightMsgs: 512, CheckQuorum: true, PreVote: true,
+			MaxSizePerMsg: 1 << 20, MaxInflightMsgs: 512, CheckQuorum: true, PreVote: true,
 		})),
 		storage:   storage,
 		disk:      must(wal.Create(zap.NewNop(), filepath.Join(dir, "wal"), nil)),

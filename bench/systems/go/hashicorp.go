@@ -47,7 +47,7 @@ func startHashicorp(id int, dir string, addresses []string) node {
 	cached := must(raft.NewLogCache(8192, logs))
 	address := must(net.ResolveTCPAddr("tcp", addresses[id-1]))
 	layer := must(raft.NewTCPTransportWithConfig(address.String(), address, &raft.NetworkTransportConfig{
-		MaxPool: 3, MaxRPCsInFlight: 128, Timeout: 10 * time.Second, Logger: config.Logger}))
+		MaxPool: 3, Timeout: 10 * time.Second, Logger: config.Logger}))
 	snapshots := raft.NewDiscardSnapshotStore()
 	r := must(raft.NewRaft(config, &machine{}, cached, logs, snapshots, layer))
 	if id == 1 {

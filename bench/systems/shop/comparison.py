@@ -24,6 +24,7 @@ from bench.harness.options import argument_parser
 from bench.harness.output import emit, reporting_failure
 from bench.harness.usage import family_processor_s, peak_mib
 from bench.systems.shop.dqlite import start_dqlite
+from bench.systems.shop.rqlite import READ_LEVELS, start_rqlite
 from bench.systems.shop.sql import connect
 from bench.systems.shop.sqlite_nodes import MACHINES, leader_of, start_machines
 from bench.systems.shop.worker import RIVALS
@@ -122,6 +123,8 @@ def _start_servers(
 ) -> None:
     if system == "dqlite":
         start_dqlite(servers)
+    elif system in READ_LEVELS:
+        start_rqlite(servers)
     elif system in MACHINES:
         start_machines(
             system, servers, prefix, stack.enter_context(delayed(servers.ports, plan.round_trip_ms))
@@ -143,7 +146,8 @@ def deploy(name: str, plan: Plan, postgresql: Servers | None, folder: Path, stac
     else:
         start = partial(_start_servers, system, plan, variables, stack)
         servers = stack.enter_context(started(start, folder, None))
-    if system == "dqlite":  # After SIGINT, each server would wait for the others to take over its role.
+    # After SIGINT, each server would wait for the others to take over its role.
+    if system == "dqlite" or system in READ_LEVELS:
         stack.callback(servers.processes.kill_all)
     setup = {"system": system, "ports": servers.ports, "customers": plan.customers, "folder": str(folder)}
     if plan.round_trip_ms:  # A follower would name the delayed address of the leader.
@@ -223,7 +227,7 @@ def plan_of(
             parser.error(f"--systems: {name!r} is none of {', '.join([*own, *rivals])}")
         if has_source and not (_archive_of(source).exists() or Path(source, "totora/__init__.py").exists()):
             parser.error(f"--systems: {source!r} is neither a released commit nor a folder with totora")
-    for server, names in ("PostgreSQL", set(RIVALS)), ("dqlite", {"dqlite"}):
+    for server, names in ("PostgreSQL", set(RIVALS)), ("dqlite", {"dqlite"}), ("rqlite", set(READ_LEVELS)):
         if names.intersection(systems) and (remedy := missing(server)):
             print(f"without {server}: {remedy}", file=sys.stderr)
             systems = [name for name in systems if name not in names]

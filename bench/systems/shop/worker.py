@@ -17,6 +17,7 @@ from typing import Any, Final
 
 from bench.systems.shop.dqlite import Dqlite
 from bench.systems.shop.orm import Django
+from bench.systems.shop.rqlite import READ_LEVELS, Rqlite
 from bench.systems.shop.sql import Procedures, Statements
 from bench.systems.shop.sqlite_apply import Apply
 from bench.systems.shop.sqlite_nodes import MACHINES, machine_of
@@ -35,6 +36,8 @@ def _client(setup: dict[str, Any]) -> Client:
         return RIVALS[system](ports[0], system)
     if system == "dqlite":
         return Dqlite(ports[0], Path(setup["folder"]))
+    if system in READ_LEVELS:
+        return Rqlite(ports, READ_LEVELS[system])
     nodes = setup.get("nodes") or ",".join(f"{id}={HOST}:{port}" for id, port in enumerate(ports, 1))
     os.environ["TOTORA_NODES"] = nodes
     if system == "methods":

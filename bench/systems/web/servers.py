@@ -187,6 +187,8 @@ def missing(system: str) -> str:
         return "install Debian's package redis-server, and run tools/setup.sh bench"
     if system == "dqlite" and not (shutil.which("dqlite-demo") and shutil.which("dqlite")):
         return "install Debian's package go-dqlite"
+    if system == "rqlite" and not shutil.which("rqlited"):
+        return "put rqlited on the PATH"
     return ""
 
 

@@ -1,0 +1,54 @@
+"""Measure the latency of writes at a fixed offered rate, through several snapshots and compactions.
+
+    python -m bench.steady [--kinds log memory sqlite] [--seconds 240] [--scale 1]
+
+Three nodes use mutual TLS, and one asyncio client writes orders with ten lines. The state keeps its size.
+Prints one JSON line for each kind of state. Its lists have a value for every two seconds.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from itertools import chain
+
+from bench.harness.output import emit, reporting_failure
+from bench.systems.steady.load import WINDOW_S, Run, measure
+from bench.systems.steady.options import kinds_of, steady_parser
+
+__all__ = ["main"]
+
+
+def _percentile_ms(ordered_s: Sequence[float], share: float) -> float:
+    """0: there was no write."""
+    return float(f"{ordered_s[int(share * (len(ordered_s) - 1))] * 1e3:.3g}") if ordered_s else 0.0
+
+
+def figures_of(run: Run) -> dict[str, object]:
+    windows = [sorted(each) for each in run.latencies_s]
+    whole = sorted(chain.from_iterable(windows))
+    return {
+        "p50_ms": _percentile_ms(whole, 0.5),
+        "p99_ms": _percentile_ms(whole, 0.99),
+        "p999_ms": _percentile_ms(whole, 0.999),
+        "stall_ms": run.stall_s * 1e3,
+        "collection_ms": max(run.most("collection_ms")),
+        "elections": run.elections,
+        "window_s": WINDOW_S,
+        "snapshots": run.windows_with_change("snapshot_index"),
+        "compactions": run.windows_with_change("first_index"),
+        "window_p50_ms": [_percentile_ms(each, 0.5) for each in windows],
+        "window_p99_ms": [_percentile_ms(each, 0.99) for each in windows],
+    }
+
+
+def main() -> None:
+    parser = steady_parser(__doc__, seconds=240)
+    options = parser.parse_args()
+    for name, kind in kinds_of(parser, options).items():
+        with reporting_failure(name):
+            run = measure(name, kind, options.seconds, options.folder)
+            emit(state=kind.title, rate=kind.rate, **figures_of(run))
+
+
+if __name__ == "__main__":
+    main()
