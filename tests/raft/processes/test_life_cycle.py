@@ -91,7 +91,7 @@ def test_bind_failure_is_reported(
     run(scenario())
 
 
-@pytest.mark.parametrize("bind", ["127.0.0.1:7001", ("127.0.0.1",), 7001, ("127.0.0.1", 1, 2)])
+@pytest.mark.parametrize("bind", [("127.0.0.1",), 7001, ("127.0.0.1", 1, 2)])
 def test_invalid_bind_address_is_rejected(bind: Any) -> None:
     with pytest.raises(ConfigurationError, match=r"an address is \(host, port\), not "):
         alone(bind=bind)

@@ -14,7 +14,7 @@ from totora.raft.session.explain import explain, explain_version
 
 def why(cluster: Cluster, id: int) -> str | None:
     engine = cluster.engine(id)
-    return explain(engine.raft, engine.linked, cluster.clock.now)
+    return explain(engine.raft, engine.linked, cluster.clock.now, engine.refusals)
 
 
 def test_healthy_cluster() -> None:

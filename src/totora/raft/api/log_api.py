@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from abc import abstractmethod
-from collections.abc import AsyncIterator, Callable, Sequence
+from collections.abc import Callable, Sequence
 from functools import partial
 from itertools import count, repeat
 from threading import get_ident
@@ -35,7 +35,7 @@ from .lifecycle import Lifecycle
 from .members import Members
 from .pending import CallFuture, must_be_awaited
 from .ranges import Readers
-from .steps import Steps
+from .steps import ThreadSteps
 from .watching import Pages, Watch
 
 T = TypeVar("T")
@@ -208,15 +208,15 @@ class LogApi(Lifecycle, Generic[T]):
 
     def entries(
         self, start_index: LogIndex | None = None, *, timeout_s: float | None = None
-    ) -> AsyncIterator[Entry[T]]:
+    ) -> ThreadSteps[Entry[T]]:
         """Iterate over the entries from `start_index` to the last one that is committed when the iteration starts.
 
         start_index: None: the first entry that the log still has. Entries are loaded in pages. Raises the same errors as
-            `index_range`. A step that raised or was cancelled can be repeated.
+            `index_range`. A step that raised or was cancelled can be repeated. In a thread, use `for`.
         """
-        return Steps(Pages(self._backend, self._codec, start_index, timeout_s).read)
+        return ThreadSteps(Pages(self._backend, self._codec, start_index, timeout_s).read, self.wait)
 
-    def watch(self, from_index: LogIndex | Literal["oldest"] | None = None) -> AsyncIterator[Entry[T]]:
+    def watch(self, from_index: LogIndex | Literal["oldest"] | None = None) -> ThreadSteps[Entry[T]]:
         """Iterate over the entries from `from_index` on, without end. Each entry comes once, in order, as soon as it is
         committed.
 
@@ -225,12 +225,12 @@ class LogApi(Lifecycle, Generic[T]):
             "oldest": the first entry that the log still has.
 
         At most one page is read ahead. During elections and partitions, the iteration waits. A step that was cancelled, for
-        example by a timeout, loses nothing. There is nothing to close.
+        example by a timeout, loses nothing. There is nothing to close. In a thread, use `for`.
 
         The iteration ends with Compacted (the log no longer has the next entry, because the reader is too slow or was away),
         DecodeFailed, Overloaded (there are 4,096 watchers), ConfigurationError, StorageError or NodeStopped.
         """
-        return Steps(Watch(self._backend(), self._codec, from_index).read)
+        return ThreadSteps(Watch(self._backend(), self._codec, from_index).read, self.wait)
 
     @must_be_awaited()
     async def read_index(self, *, timeout_s: float | None = None) -> LogIndex:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Mapping
 from typing import Any
 
-from ...config import SECONDS_MAX, check_member, refuse_octal_host
+from ...config import SECONDS_MAX, check_member, parse_host_port, refuse_octal_host
 from ...errors import AlreadyInEffect, ChangeFailed, ConfigurationError, InvalidRequest
 from ...types import NUMBER_MAX, Address, MemberRole, Membership, MemberStatus, NodeId
 from ..core.configuration import Change, Configuration, Wanted
@@ -17,7 +17,7 @@ class Members:
     """Lists and changes the members of the cluster.
 
         await node.members.add(4, ("10.0.0.4", 7000))       # node 4 was started with join=True
-        await node.members.replace(2, 5, ("10.0.0.5", 7000))
+        await node.members.replace(2, 5, "10.0.0.5:7000")
 
     Each change is an entry of the log (thesis, chapter 4) and returns the new list of members. There is one change at a time. A
     new node first receives the log, and votes once it has caught up, which may take long. If the request times out, it raises
@@ -39,7 +39,7 @@ class Members:
     async def add(
         self,
         id: NodeId,
-        address: Address,
+        address: Address | str,
         *,
         voter: bool | None = None,
         if_needed: bool = False,
@@ -80,7 +80,7 @@ class Members:
         self,
         old: NodeId,
         new: NodeId,
-        address: Address,
+        address: Address | str,
         *,
         if_needed: bool = False,
         timeout_s: float | None = None,
@@ -91,7 +91,11 @@ class Members:
 
     @must_be_awaited()
     async def move(
-        self, addresses: Mapping[NodeId, Address], *, if_needed: bool = False, timeout_s: float | None = None
+        self,
+        addresses: Mapping[NodeId, Address | str],
+        *,
+        if_needed: bool = False,
+        timeout_s: float | None = None,
     ) -> Membership:
         """Store the addresses of these members in one step, so they may have exchanged them. All keep their roles.
 
@@ -189,7 +193,9 @@ def _with_role(wanted: Wanted, known: Membership) -> Wanted:
 
 def _pair(address: Any) -> Address:
     try:
-        host, port = address
+        host, port = parse_host_port(address) if isinstance(address, str) else address
+    except ConfigurationError as error:
+        raise InvalidRequest(str(error)) from None
     except (TypeError, ValueError):
         raise InvalidRequest(f"an address is (host, port), not {address!r}") from None
     return host, port

@@ -56,3 +56,24 @@ class Steps(Generic[T]):
     async def aclose(self) -> None:
         """End the iteration, as `contextlib.aclosing` does. This is not necessary."""
         self._values = None
+
+
+class ThreadSteps(Steps[T]):
+    """Also for `for` in a thread. wait: `Lifecycle.wait` of the node or client."""
+
+    def __init__(
+        self,
+        read: Callable[[], Awaitable[Iterable[T] | None]],
+        wait: Callable[[Callable[[], Awaitable[T]]], T],
+    ) -> None:
+        super().__init__(read)
+        self._wait: Final = wait
+
+    def __iter__(self) -> Self:
+        return self
+
+    def __next__(self) -> T:
+        try:
+            return self._wait(self.__anext__)
+        except StopAsyncIteration:
+            raise StopIteration from None

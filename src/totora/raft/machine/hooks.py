@@ -5,9 +5,11 @@ from __future__ import annotations
 import inspect
 import warnings
 from collections.abc import Iterator
+from functools import partial
 from types import GeneratorType
 from typing import Any, Final, cast
 
+from ...errors import ConfigurationError
 from ...ports import MACHINE_PROTOCOLS, StateMachine
 from ..deferred import (
     DEFERRED,
@@ -72,7 +74,35 @@ def run_query(machine: Any, query: object) -> object:
 
 def begin_snapshot(machine: Any) -> Iterator[bytes]:
     """Call `snapshot` of a state machine. Raises the same errors."""
-    return cast("Iterator[bytes]", _finished(machine, "snapshot", machine.snapshot()))
+    return checked_parts(machine, _finished(machine, "snapshot", machine.snapshot()))
+
+
+def checked_parts(machine: object, parts: Any) -> Iterator[bytes]:
+    """The result of `snapshot`. Raises ConfigurationError, now or at a part, unless it consists of bytes."""
+    try:
+        iterator = iter(parts)
+    except TypeError:
+        raise _no_parts(machine, type(parts).__name__) from None
+    return map(partial(_checked_part, machine), iterator)
+
+
+def _checked_part(machine: object, part: Any) -> bytes:
+    try:
+        memoryview(part).release()
+    except TypeError:
+        found = (
+            "a single bytes object, or numbers"
+            if type(part) is int
+            else f"a part of type {type(part).__name__}"
+        )
+        raise _no_parts(machine, found) from None
+    return cast(bytes, part)
+
+
+def _no_parts(machine: object, found: str) -> ConfigurationError:
+    return ConfigurationError(
+        f"{type(machine).__name__}.snapshot() must return parts of bytes, as in `return iter([data])`, but returned {found}"
+    )
 
 
 def _finished(machine: object, name: str, result: object) -> object:

@@ -56,7 +56,7 @@ class Peers:
         links: PeerLinks,
     ) -> None:
         opened, raft = node.opened, node.engine.raft
-        self.refusals: dict[NodeId, str] = {}
+        self.refusals = node.engine.refusals
         self.handshakes: dict[NodeId, Hello | Welcome] = {}
         self.stored_types: dict[NodeId, int] = {}
         self.storage: dict[NodeId, int] = {}
@@ -218,6 +218,9 @@ class Peers:
 
     def _addresses(self) -> dict[NodeId, Address]:
         """The addresses from the start of the node, or from the log if they have changed since."""
+        if self._raft.state.is_joining and self._raft.configuration.member(self._raft.id) is None:
+            # The members in that part of the log may not know this node either. Those that do connect to it.
+            return {}
         addresses = {}
         for member in self._raft.link_peers:
             listed = self._nodes.get(member.id)

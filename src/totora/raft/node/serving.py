@@ -27,7 +27,7 @@ class _Relayed:
     async def send(self, data: bytes, /) -> object:
         return await self._home.run(lambda: awaitable(self._connection.send(data), "send"))
 
-    async def recv(self) -> bytes:
+    async def recv(self) -> bytes | str:
         return await self._home.run(lambda: awaitable(self._connection.recv(), "recv"))
 
     async def close(self) -> None:

@@ -151,6 +151,8 @@ class Engine:
         self._stored_index = recovered.last_index
         self._first_heard: tuple[Term, LogIndex] | None = None
         """The term and the commit index in the first message of a leader."""
+        self.refusals: dict[NodeId, str] = {}
+        """Why there is no link to a peer, if one side has refused the other. The node records this."""
         self.why_not_founding: str | None = None
         """Why the node keeps the first election of a cluster from this engine."""
         self.has_joined = False
@@ -641,7 +643,7 @@ class Engine:
         """Why requests cannot be answered; None: no reason is known."""
         if self.why_not_founding is not None and not self.raft.log.last_index:
             return self.why_not_founding
-        return explain(self.raft, self.linked, now)
+        return explain(self.raft, self.linked, now, self.refusals)
 
     def _why_waiting(self) -> str:
         return self.why(self._clock.now_ns()) or "the leader did not answer in time"

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from collections.abc import Set as AbstractSet
 from typing import Final
 
@@ -17,9 +17,9 @@ LATE_S: Final = 1.0
 """A write or an answer that takes longer than this is reported as a problem."""
 
 
-def explain(raft: Raft, linked: AbstractSet[NodeId], now: int) -> str | None:
+def explain(raft: Raft, linked: AbstractSet[NodeId], now: int, refusals: Mapping[NodeId, str]) -> str | None:
     """Why requests cannot be answered, as far as this node knows; None: no reason is known."""
-    why, disk = _explain_cluster(raft, linked, now), _stalled_disk(raft, now)
+    why, disk = _explain_cluster(raft, linked, now, refusals), _stalled_disk(raft, now)
     if why is None or disk is None or disk in why:
         return why or disk
     return f"{why}; {disk}"
@@ -32,7 +32,9 @@ def _stalled_disk(raft: Raft, now: int) -> str | None:
     return f"the disk of node {raft.id} has completed no write for {stalled_s:.1f} s"
 
 
-def _explain_cluster(raft: Raft, linked: AbstractSet[NodeId], now: int) -> str | None:
+def _explain_cluster(
+    raft: Raft, linked: AbstractSet[NodeId], now: int, refusals: Mapping[NodeId, str]
+) -> str | None:
     configuration = raft.configuration
     if not configuration.voters or (raft.state.is_joining and configuration.member(raft.id) is None):
         return f"node {raft.id} waits to be added to a cluster"
@@ -51,6 +53,8 @@ def _explain_cluster(raft: Raft, linked: AbstractSet[NodeId], now: int) -> str |
             why += (
                 f"; the voters are changing from {old} to {new}, and meanwhile a majority of each is needed"
             )
+        if refused := sorted((voters - reachable) & refusals.keys()):
+            why += f"; a connection to node {refused[0]} was refused: {refusals[refused[0]]}"
         return why
     match raft.role:
         case Leader() as leader if raft.commit_index < leader.first_index:

@@ -90,7 +90,7 @@ EVENTS: Final[Mapping[str, str]] = {
     "call_dropped": "{call} was neither awaited nor waited for, so it may have had no effect",
     "error_not_received": "answered {count:,} of its requests with errors that were never received; the first one: {cause}",
     "unsafe_command": "found a mistake at {file}:{line}: {cause}",
-    "replaying": "executes entries {first_index:,} to {last_index:,} again, because its checkpoint may not contain all data",
+    "replaying": "executes entries {first_index:,} to {last_index:,} again, as a routine check of its checkpoint",
     "not_restorable": "may lose state at a restart: {cause}",
     "machine_version": "uses version {version} of the state machine from entry {index:,} on",
     "migration_failed": "keeps the previous version until `totora finalize`, because at entry {index:,} {cause}",

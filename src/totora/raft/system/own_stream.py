@@ -16,7 +16,7 @@ from collections import deque
 from collections.abc import Awaitable, Callable, Sequence
 from inspect import isawaitable
 from struct import Struct
-from typing import Final, TypeVar
+from typing import Any, Final, TypeVar
 
 from ...errors import ConfigurationError, ProtocolError
 from ...ports import Connection, StreamHandler
@@ -184,7 +184,7 @@ class OwnStream:
             if self.received_bytes - self._reported_bytes >= WINDOW_BYTES_MAX // 4:
                 self._owe_record()
 
-    def _view_of(self, data: bytes) -> memoryview:
+    def _view_of(self, data: Any) -> memoryview:
         try:
             return memoryview(data)
         except TypeError:

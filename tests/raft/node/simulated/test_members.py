@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
+from dataclasses import replace
 from typing import TypeVar
 
 import pytest
@@ -316,7 +317,7 @@ def test_invalid_change_is_reported() -> None:
         with pytest.raises(InvalidRequest, match="node 4 needs a host and a port"):
             await members.add(4, ("host", 70_000))
         with pytest.raises(InvalidRequest, match="an address is"):
-            await members.add(4, "host:7000")  # type: ignore[arg-type]
+            await members.add(4, 7000)  # type: ignore[arg-type]
         with pytest.raises(InvalidRequest, match="add takes Wanted objects, not 4"):
             await members.change([4])  # type: ignore[list-item]
         with pytest.raises(InvalidRequest, match="node 4 needs a host and a port"):
@@ -590,3 +591,34 @@ def test_demoted_member_serves_and_stays_a_learner(leads: bool, settings: Settin
         await world.stop_all()
 
     play(scenario, settings=settings)
+
+
+@BOTH
+@pytest.mark.parametrize("seed", range(2))
+def test_members_that_catch_up_together_cause_no_warning(settings: Settings, seed: int) -> None:
+    """While node 3 replays the log, it learns of node 2 before either of them learns of node 3."""
+
+    async def scenario(world: World) -> None:
+        await world.start_all()
+        node = (await world.elected_among(1)).running
+        world.hosts[2].kill()
+        world.hosts[3].kill()
+        for id in 2, 3:
+            await add(world, 1, id, voter=False)
+            for _ in range(30):
+                await node.propose("x" * 20_000)
+        for id in 2, 3:
+            world.network.set_distance(world.hosts[1].name, world.hosts[id].name, 20_000_000, 500_000)
+            await world.hosts[id].start()
+        await world.until(lambda: all(world.hosts[id].running.status().member for id in (2, 3)))
+        await world.until(lambda: all(peer.linked for peer in world.hosts[3].running.status().peers))
+        assert [fields["why"] for *_, event, fields in world.log if event == "peer_trouble"] == []
+        await world.stop_all()
+
+    play(
+        scenario,
+        seed,
+        size=1,
+        joiners=2,
+        settings=replace(settings, batch_max_bytes=40_000, entry_max_bytes=30_000),
+    )

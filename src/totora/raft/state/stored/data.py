@@ -17,6 +17,7 @@ from ....errors import CommandFailed, ConfigurationError, LocalFailure, NotYet, 
 from ....ports import VersionedMachine
 from ....types import LogIndex
 from ...deferred import DEFERRED, evaluated, may_be_generator, require_finished
+from ...machine.hooks import checked_parts
 from ...machine.local_failures import causes_of, is_of_the_disk, is_shortage
 from ...storage.audit import FailedCommands
 from ...storage.scripts import ScriptsFile
@@ -343,18 +344,18 @@ class StoredData:
         return may_be_generator(getattr(self._machine, method, None))
 
     def snapshot(self) -> Iterator[bytes]:
-        return self._begin_reading("snapshot")
+        return checked_parts(self._machine, self._begin_reading("snapshot"))
 
     def content(self) -> Iterator[tuple[str, bytes]]:
-        return self._begin_reading("content")
+        return iter(self._begin_reading("content"))
 
-    def _begin_reading(self, name: str) -> Iterator[Any]:
+    def _begin_reading(self, name: str) -> Any:
         self.end_reading()
         iterator: Any = getattr(self._machine, name)()
         if type(iterator) is not GeneratorType:
             self._finished(name, iterator)
         self._reading = iterator
-        return iter(cast("Iterator[Any]", iterator))
+        return self._reading
 
     def end_reading(self) -> None:
         """Close the last iterator, which may hold a transaction or a file."""
