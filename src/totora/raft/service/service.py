@@ -123,10 +123,10 @@ class Service(Generic[CommandT, ResultT, QueryT, AnswerT]):
         insecure_plaintext: bool | None = None,
         settings: Settings | None = None,
         execute_on: Literal["leader", "all"] | None = None,
-        dial: None = None,
-        authenticated: Literal[False] = False,
+        dial: object = None,
+        authenticated: bool = False,
     ) -> None:
-        if dial or authenticated:
+        if dial is not None or authenticated:
             raise ConfigurationError(
                 "a Service and `totora run` use only TCP: pass dial= to a Node or a Client"
             )

@@ -122,7 +122,7 @@ class OwnNetwork:
         raise AssertionError("`check_dial` refuses UDP")
 
     def connect(self, address: Address, handler: StreamHandler) -> None:
-        self._spawn(self._connect(address, handler))
+        _ = self._spawn(self._connect(address, handler))
 
     def serve(self, connection: Connection, peer: str) -> asyncio.Future[Exception | None]:
         """Carry an accepted connection until it ends, and return the reason. The caller closes it."""
