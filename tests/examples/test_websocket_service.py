@@ -30,6 +30,11 @@ async def until(client, condition):
     return found
 
 
+def compacted(statuses):
+    """The nodes whose log begins after all entries that the killed one may have."""
+    return {id for id, status in statuses.items() if getattr(status, "first_index", 0) > 201}
+
+
 @pytest.fixture
 def start(tmp_path, monkeypatch):
     monkeypatch.setenv("RAFT_TOKEN", TOKEN)
@@ -72,10 +77,9 @@ def test_cluster_survives_a_kill_sends_a_snapshot_and_admits_no_stranger(start, 
                 await until(client, lambda found: agreed_leader(found, nodes.keys() - {killed}))
                 for id in nodes.keys() - {killed}:
                     await client.snapshot(id)
-            statuses = await client.statuses()
-            assert all(statuses[id].first_index > 201 for id in nodes.keys() - {killed})
+            await until(client, lambda found: compacted(found) == nodes.keys() - {killed})
             processes[killed] = start(killed, nodes)
-            await until(client, lambda found: getattr(found[killed], "first_index", 0) > 201)
+            await until(client, lambda found: killed in compacted(found))
         async with client_of({killed: nodes[killed]}) as client:
             assert (await client.query("home"), await client.query(large)) == (201, 2)
 

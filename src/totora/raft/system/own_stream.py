@@ -116,6 +116,8 @@ class OwnStream:
             self.abort()
 
     def _end(self, error: Exception | None) -> None:
+        if self._loop.is_closed():
+            return  # The garbage collector ends the tasks of a node that was never stopped.
         if not self._ended.done():
             self._ended.set_result(error)
         tasks, self._tasks = self._tasks, []

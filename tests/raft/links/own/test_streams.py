@@ -43,7 +43,7 @@ async def joined(own, other):
     network = OwnNetwork(lambda _: asyncio.sleep(0, own))
     await network.listen(ADDRESS, lambda: accepted)
     network.connect(ADDRESS, dialled)
-    accepted.task = asyncio.create_task(network.serve(other, "peer"))
+    network.serve(other, "peer")
     await asyncio.sleep(0.1)
     return network, dialled, accepted
 
