@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import socket
 import time
+from functools import partial
 from typing import Any, Final
 from uuid import UUID
 
@@ -76,10 +77,11 @@ def start_rqlite(servers: Servers) -> None:
         addresses = "-http-addr", f"{HOST}:{port}", "-raft-addr", peers[id]
         joining = ("-join", peers[1]) if id > 1 else ()
         servers.start(id, "rqlited", "-node-id", id, *addresses, *joining, servers.folder / str(id))
-        servers.wait_for(f"rqlite has {id} voters", lambda id=id: _is_led(_nodes(servers.ports[0]), id))
+        servers.wait_for(f"rqlite has {id} voters", partial(_is_led, servers.ports[0], id))
 
 
-def _is_led(nodes: list[dict[str, Any]], count: int) -> bool:
+def _is_led(port: int, count: int) -> bool:
+    nodes = _nodes(port)
     return sum(each["voter"] for each in nodes) == count and any(each["leader"] for each in nodes)
 
 

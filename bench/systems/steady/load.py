@@ -131,7 +131,7 @@ async def _measure(name: str, kind: Kind, windows: int, nodes: Sequence[Worker],
             await log.propose(random_order(0, random))
             return await _offer(log.propose, kind, windows, nodes)
     sqlite = InSqlite()
-    client: Client[Any] = Client(addresses, machine=sqlite if name == "sqlite" else InMemory, **options)
+    client: Any = Client(addresses, machine=sqlite if name == "sqlite" else InMemory, **options)
     store: Callable[[list[Order]], Awaitable[object]] = sqlite.store if name == "sqlite" else client.apply
     async with client:
         for first in range(0, kind.keys, FILL_ORDERS):
