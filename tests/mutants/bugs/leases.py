@@ -105,6 +105,14 @@ BUGS: Final = (
         unlikely="Voters that wait refuse the candidate, so it must have lost its connections long before them.",
     ),
     Bug(
+        "pre_vote_ends_within_a_lease",
+        "A voter that grants a lease during its pre-vote does not start the election.",
+        "thesis 6.4.1",
+        [(election._count_pre_votes, " and may_vote(state)", "")],
+        tests=["test_6_4_1_lease_that_is_granted_during_a_pre_vote_delays_it"],
+        unlikely="A heartbeat must arrive after the loss of its link, and after the end of the previous lease.",
+    ),
+    Bug(
         "lease_forgotten_at_a_restart",
         "A restarted voter waits until any lease that it may have granted has ended.",
         "raft-rs#234",

@@ -272,6 +272,24 @@ def test_6_4_1_voter_does_not_campaign_during_lease() -> None:
     assert c.now >= granted + LEASE_MS * MS
 
 
+def test_6_4_1_lease_that_is_granted_during_a_pre_vote_delays_it() -> None:
+    """A late heartbeat of a leader without a link does not end a pre-vote, but it renews the lease."""
+    c = elected_cluster()
+    c.step(2, ev.LinkLost(1))
+    c.now += LEASE_MS * MS
+    c.tick(2)
+    term, log = c.nodes[2].current_term, c.nodes[2].log
+    late = AppendEntries(term, 1, log.last_index, log.last_term, log.last_index, 99, (), LEASE_MS * MS)
+    c.receive(2, 1, late)
+    granted = c.now
+    c.receive(2, 3, PreVoteAccepted(term + 1, None))
+    assert c.nodes[2].current_term == term
+    while c.now < granted + LEASE_MS * MS:
+        c.tick(2)
+    c.receive(2, 3, PreVoteAccepted(term + 1, None))
+    assert isinstance(c.nodes[2].role, Candidate)
+
+
 def test_6_4_1_lease_survives_higher_term() -> None:
     """The server learns of the term from a response, and then receives a vote request for that term."""
     c = elected_cluster()

@@ -103,7 +103,8 @@ def _ask_pre_vote(state: State, peer: NodeId) -> None:
 
 
 def _count_pre_votes(state: State, role: PreCandidate) -> None:
-    if has_quorum(state.configuration, role.votes.granted.__contains__):
+    # A late message of a lost leader may have renewed its lease during the pre-vote. The election timer then tries again.
+    if has_quorum(state.configuration, role.votes.granted.__contains__) and may_vote(state):
         _campaign(state, role.campaign(state.election_deadline()))
 
 

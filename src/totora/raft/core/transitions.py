@@ -42,7 +42,7 @@ def _follow_lost_leader(state: State, leader_id: NodeId, term: Term) -> Follower
     """
     role = state.role
     if isinstance(role, PreCandidate) and term == state.current_term:
-        # The pre-vote continues. It promises nothing, so the log may still grow. The follower only handles this message.
+        # The pre-vote continues. It raises no term, so the log may still grow. The follower only handles this message.
         role.former_leader_id, role.leader_lost = leader_id, True
         return role.follow(leader_id, role.deadline_ns, None)
     if isinstance(role, Follower) and term == state.current_term and role.leader_id == leader_id:
