@@ -32,12 +32,12 @@ def test_call_joins_the_running_group(tmp_path, monkeypatch, case, group_count):
         def count(self) -> int:
             return self.db.execute("SELECT count(*) FROM t").fetchone()[0]
 
-    def counted(data, group, conditions, earlier):
-        if not earlier:
+    def counted(data, group, conditions):
+        if not group.spent:
             groups.append(group)
         elif case == "rolled back":  # The trial of a migration may come between the two jobs.
             data._store._discard()
-        return run_group(data, group, conditions, earlier)
+        return run_group(data, group, conditions)
 
     monkeypatch.setattr(RecordedData, "run_group", counted)
     monkeypatch.setattr("totora.sqlite.methods.proposer.RUN_NS", 0 if case == "no time" else 1 << 62)

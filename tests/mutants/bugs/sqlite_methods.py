@@ -6,8 +6,13 @@ from collections.abc import Sequence
 from typing import Final
 
 from tests.mutants.bug import Bug, Mistake
+from totora.raft.session.groups import Proposal
+from totora.raft.state.supervision.early_refusals import EarlyRefusals
 from totora.sim.workloads.sqlite_methods import ANSWERED, CHAINED, EQUAL
+from totora.sim.workloads.sqlite_overload import IN_TIME, REFUSED, SERVES
 from totora.sim.workloads.sqlite_reports import CURRENT
+from totora.sqlite.failures import is_io_error
+from totora.sqlite.methods.data import RecordedData
 from totora.sqlite.methods.proposer import Proposer
 from totora.sqlite.methods.store import RecordedStore
 
@@ -32,8 +37,8 @@ BUGS: Final = (
         [CHAINED],
         "test_group_of_an_earlier_term_is_dropped",
         # Each of these two guards would be enough.
-        (Proposer.abandon, "self._group or [], None", "self._group or [], self._group"),
-        (Proposer._end, "origin != self._origin()", "(origin := self._origin()) is None"),
+        (Proposer.abandon, "group, self._group = self._group, None", "group = None"),
+        (Proposer._end, "origin == self._origin()", "(origin := self._origin()) is not None"),
     ),
     _bug(
         "open_transaction_taken_for_other_entries",
@@ -55,5 +60,47 @@ BUGS: Final = (
                 "    return msgspec.Raw"
             ),
         ),
+    ),
+    _bug(
+        "interrupted_connection_is_used_again",
+        "An interrupted command costs its connection.",
+        ["node N stopped by itself"],
+        "test_failing_commands_with_virtual_tables_stop_no_node",
+        (RecordedStore.run, "self._replace_writer()", "self._discard(); recording._loss = None"),
+    ),
+    _bug(
+        "error_of_a_statement_stops_the_leader",
+        "Before the commit, only an I/O error or confirmed damage stops a node.",
+        ["node N stopped by itself"],
+        "test_failing_commands_with_virtual_tables_stop_no_node",
+        (is_io_error, "== sqlite3.SQLITE_IOERR", "!= sqlite3.SQLITE_INTERRUPT"),
+    ),
+    _bug(
+        "method_begins_just_before_its_deadline",
+        "A call begins only if it can be answered in time.",
+        [SERVES],
+        "test_leader_with_too_many_methods_answers_at_its_capacity",
+        (RecordedData._may_begin, "turn.position, name,", 'turn.position, "",'),
+    ),
+    _bug(
+        "waiting_method_is_not_refused_early",
+        "A call that waits behind a long one is refused before its timeout.",
+        [IN_TIME, SERVES],
+        "test_call_behind_a_long_one_is_refused_in_time",
+        (EarlyRefusals._refuse_late_calls, "self._report(work, calls)", "pass"),
+    ),
+    _bug(
+        "running_method_is_refused_early",
+        "The leader refuses early only a call that it has not begun.",
+        [REFUSED, SERVES],
+        "test_call_is_refused_behind_a_long_one_of_its_own_proposal",
+        (EarlyRefusals._refuse_late_calls, " + work.begun", ""),
+    ),
+    _bug(
+        "refused_method_runs_at_the_next_leader",
+        "A client gives later attempts no time for a call that was refused early.",
+        [REFUSED],
+        "test_refused_call_does_not_run_at_the_next_leader",
+        (Proposal.withdraw, "self.deadlines = deadlines", "pass"),
     ),
 )

@@ -9,7 +9,7 @@ from typing import Any, Final
 from msgspec import Struct
 
 from ...class_names import encoded_as
-from ...errors import CommandInterrupted, InvalidRequest, Overloaded, VersionTooNew
+from ...errors import CommandInterrupted, InvalidRequest, VersionTooNew
 from ...ports import CallInterrupted
 from ...raft.core.batch import Batch
 from ...raft.core.version_numbers import program_of
@@ -18,6 +18,7 @@ from ...raft.schema.depth import CALL_DEPTH_MAX, TOO_DEEP, is_too_deep
 from ...raft.schema.interface import CallMatch, refusal_in
 from ...raft.schema.matching import Mismatch
 from ...raft.schema.models import encode
+from ...raft.session.expiry import too_late
 from ...raft.wire.exceptions import Raised, encode_exception, encode_typed
 from ...raft.wire.object_entries import name_of_call
 from ...raft.wire.texts import escaped
@@ -123,12 +124,7 @@ class _Late(Exception):
     pass
 
 
-_LATE: Final = Overloaded(
-    0,
-    why="the call waited so long behind other commands that it could not be answered within its timeout, so it was not "
-    "executed: slow down, or send it again with a longer timeout",
-)
-_LATE_ITEM: Final = checked_item(Effects([], None, encode_exception(0, _LATE)))
+_LATE_ITEM: Final = checked_item(Effects([], None, encode_exception(0, too_late())))
 """It is encoded once, because a refusal must cost less than an execution."""
 
 

@@ -185,7 +185,8 @@ class ProposeRejected(msgspec.Struct, frozen=True, array_like=True, tag=23):
     appended: False: this attempt has not appended the entries and never will. True: they may be in a log, and it is unknown
         whether they will be committed. The leader has lost its leadership, or another copy of the attempt may be in progress.
     last_index, last_term: for `mismatch`, the last user entry, which is committed. For `gap`, `last_index` is the expected
-        sequence number.
+        sequence number. For `executing`, this leader has not begun the calls from the first number up to the second, which is
+        excluded, and never will, because they are late.
     """
 
     term: Term

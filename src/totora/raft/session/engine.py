@@ -812,9 +812,9 @@ class Engine:
         """For the executor: pass proposals on to the core."""
         self._step(event)
 
-    def refuse(self, proposal: ev.Proposed, reason: m.RefusalReason) -> None:
-        """For the executor: this proposal is not appended."""
-        self._responses.refuse(proposal.key, reason)
+    def refuse(self, proposal: ev.Proposed, reason: m.RefusalReason, last: tuple[int, int] = (0, 0)) -> None:
+        """For the executor: this proposal is not appended. last: see `ProposeRejected`."""
+        self._responses.refuse(proposal.key, reason, last=last)
 
     def _abandon_unappended(self) -> None:
         """Refuse the proposals that are not in the log. The executor also abandons the command that is running."""

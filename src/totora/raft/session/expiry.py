@@ -7,12 +7,22 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final
 
+from ...errors import Overloaded
 from ...types import FAR_NS
 
 FEW: Final = 64
 SCAN_NS: Final = 2_000
 """The minimum time between two searches for each pending request. It is many times what the search takes, so that an overloaded
 node, where many requests are late, spends little of its time on them."""
+
+
+def too_late() -> Overloaded:
+    """The error of a call that the leader has not begun, because its answer would have missed its deadline."""
+    return Overloaded(
+        0,
+        why="the call waited so long behind other commands that it could not be answered within its timeout, so it was not "
+        "executed: slow down, or send it again with a longer timeout",
+    )
 
 
 def next_scan_ns(deadlines: Sequence[int], now: int) -> int:

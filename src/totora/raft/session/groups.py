@@ -103,7 +103,7 @@ class Proposal(msgspec.Struct):
     unanswered: attempts that may have had an effect. refusal: the latest rejection.
     is_sent: it was sent to the current leader at `last_sent_ns`, and not answered yet.
     is_divisible: see `Propose`. deadlines: like its `timeouts`, as points in time.
-    is_rest: its first entries are committed, and no longer belong to it.
+    is_rest: its first entries are committed, and no longer belong to it. rest_term: the term of the last of them.
     """
 
     number: int
@@ -118,6 +118,7 @@ class Proposal(msgspec.Struct):
     is_divisible: bool = False
     deadlines: Sequence[tuple[int, int]] = ()
     is_rest: bool = False
+    rest_term: Term = 0
     request_id: int = 0
     given_up: tuple[int, ...] = ()
     unanswered: int = 0
@@ -137,13 +138,19 @@ class Proposal(msgspec.Struct):
         latest = 1 if self.request_id else 0
         return self.unanswered == latest
 
+    def has_copies_only_at(self, term: Term) -> bool:
+        """Whether nobody can execute it except the leader of this term, if that has the latest attempt."""
+        if self.is_rest:
+            return self.unanswered == 2 and self.rest_term == term
+        return self.unanswered == 1
+
     @property
     def abandoned(self) -> bool:
         """Whether no caller waits for it. It may still be committed."""
         return all(request.resolve is None for request in self.requests)
 
-    def take_first(self, count: int) -> list[Request]:
-        """Remove the first entries, and return their requests. The others keep their numbers, and must be sent again."""
+    def take_first(self, count: int, term: Term) -> list[Request]:
+        """Remove the first entries, of this term, and return their requests. The others must be sent again with their numbers."""
         singles = [part for request in self.requests for part in request.parts()]
         self.requests = singles[count:]
         self.is_rest = True
@@ -151,7 +158,23 @@ class Proposal(msgspec.Struct):
         self.count -= count
         self.body = join_payloads([request.payloads[0] for request in self.requests])
         self.mark_for_resend()
+        # Earlier attempts begin with a committed entry, so no leader queues them again. But that of this term may keep the rest.
+        self.rest_term, self.unanswered, self.given_up = term, 1, ()
         return singles[:count]
+
+    def withdraw(self, calls: range) -> list[Request]:
+        """Return the requests with these sequence numbers. Later attempts give them no time, so no leader begins them.
+
+        The same happens to other calls with their deadline, because the number of deadlines is limited.
+        """
+        start, deadlines = self.sequence, []
+        for stop, when_ns in self.deadlines or ((self.sequence + self.count, self.timeout_ns),):
+            is_withdrawn = start < calls.stop and calls.start < stop
+            deadlines.append((stop, min(when_ns, self.last_sent_ns) if is_withdrawn else when_ns))
+            start = stop
+        self.deadlines = deadlines
+        self.requests = [part for request in self.requests for part in request.parts()]
+        return [request for number, request in enumerate(self.requests, self.sequence) if number in calls]
 
     def call(self, remaining_ns: int, *, is_renewal: bool = False) -> Propose:
         """The message of the latest attempt."""

@@ -35,7 +35,7 @@ from ...types import FAR_NS, LogIndex, Random, Term
 from ..core.batch import HEADER_BYTES, UNCOMMITTED_BYTES_MAX, join_payloads
 from ..core.messages import Propose, ProposeRejected
 from ..core.summary import EPOCHS_MAX, HOLDER_BITS, RUNS_MAX, SESSION_IDLE_NS, session_number
-from .expiry import next_scan_ns
+from .expiry import next_scan_ns, too_late
 from .groups import (
     DEADLINES_MAX,
     LENGTH_BYTES,
@@ -426,7 +426,7 @@ class Proposals:
     def _appended(self, proposal: Proposal, first_index: LogIndex, term: Term, count: int) -> None:
         requests = proposal.requests
         if 0 < count < proposal.count and proposal.is_divisible:
-            requests = proposal.take_first(count)
+            requests = proposal.take_first(count, term)
         else:
             self.in_flight.remove(proposal)
         for request in requests:
@@ -435,6 +435,8 @@ class Proposals:
 
     def rejected(self, response: ProposeRejected, now: int) -> None:
         if response.reason == "executing":  # The leader only reports that it still works on the proposal.
+            if response.last_index:
+                self._refused_early(response)
             return
         proposal = next((each for each in self.in_flight if each.request_id == response.request_id), None)
         if proposal is None:
@@ -455,6 +457,16 @@ class Proposals:
             if response.reason == "gap":
                 self._fill_gap(response.last_index)
             self._pause(now)
+
+    def _refused_early(self, response: ProposeRejected) -> None:
+        """The leader will never begin some calls. They have failed, unless another leader has a copy, or may still get one."""
+        if response.appended or self._retransmit_ns:
+            return  # One attempt may arrive twice.
+        for proposal in self.in_flight:
+            if proposal.request_id == response.request_id and proposal.has_copies_only_at(response.term):
+                for request in proposal.withdraw(range(response.last_index, response.last_term)):
+                    self._finish(request, too_late())
+                return
 
     def _pause(self, now: int) -> None:
         self._paused_until_ns = now + RETRY_NS

@@ -60,16 +60,26 @@ class VirtualMachineThread(VirtualWorker):
 
         def work() -> T:
             if queued in self._not_run:
-                self._not_run.popleft().run()
+                self._run_next()
                 self._files.may_keep()
             return queued.result()
 
         super().submit(work, done)
 
+    def spend(self, duration_ns: int) -> None:
+        """In a submitted job: let this time pass for it alone. It does its remaining work at once, and reports later."""
+        self._loop.spend(duration_ns)
+        self._extra_ns += duration_ns
+
+    def _run_next(self) -> None:
+        extra_before_ns = self._extra_ns
+        self._not_run.popleft().run()
+        self._loop.now_ns -= self._extra_ns - extra_before_ns  # Nothing else has seen the later time.
+
     def call(self, job: Callable[[], T]) -> T:
         """The job of another worker happens at one instant. So the submitted jobs run now, and report later."""
         while self._not_run and not self._gate.crashed:
-            self._not_run.popleft().run()
+            self._run_next()
         if self._gate.crashed:
             raise OSError(errno.EIO, "the machine is down")
         self._was_called = True

@@ -52,6 +52,8 @@ class VirtualWorker:
         self.bytes_per_s = bytes_per_s
         self._moved_bytes = moved_bytes
         self.stalled = False
+        self._extra_ns = 0
+        """The current job ends so much later."""
 
     def submit(self, job: Callable[[], T], done: Callable[[T | None, BaseException | None], None]) -> None:
         if self._gate.crashed:
@@ -95,6 +97,7 @@ class VirtualWorker:
             result = job()
         except BaseException as raised:
             error = raised
+        ends_at, self._extra_ns = ends_at + self._extra_ns, 0
         if self.bytes_per_s is not None:
             moved_bytes = self._moved_bytes() - moved_before
             ends_at = max(ends_at, self._loop.now_ns + moved_bytes * 1_000_000_000 // self.bytes_per_s)

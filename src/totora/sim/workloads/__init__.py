@@ -13,6 +13,7 @@
 - `receipts`: a simulated workload for commands that only the leader executes.
 - `reports`: a simulated workload for slow queries.
 - `sqlite_methods`: SQLite commands that only the leader executes, with random values and edited bodies.
+- `sqlite_overload`: SQLite commands that are slow, endless or too many, and write to virtual tables.
 - `sqlite_reports`: slow SQLite queries during commands, migrations, restores and changes of the leader.
 - `stored`: clients of a journal that keeps its lines in a file, and the checks of stored machines.
 - `stored_edits`: edits the code of a stored machine between restarts, joins, rebuilds and restores.

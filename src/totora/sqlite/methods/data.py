@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import sqlite3
 import threading
-from collections.abc import Callable, Iterator, Sequence
+from collections import deque
+from collections.abc import Callable, Iterator
 from functools import partial
 from typing import Any, Final, NamedTuple, TypeAlias
 
@@ -18,18 +19,19 @@ from ...errors import (
     EntryTooLarge,
     InvalidRequest,
     LocalFailure,
-    Unavailable,
+    Overloaded,
 )
-from ...raft.core.batch import join_payloads, split_payloads
-from ...raft.core.events import Proposed
 from ...raft.methods.digests import FINGERPRINT_BYTES
 from ...raft.methods.wrapper import require_key
 from ...raft.schema.depth import CALL_DEPTH_MAX, TOO_DEEP, is_too_deep
+from ...raft.session.expiry import too_late
 from ...raft.session.groups import LENGTH_BYTES
 from ...raft.state.stored.data import RUN_NS, Run, StoredData
 from ...raft.state.stored.failures import UnrepeatableRecord
 from ...raft.state.stored.outcomes import Executed
 from ...raft.state.supervision.attempts import Call
+from ...raft.state.supervision.deadlines import Deadlines
+from ...raft.state.supervision.work import Spent, Work
 from ...raft.system.call_threads import this_thread
 from ...raft.wire.object_entries import KEYS, KeyedCall, name_of_call
 from ...raft.wire.recorded import FORMAT, Recorded, Stamp
@@ -57,16 +59,39 @@ _Entry: TypeAlias = tuple[Recorded, bytes]
 """With its encoding."""
 
 
+class Group:
+    """Proposals that share a transaction. A job adds the entries of their calls to `Work.items`.
+
+    limit_bytes: of the body of a batch. free_bytes: it takes further calls only while this is positive.
+    spent: has an item for each call with an entry. interrupted: the commands that have reached their time limit.
+    """
+
+    def __init__(self, works: deque[Work], limit_bytes: int) -> None:
+        self.works: Final = works
+        self.limit_bytes: Final = limit_bytes
+        self.free_bytes = min(GROUP_BYTES, limit_bytes // 2)
+        self.spent: Final[list[Spent]] = []
+        self.interrupted: Final[list[str]] = []
+
+
+class _Turn(NamedTuple):
+    """A call that is next. may_wait: the group may end before it. room_bytes: for its entry."""
+
+    work: Work
+    position: int
+    may_wait: bool
+    room_bytes: int
+
+
 class Conditions(NamedTuple):
     """What a group needs of its node.
 
-    read: decodes a call. limit_bytes: of the body of a batch. timeout_ns: of a command. age_ns: of the log.
+    read: decodes a call. timeout_ns: of a command. age_ns: of the log.
     now_ns: the clock of callers' deadlines. awake_ns: that of time limits. begin, run, end: those of `CallWatch`.
     is_unwanted: whether the group will not be appended. Any thread may call it.
     """
 
     read: Callable[[bytes], object]
-    limit_bytes: int
     timeout_ns: int
     age_ns: int
     now_ns: Callable[[], int]
@@ -86,7 +111,6 @@ class RecordedData(StoredData):
     """tried_stamp: that of the last trial.
 
     new_trial_limit: returns a test of whether the time of a trial that begins now is over.
-    late_calls: counts the calls whose timeout had passed before their turn.
     """
 
     command_kind = "stored record"
@@ -101,7 +125,9 @@ class RecordedData(StoredData):
         self._sqlite_version: Final = sqlite3.sqlite_version
         self.tried_stamp: Stamp | None = None
         self.new_trial_limit: Callable[[], Callable[[], bool]] = lambda: lambda: False
-        self.late_calls = 0
+        self.deadlines: Final = Deadlines()
+        self._has_postponed = False
+        """Whether a group has ended before a slow command, and none has begun since."""
 
     @property
     def _store(self) -> RecordedStore:
@@ -157,79 +183,84 @@ class RecordedData(StoredData):
 
     # -- groups
 
-    def run_group(
-        self, group: Sequence[Proposed], conditions: Conditions, earlier: Sequence[Proposed] = ()
-    ) -> list[Proposed]:
-        """Execute the first proposals on the applied data. Returns them with their entries. The last may have fewer calls.
-
-        earlier: the previous result, if the group has grown since then.
-        """
-        if not earlier:
+    def run_group(self, group: Group, conditions: Conditions) -> bool:
+        """Execute its calls on the applied data, or go on if it has grown. Returns whether all of them have their entries."""
+        if not group.spent:
             self._store.begin_group()
-        done = list(earlier)
-        wanted_bytes = free_bytes(done, conditions.limit_bytes)
         until_ns = conditions.awake_ns() + RUN_NS
-        for proposal in group[len(earlier) :]:
-            payloads = self._run_proposal(proposal, conditions, wanted_bytes, until_ns)
-            if conditions.is_unwanted():
-                return []
-            done.append(replace(proposal, count=len(payloads), body=join_payloads(payloads)))
-            wanted_bytes -= len(done[-1].body)
-            if len(payloads) < proposal.count or wanted_bytes <= 0 or conditions.awake_ns() >= until_ns:
-                break
-        return done
+        return all(self._run_proposal(work, group, conditions, until_ns) for work in group.works)
 
-    def _run_proposal(
-        self, proposal: Proposed, conditions: Conditions, wanted_bytes: int, until_ns: int
-    ) -> list[bytes]:
-        """The entries of its first calls. The response makes the sender of a divisible one propose the others again."""
-        store = self._store
-        payloads: list[bytes] = []
-        room_bytes = conditions.limit_bytes - LENGTH_BYTES * proposal.count
-        for sequence, call in enumerate(
-            split_payloads(memoryview(proposal.body), proposal.count), proposal.sequence
-        ):
-            may_end = proposal.is_divisible and bool(payloads)
-            if conditions.is_unwanted() or (
-                may_end and (wanted_bytes <= 0 or conditions.awake_ns() >= until_ns)
-            ):
-                break
-            store.begin_call()
-            blank = Recorded(FORMAT, self._sqlite_version, bytes(call))
+    def _run_proposal(self, work: Work, group: Group, conditions: Conditions, until_ns: int) -> bool:
+        """Returns False if the group ends before one of its calls."""
+        items = work.items
+        room_bytes = group.limit_bytes - LENGTH_BYTES * work.rest.count
+        for position in range(len(items), len(work.calls)):
+            is_first = position == work.appended
+            may_wait = bool(group.spent) and (is_first or work.proposal.is_divisible)
+            began_ns = conditions.awake_ns()
+            if conditions.is_unwanted() or (may_wait and (group.free_bytes <= 0 or began_ns >= until_ns)):
+                return False
+            self._store.begin_call()
+            blank = Recorded(FORMAT, self._sqlite_version, work.calls[position])
+            spent = Spent(work, "", 0)
             try:
-                entry, payload = self._run_call(blank, proposal, sequence, conditions, room_bytes)
+                made = self._run_call(blank, _Turn(work, position, may_wait, room_bytes), spent, conditions)
             except NoRoom as full:
-                if may_end:  # It may fit into a batch of its own.
-                    break
-                entry, payload = _too_large(blank, full.args[0], room_bytes)
-            store.end_call(entry, payload)
-            payloads.append(payload)
+                # It may fit into a batch of its own.
+                made = None if may_wait and not is_first else _too_large(blank, full.args[0], room_bytes)
+            if made is None:
+                return False
+            entry, payload = made
+            self._store.end_call(entry, payload)
+            items.append(payload)
             room_bytes -= len(payload)
-            wanted_bytes -= len(payload)
-        return payloads
+            group.free_bytes -= LENGTH_BYTES + len(payload)
+            spent.duration_ns = conditions.awake_ns() - began_ns
+            group.spent.append(spent)
+            if spent.command:
+                self.deadlines.took(spent.command, spent.duration_ns, conditions.now_ns())
+                if entry.raised is not None and spent.duration_ns >= conditions.timeout_ns:
+                    group.interrupted.append(spent.command)
+        return True
 
-    def _run_call(
-        self, blank: Recorded, proposal: Proposed, sequence: int, conditions: Conditions, room_bytes: int
-    ) -> _Entry:
-        """A call that is refused or interrupted leaves its key unused. Raises NoRoom and LocalFailure."""
+    def _run_call(self, blank: Recorded, turn: _Turn, spent: Spent, conditions: Conditions) -> _Entry | None:
+        """None: it waits for the next group. Names the command in `spent` if that runs. Raises NoRoom and LocalFailure.
+
+        A call that is refused or interrupted leaves its key unused.
+        """
+        proposal = turn.work.proposal
         try:
             method, call, keyed = self._parts_of(blank.call)
             entry = blank if keyed is None else self._with_key(blank, keyed, method, conditions.age_ns)
             if entry.is_repeated:
-                return _fitted(entry, room_bytes)
-            if conditions.now_ns() >= _deadline_ns(proposal, sequence):
-                self.late_calls += 1
-                raise Unavailable(
-                    f"the timeout of {method.name} passed while the leader executed earlier calls"
-                )
-            conditions.begin((proposal.session, sequence), method.name)
+                return _fitted(entry, turn.room_bytes)
+            if not self._may_begin(turn, method.name, conditions):
+                return None
+            conditions.begin((proposal.session, proposal.sequence + turn.position), method.name)
+            spent.command = method.name
             self.running = "command at the leader", method.name
-            return self._run_method(entry, method, call, conditions, room_bytes)
-        except (InvalidRequest, Unavailable) as refusal:
-            return _fitted(_failed(blank, refusal), room_bytes)
+            return self._run_method(entry, method, call, conditions, turn.room_bytes)
+        except (InvalidRequest, Overloaded) as refusal:
+            return _fitted(_failed(blank, refusal), turn.room_bytes)
         finally:
             self.running = None
             conditions.end()
+
+    def _may_begin(self, turn: _Turn, name: str, conditions: Conditions) -> bool:
+        """False: the earlier calls of the group should be answered first. Raises Overloaded if the call is late."""
+        work, begun = turn.work, turn.work.begun
+        work.begun = max(begun, turn.position + 1)
+        if self.deadlines.is_late(work.proposal, turn.position, name, conditions.now_ns()):
+            work.begun = begun
+            self.deadlines.late_calls += 1
+            raise too_late()
+        if self.deadlines.last_ns(name) < RUN_NS:
+            return True
+        # It waits only once, because other calls may come before it in every group.
+        self._has_postponed = turn.may_wait and not self._has_postponed
+        if self._has_postponed:
+            work.begun = begun
+        return not self._has_postponed
 
     def _parts_of(self, call: bytes) -> tuple[MethodType, bytes, KeyedCall | None]:
         """This runs no code of the user. Raises InvalidRequest."""
@@ -313,16 +344,6 @@ class RecordedData(StoredData):
         if isinstance(outcome := outcomes.pop(), BaseException):
             raise outcome
         return outcome
-
-
-def free_bytes(done: Sequence[Proposed], limit_bytes: int) -> int:
-    """A group with these entries takes further calls only while this is positive."""
-    return min(GROUP_BYTES, limit_bytes // 2) - sum(len(each.body) for each in done)
-
-
-def _deadline_ns(proposal: Proposed, sequence: int) -> int:
-    timeouts = (timeout_ns for stop, timeout_ns in proposal.timeouts if sequence < stop)
-    return proposal.arrived_ns + next(timeouts, proposal.remaining_ns)
 
 
 def _decoded(method: MethodType, call: bytes, conditions: Conditions) -> object:

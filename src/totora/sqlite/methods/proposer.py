@@ -1,6 +1,6 @@
 """`Proposer`: decides when the leader executes calls, and whether it may append their records.
 
-    engine -> queue -> a group runs in the machine's thread -> the core -> committed and applied -> the next group
+    engine -> `Waiting` -> `CallOrder` chooses a group -> the machine's thread -> the core -> applied -> the next group
 
 A group begins only when the whole log is applied, and is appended only if its `_Origin` is unchanged. So each record
 follows exactly the data on which it was made. The sessions, sequence numbers and responses stay those of the calls.
@@ -10,26 +10,36 @@ Calls that arrive while a group runs join it, so that they share its round trip,
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Iterable
 from functools import partial
 from typing import Final, NamedTuple
 
-from ...raft.core.batch import HEADER_BYTES, UNCOMMITTED_BYTES_MAX
+from msgspec.structs import replace
+
+from ...raft.core.batch import HEADER_BYTES, join_payloads
 from ...raft.core.events import EffectsProposed, Proposed, ProposedTogether
 from ...raft.core.messages import RefusalReason
-from ...raft.core.proposals import is_new
+from ...raft.core.proposals import is_appended
 from ...raft.core.roles import Leader
+from ...raft.core.summary import HOLDER_MASK
 from ...raft.state.observers import Observer
 from ...raft.state.replica.context import Context
 from ...raft.state.stored.call_watch import CallWatch
 from ...raft.state.stored.data import RUN_NS
 from ...raft.state.stored.executors import Executors
 from ...raft.state.stored.jobs import Jobs
+from ...raft.state.supervision.early_refusals import EarlyRefusals
+from ...raft.state.supervision.order import CallOrder
+from ...raft.state.supervision.usage import Usage
+from ...raft.state.supervision.waiting import Waiting
+from ...raft.state.supervision.wakeups import Wakeups
+from ...raft.state.supervision.work import Work
 from ...types import LogIndex, Term
-from .data import Conditions, RecordedData, free_bytes
+from .data import Conditions, Group, RecordedData
 
-WAITING_MAX: Final = 4_096
-"""Further proposals are refused as overloaded."""
+GROUP_MAX: Final = 4_096
+"""The number of proposals in a group. Its time and its size usually end it earlier."""
 
 
 class _Origin(NamedTuple):
@@ -51,18 +61,25 @@ class Proposer(Observer):
         self, context: Context, data: RecordedData, jobs: Jobs, watch: CallWatch, executors: Executors
     ) -> None:
         self._context: Final = context
+        self._clock: Final = context.clock
         self._state: Final = context.raft.state
         self._data: Final = data
         self._jobs: Final = jobs
         self._watch: Final = watch
         self._executors: Final = executors
         self._limit_bytes: Final = context.settings.batch_limit_bytes - HEADER_BYTES
-        self._waiting: list[Proposed] = []
-        self._waiting_bytes = 0
-        self._group: list[Proposed] | None = None
-        """The proposals in the thread."""
+        self._order: Final = CallOrder(self._state, GROUP_MAX)
+        self._waiting: Final = Waiting(self._order, context.clock)
+        self._refusals: Final = EarlyRefusals(context.clock, context.guard, self._works, self._report_refusal)
+        self._wakeups: Final = Wakeups(context.clock, context.guard, self._begin)
+        self._returned: dict[tuple[int, int], int] = {}
+        """When the proposals had arrived that were given back last, by their sessions and sequence numbers."""
+        self._group: Group | None = None
+        """The one in the thread."""
         self._began_ns = 0
-        self._is_scheduled = False
+        self.usage: Final = Usage(self._state.id)
+
+    # -- questions
 
     @property
     def has_work(self) -> bool:
@@ -70,56 +87,120 @@ class Proposer(Observer):
 
     @property
     def running_ns(self) -> int:
-        return 0 if self._group is None else self._context.clock.awake_ns() - self._began_ns
+        return 0 if self._group is None else self._clock.awake_ns() - self._began_ns
 
     @property
     def late_calls(self) -> int:
-        return self._data.late_calls
+        return self._data.deadlines.late_calls
+
+    @property
+    def waiting_calls(self) -> int:
+        return self._waiting.calls
 
     def take_outcomes(self, index: LogIndex, term: Term) -> None:
         """Each answer comes from its applied entry."""
 
     def unappended(self) -> list[Proposed]:
-        return (self._group or []) + self._waiting
+        return self._waiting.unappended(self._chosen())
+
+    def _chosen(self) -> Iterable[Work]:
+        return () if self._group is None else self._group.works
+
+    def _works(self) -> Iterable[Work]:
+        return (*self._chosen(), *self._order.queued())
+
+    # -- events
 
     def add(self, proposals: list[Proposed]) -> None:
         if not self.has_work:
             self._refuse(proposals, "not_leader")
-        elif len(self._waiting) >= WAITING_MAX or self._waiting_bytes >= UNCOMMITTED_BYTES_MAX:
-            self._refuse(proposals, "overloaded")
-        else:
-            for each in proposals:
-                each.arrived_ns = each.arrived_ns or self._context.clock.now_ns()
-                self._enqueue(each)
-            self._wake()
+            return
+        now = self._clock.now_ns()
+        appended: list[Proposed] = []
+        for proposal in proposals:
+            if not proposal.arrived_ns:  # Otherwise it is a retry that has waited here for its original.
+                proposal.arrived_ns = now
+                self._order.heard(proposal.session & HOLDER_MASK, now)
+            if is_appended(self._state, proposal):
+                appended.append(proposal)  # The core responds with their index.
+            elif self._waiting.has_original(proposal):
+                self._waiting.add_retry(proposal)
+            else:
+                self._enqueue(self._since_first_arrival(proposal))
+        if appended:
+            self._context.engine.append(ProposedTogether(appended))
+        self._wake()
 
     def applied(self, _: LogIndex) -> None:
         self._wake()
 
     def review(self) -> None:
-        if self.running_ns >= RUN_NS:  # Senders would leave a node that stays silent.
-            self._refuse([each for each in self.unappended() if each.is_divisible], "executing")
+        if not self._waiting.calls:
+            return
+        now = self._clock.now_ns()
+        self._give_back(self._order.take_absent(now))
+        # Senders would leave a node that stays silent. They should leave one that has stopped executing.
+        if self._group is not None or self._clock.awake_ns() - self._began_ns < 2 * RUN_NS:
+            attempts = self._waiting.last_attempts(self._chosen())
+            self._refuse([each for each in attempts if now - each.arrived_ns >= RUN_NS], "executing")
         self._wake()
 
     def abandon(self) -> None:
-        group, self._group = self._group or [], None
-        self._refuse(group + self._take_waiting(), "not_leader")
+        group, self._group = self._group, None
+        if group is not None:
+            self._put_back(group.works)
+        self._refuse(self._waiting.take_all(with_parts=False), "not_leader")
 
     def stop(self) -> None:
         """The engine calls `abandon`, which also interrupts a command."""
+        self._refusals.stop()
+
+    # -- the queue
 
     def _enqueue(self, proposal: Proposed) -> None:
-        self._waiting.append(proposal)
-        self._waiting_bytes += len(proposal.body)
+        work = Work(proposal)
+        if self._waiting.add(work):
+            self._data.deadlines.latest = proposal.session, proposal.sequence + proposal.count - 1
+            self._refusals.add(work)
+        else:
+            self._refuse([proposal], "overloaded")
 
-    def _take_waiting(self) -> list[Proposed]:
-        waiting, self._waiting, self._waiting_bytes = self._waiting, [], 0
-        return waiting
+    def _put_back(self, works: deque[Work]) -> None:
+        """End the group. These proposals of it wait for another."""
+        self._order.put_back(works)
+        self._give_back(self._order.end_group())
+
+    def _give_back(self, works: list[Work]) -> None:
+        """Their clients may be gone. A live one proposes them again in a moment, with the same numbers."""
+        if works:
+            self._returned = {
+                (each.rest.session, each.rest.sequence): each.proposal.arrived_ns for each in works
+            }
+            self._refuse(self._waiting.forget_all(work.rest for work in works), "transfer")
+
+    def _since_first_arrival(self, proposal: Proposed) -> Proposed:
+        """No call is late in the first half of its time. So one that was given back must not begin that time again."""
+        arrived_ns = self._returned.pop((proposal.session, proposal.sequence), None)
+        if arrived_ns is None:
+            return proposal
+        waited_ns = proposal.arrived_ns - arrived_ns
+        timeouts = tuple((stop, timeout_ns + waited_ns) for stop, timeout_ns in proposal.timeouts)
+        remaining_ns = proposal.remaining_ns + waited_ns
+        return replace(proposal, arrived_ns=arrived_ns, remaining_ns=remaining_ns, timeouts=timeouts)
+
+    def _refuse(self, proposals: Iterable[Proposed], reason: RefusalReason) -> None:
+        for each in proposals:
+            self._context.engine.refuse(each, reason)
+
+    def _report_refusal(self, work: Work, calls: range) -> None:
+        attempt = self._waiting.last_attempt(work.rest)
+        self._context.engine.refuse(attempt, "executing", last=(calls.start, calls.stop))
+
+    # -- groups
 
     def _wake(self) -> None:
-        if self._waiting and self._group is None and not self._is_scheduled:
-            self._is_scheduled = True
-            self._context.clock.call_soon(partial(self._context.guard, self._begin))
+        if self._order.size and self._group is None:
+            self._wakeups.soon()
 
     def _origin(self) -> _Origin | None:
         """None: this node may not append records now."""
@@ -132,58 +213,35 @@ class Proposer(Observer):
         return _Origin(basis, summary.last_user_index, context.progress.restore_count)
 
     def _begin(self) -> None:
-        self._is_scheduled = False
+        if self._group is not None:
+            return
         context, origin = self._context, self._origin()
         if origin is None or self._executors.holds_calls():
-            self._refuse(self._take_waiting(), "transfer")  # The senders try again in a moment.
+            # The senders try again in a moment.
+            self._refuse(self._waiting.take_all(with_parts=False), "transfer")
             return
         if context.progress.applied_index < self._state.log.last_index:
             return
-        group: list[Proposed] = []
-        others = self._fill(group)
-        if group:
-            self._began_ns = context.clock.awake_ns()
-            self._submit(group, origin, [])
-        if others:
-            context.engine.append(ProposedTogether(others))
+        while self._order.line:
+            if works := self._order.take_group():
+                self._began_ns = self._clock.awake_ns()
+                self._submit(Group(works, self._limit_bytes), origin)
+                return
+            if (work := self._order.take_next()) is not None:
+                # It has a gap before it, its session has ended, or its condition has failed.
+                retries = self._waiting.forget(work.rest)
+                context.engine.append(ProposedTogether([work.rest]))
+                self.add(list(retries))
 
-    def _submit(self, group: list[Proposed], origin: _Origin, done: list[Proposed]) -> None:
+    def _submit(self, group: Group, origin: _Origin) -> None:
         self._group = group
-        job = partial(self._data.run_group, group, self._conditions(group), done)
+        job = partial(self._data.run_group, group, self._conditions(group))
         self._jobs.submit(job, partial(self._end, group, origin))
 
-    def _fill(self, group: list[Proposed]) -> list[Proposed]:
-        """Add the new proposals. Returns those to which the core only responds. Those that depend on the group go on waiting."""
-        others: list[Proposed] = []
-        sequences = {each.session: each.sequence + each.count for each in group}
-        for each in self._take_waiting():
-            if group and each.condition is not None:
-                self._enqueue(each)
-            elif is_new(self._state, each, sequences):
-                group.append(each)
-                sequences[each.session] = each.sequence + each.count
-            elif each.session in sequences:
-                self._enqueue(each)
-            else:
-                others.append(each)
-        return others
-
-    def _grow(self, group: list[Proposed], done: list[Proposed]) -> bool:
-        """Add waiting proposals to a group that has run completely, and has time and room left. Returns whether it has grown."""
-        if not self._waiting or len(done) < len(group) or done[-1].count < group[-1].count:
-            return False
-        is_full = self.running_ns >= RUN_NS or free_bytes(done, self._limit_bytes) <= 0
-        if is_full or self._executors.holds_calls():
-            return False
-        for each in self._fill(group) + self._take_waiting():
-            self._enqueue(each)
-        return len(group) > len(done)
-
-    def _conditions(self, group: list[Proposed]) -> Conditions:
+    def _conditions(self, group: Group) -> Conditions:
         context = self._context
         return Conditions(
             read=context.local.reader().read,
-            limit_bytes=self._limit_bytes,
             timeout_ns=context.settings.command_timeout_ns,
             age_ns=context.engine.log_age_ns(context.clock.now_ns()) or 0,
             now_ns=context.clock.now_ns,
@@ -194,21 +252,39 @@ class Proposer(Observer):
             is_unwanted=lambda: self._group is not group,
         )
 
-    def _end(self, group: list[Proposed], origin: _Origin, done: list[Proposed]) -> None:
+    def _end(self, group: Group, origin: _Origin, is_complete: bool) -> None:
         if self._group is not group:
             return
-        if origin != self._origin():
-            done = []
-        if self._grow(group, done):
-            self._submit(group, origin, done)
+        is_current = origin == self._origin()
+        if is_current and is_complete and self._grow(group):
+            self._submit(group, origin)
             return
         self._group = None
-        for each in group[len(done) :] + self._take_waiting():
-            self._enqueue(each)
-        if done:
-            self._context.engine.append(EffectsProposed(origin.basis, 0, [], done))
-        self._wake()
+        self._charge(group)
+        if is_current:
+            self._waiting.collect_parts(group.works)
+            if group.works:
+                self._waiting.divide(group.works[0], 0, at_once=True)
+        records = [replace(part.proposal, body=join_payloads(part.items)) for part in self._waiting.parts]
+        retries = self._waiting.forget_parts()
+        self._put_back(group.works)
+        if records:
+            self._context.engine.append(EffectsProposed(origin.basis, 0, [], records))
+        self.add(retries)
 
-    def _refuse(self, proposals: Iterable[Proposed], reason: RefusalReason) -> None:
-        for each in proposals:
-            self._context.engine.refuse(each, reason)
+    def _grow(self, group: Group) -> bool:
+        """Add waiting proposals to a complete group, if it has time and room left. Returns whether it has grown."""
+        if not self._order.size or self.running_ns >= RUN_NS or group.free_bytes <= 0:
+            return False
+        return not self._executors.holds_calls() and self._order.extend_group(group.works)
+
+    def _charge(self, group: Group) -> None:
+        now = self._clock.now_ns()
+        for spent in group.spent:
+            self._order.charge(spent.work.client, spent.duration_ns, now)
+            self.usage.add(spent, now)
+        for name in group.interrupted:
+            limit_s = self._context.settings.command_timeout_s
+            self._context.log(
+                "error", "command_interrupted", call=name, duration_s=limit_s, place="it was undone"
+            )

@@ -32,6 +32,7 @@ from ...raft.state.stored.local import LocalStored
 from ...raft.state.stored.trials import Trials
 from ...raft.wire.object_entries import name_of_call
 from ...raft.wire.recorded import Stamp, decode_recorded
+from ...types import NodeStatus
 from ..builds import version_number
 from .data import RecordedData
 from .proposer import Proposer
@@ -127,6 +128,15 @@ class RecordedRuntime(StoredRuntime):
     def new_observers(self, requests: Requests) -> Iterable[Observer]:
         yield from super().new_observers(requests)
         yield self._proposer
+
+    def describe(self, status: NodeStatus) -> NodeStatus:
+        usage, now = self._proposer.usage, self.context.clock.now_ns()
+        return msgspec.structs.replace(
+            super().describe(status),
+            waiting_calls=self._proposer.waiting_calls,
+            busiest_clients=usage.busiest_clients(now),
+            busiest_commands=usage.busiest_commands(now),
+        )
 
     def tick(self) -> None:
         super().tick()

@@ -10,7 +10,6 @@
 - `runner`: runs the jobs of a leader, most of them in a thread, and abandons a job at the time limit.
 - `short_commands`: the commands that the leader executes on its event loop, which saves two changes of thread.
 - `stages`: the stages of the `Executor`, one class each.
-- `wakeups`: calls a function again, in the next iteration of the event loop or after some time.
 
 A call passes `Executor.add`, `CallOrder.take_group`, `Runner.run`, `Recorder.record` and `Appender.step`. The
 queue is in `raft.state.supervision`, because SQLite methods use it too.

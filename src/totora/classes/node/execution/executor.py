@@ -32,6 +32,7 @@ from ....raft.state.replica.context import Context
 from ....raft.state.supervision.order import CONFIRMATION_NS, CallOrder
 from ....raft.state.supervision.usage import Usage
 from ....raft.state.supervision.waiting import Waiting
+from ....raft.state.supervision.wakeups import Wakeups
 from ....raft.state.supervision.work import Failure, Work
 from ....raft.wire.object_entries import GROUP_MAX
 from ....types import LogIndex, Term
@@ -45,7 +46,6 @@ from .bypass import Bypass
 from .range_writer import RangeWriter
 from .runner import Runner
 from .stages import RENEW_BYTES, CatchingUp, Executing, NoState, Origin, Ready, Stage
-from .wakeups import Wakeups
 
 REPORT_NS: Final = 250_000_000
 """At this interval, clients whose calls wait learn that the leader is executing. Otherwise they would leave their node."""

@@ -29,6 +29,11 @@ class _Durations(Struct):
 _UNMEASURED: Final = _Durations()
 
 
+def late_after_ns(timeout_ns: int) -> int:
+    """A call with this timeout is late once it has waited so long, whatever was measured."""
+    return max(timeout_ns - ANSWER_NS, timeout_ns * 2 // 3 + 2)
+
+
 class Deadlines:
     """No call is late in the first half of its time, whatever was measured.
 
@@ -42,8 +47,11 @@ class Deadlines:
         self._durations: Final[dict[str, _Durations]] = {}
 
     def took(self, name: str, duration_ns: int, now: int) -> None:
-        former_ns = self._durations.get(name, _UNMEASURED).last_ns
-        self._durations[name] = _Durations(former_ns, duration_ns, now)
+        self._durations[name] = _Durations(self.last_ns(name), duration_ns, now)
+
+    def last_ns(self, name: str) -> int:
+        """The duration of the last execution of this command; 0: there was none."""
+        return self._durations.get(name, _UNMEASURED).last_ns
 
     def is_late(self, proposal: Proposed, position: int, name: str, now: int) -> bool:
         """Whether the call at this position must not begin now."""

@@ -149,7 +149,22 @@ class CallOrder:
         Empty: there is no group, because the core would not append the next proposal, or there is none. Call `take_next`.
         """
         group = deque[Work]()
-        next_sequences: dict[int, int] = {}
+        self._take_in_turn(group, {})
+        self.size -= len(group)
+        return group
+
+    def extend_group(self, group: deque[Work]) -> bool:
+        """Add the proposals that have arrived since `take_group`. Returns whether there are any that may follow it."""
+        size_before = len(group)
+        next_sequences = {work.rest.session: work.rest.sequence + work.rest.count for work in group}
+        earlier_clients = self._chosen.copy()
+        self._take_in_turn(group, next_sequences)
+        for client in earlier_clients:
+            self._take_from(client, group, next_sequences)
+        self.size -= len(group) - size_before
+        return len(group) > size_before
+
+    def _take_in_turn(self, group: deque[Work], next_sequences: dict[int, int]) -> None:
         while self.line:
             client = self.line[0][-1]
             if group and client.due_ns > self._share_ns + TURN_NS:
@@ -165,8 +180,6 @@ class CallOrder:
                 self._share_ns = client.due_ns
             elif client.due_ns < self._share_ns:
                 client.due_ns = self._share_ns
-        self.size -= len(group)
-        return group
 
     def _take_from(self, client: _Client, group: deque[Work], next_sequences: dict[int, int]) -> None:
         works = client.works

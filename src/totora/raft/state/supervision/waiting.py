@@ -67,11 +67,11 @@ class Waiting:
 
     def last_attempts(self, group: Iterable[Work]) -> list[Proposed]:
         """For each client that understands reports, the attempt that will get the last response."""
-        attempts = map(self._last_attempt, self.unappended(group))
+        attempts = map(self.last_attempt, self.unappended(group))
         by_client = {each.session & HOLDER_MASK: each for each in attempts if each.is_divisible}
         return list(by_client.values())
 
-    def _last_attempt(self, proposal: Proposed) -> Proposed:
+    def last_attempt(self, proposal: Proposed) -> Proposed:
         retries = self._retries.get((proposal.session, proposal.sequence))
         return retries[-1] if retries else proposal
 

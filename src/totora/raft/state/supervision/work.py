@@ -7,6 +7,7 @@ from typing import Final, NamedTuple
 from msgspec import Struct
 from msgspec.structs import replace
 
+from ....types import FAR_NS
 from ...core.batch import join_payloads, split_payloads
 from ...core.events import Proposed
 from ...core.summary import HOLDER_MASK
@@ -51,17 +52,22 @@ class Work:
     must_end: its turn is over, but it cannot be divided. It then fires no further timer.
     divide_ns: when the finished calls stop waiting for the others; 0: none waits.
     safe_ns: none of its calls is late before this time, see `Deadlines`.
+    look_ns: when `EarlyRefusals` looks at it next.
+    begun: only the calls before this position may have run here. A job raises it before it reads the clock to check a deadline.
+        So it finds each call late that `EarlyRefusals` has refused, without a lock.
     """
 
     __slots__ = (
         "appended",
         "began_ns",
+        "begun",
         "calls",
         "client",
         "divide_ns",
         "divided_ns",
         "failures",
         "items",
+        "look_ns",
         "must_end",
         "names",
         "proposal",
@@ -92,6 +98,8 @@ class Work:
         self.began_ns = 0
         self.must_end = False
         self.divide_ns = 0
+        self.look_ns = FAR_NS
+        self.begun = 0
         shortest_ns = proposal.remaining_ns
         for _, timeout_ns in proposal.timeouts:
             shortest_ns = min(shortest_ns, timeout_ns)

@@ -1,0 +1,221 @@
+"""`OverloadedCluster`: the commands of a SQLite class are slow, endless or too many, and write to virtual tables."""
+
+from __future__ import annotations
+
+import asyncio
+from collections import Counter
+from collections.abc import Awaitable, Callable
+from contextlib import AsyncExitStack, suppress
+from typing import Any, Final
+
+from ...config import Settings
+from ...errors import CommandInterrupted, NotAppended, OutcomeUnknown, Overloaded, RaftError, TransferFailed
+from ...raft.client.client import Client
+from ...raft.methods.method import command, query
+from ...sqlite import SqliteMachine
+from ...types import NodeId
+from ..env.clock import MS
+from ..env.sampling import pick
+from ..world import World
+
+SETTLES_S: Final = 60.0
+
+ENDLESS: Final = "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n) SELECT max(i) FROM n"
+FAILING: Final = (
+    ENDLESS,
+    f"INSERT INTO done {ENDLESS}",
+    "INSERT INTO texts (rowid, body) SELECT abs(random()), term FROM words",
+)
+"""The last one changes a table while it reads that, which SQLite reports like a failure of the storage."""
+
+VIRTUAL_WRITES: Final = (
+    "INSERT INTO texts VALUES ('one two three four')",
+    "INSERT INTO boxes VALUES (NULL, 1, 2)",
+)
+
+SURVIVES: Final = "an uncommitted command stops no node"
+SERVES: Final = "an overloaded leader answers at nearly its full rate"
+IN_TIME: Final = "a call that waits behind others is refused in time"
+REFUSED: Final = "a refused method has no effect"
+ONCE: Final = "an answered method has taken effect once"
+
+
+class Mill(SqliteMachine):
+    """spend: lets simulated time pass in a command of this object."""
+
+    tables = f"""
+        CREATE TABLE done (number);
+        CREATE VIRTUAL TABLE texts USING fts5(body);
+        CREATE VIRTUAL TABLE words USING fts5vocab(texts, row);
+        CREATE VIRTUAL TABLE boxes USING rtree(id, low, high);
+        {"; ".join(VIRTUAL_WRITES)};
+    """
+
+    def __init__(self, spend: Callable[[Mill, int], None]) -> None:
+        self._spend = spend
+
+    @command
+    def work(self, number: int, duration_ms: int, statements: tuple[str, ...] = ()) -> int:
+        self.db.execute("INSERT INTO done VALUES (?)", (number,))
+        self._spend(self, duration_ms * MS)
+        for sql in statements:
+            self.db.execute(sql)
+        return number
+
+    @command
+    def note(self, number: int) -> int:
+        return self.work.direct(number, 0)
+
+    @query
+    def numbers(self) -> list[int]:
+        return [number for (number,) in self.db.execute("SELECT * FROM done ORDER BY rowid")]
+
+
+class OverloadedCluster:
+    """One run, which depends only on the seed.
+
+    outcomes: the type of the result or error of each call that has ended, by its number.
+    executions: the number of commands that have begun, on all nodes.
+    connected: closes the `clients`.
+    """
+
+    def __init__(self, seed: int, size: int = 3) -> None:
+        settings = Settings(election_min_s=0.5, election_max_s=1.0, command_timeout_s=SETTLES_S)
+        self.world = world = World(seed, size=size, settings=settings, machine=lambda: Mill(self._spend))
+        world.loop.sql_steps_max = 100_000
+        self.outcomes: Final[dict[int, type]] = {}
+        self.executions = 0
+        self.clients: Final[list[Client[Any, Any, Any, Any]]] = []
+        self._rng = world.fork()
+        self._last_number = 0
+        self.connected: Final = AsyncExitStack()
+
+    def run(self, scenario: Callable[[], Awaitable[None]] | None = None) -> None:
+        """Raises AssertionError. scenario: replaces the random events."""
+
+        async def play(world: World) -> None:
+            await world.start_all()
+            await world.elected()
+            async with self.connected:
+                await (scenario or self._random_events)()
+                await self._check()
+
+        self.world.run(play)
+
+    def _spend(self, machine: Mill, duration_ns: int) -> None:
+        (thread,) = (host._machine_thread for host in self.world.hosts.values() if host.machine is machine)
+        assert thread is not None, "the node has started"
+        self.executions += 1
+        thread.spend(duration_ns)
+
+    # -- clients
+
+    async def client(self, *ids: NodeId) -> Mill:
+        """A new client of these nodes, or of a random one. It is connected."""
+        world, mill = self.world, Mill(self._spend)
+        ports = world.client_ports(world.fork())
+        nodes = {id: world.addresses[id] for id in ids or (pick(self._rng, list(world.hosts)),)}
+        self.clients.append(Client(nodes, machine=mill, ports=lambda: ports))
+        await self.connected.enter_async_context(self.clients[-1])
+        await self.call(mill, None, SETTLES_S)
+        return mill
+
+    def call(
+        self, mill: Mill, duration_ms: int | None, timeout_s: float, *statements: str
+    ) -> asyncio.Task[type]:
+        """Begin a call, and note its outcome. duration_ms: None: it is a quick command with another name."""
+        self._last_number = number = self._last_number + 1
+
+        async def call() -> type:
+            outcome: object
+            try:
+                if duration_ms is None:
+                    outcome = await mill.note.using(timeout_s=timeout_s)(number)
+                else:
+                    outcome = await mill.work.using(timeout_s=timeout_s)(number, duration_ms, statements)
+            except RaftError as error:
+                outcome = error
+            self.outcomes[number] = type(outcome)
+            return type(outcome)
+
+        return self.world.task(call())
+
+    # -- events
+
+    async def _random_events(self) -> None:
+        rng = self._rng
+        mills = [await self.client() for _ in range(pick(rng, (1, 2, 5)))]
+        events: list[Callable[[], Awaitable[None]]] = [
+            lambda: self.interrupt(pick(rng, mills), pick(rng, FAILING)),
+            lambda: self.interrupt(pick(rng, mills), pick(rng, FAILING[:2])),
+            lambda: self.overload(mills, pick(rng, (60, 250, 1_200)), together=pick(rng, (1, 1, 3))),
+            lambda: self.wait_behind(pick(rng, mills), pick(rng, mills)),
+            lambda: self._change_leader(mills),
+        ]
+        while events:
+            await events.pop(pick(rng, range(len(events))))()
+
+    async def interrupt(self, mill: Mill, sql: str) -> None:
+        """A command writes to virtual tables, and fails between two others."""
+        writes = self._rng.sample(VIRTUAL_WRITES, 2)
+        calls = [self.call(mill, 0, 10, *statements) for statements in (writes, (*writes, sql), writes)]
+        outcomes = await asyncio.gather(*calls)
+        self._require_all_nodes()
+        assert outcomes == [int, CommandInterrupted, int], f"{SURVIVES}: {outcomes} for {sql}"
+
+    async def overload(
+        self, mills: list[Mill], duration_ms: int, *, together: int = 1, factor: int = 2
+    ) -> None:
+        """Offer so many times the calls that the leader can execute. The time before the queue is full does not count."""
+        timeout_s, capacity = 8 * duration_ms / 1e3, 24
+        calls = []
+        for number in range(2 * capacity * factor // together):
+            calls += [self.call(mills[number % len(mills)], duration_ms, timeout_s) for _ in range(together)]
+            await self.world.sleep(together * duration_ms / factor / 1e3)
+        counts = Counter((await asyncio.gather(*calls))[capacity * factor :])
+        assert counts[int] >= 0.8 * capacity, f"{SERVES}: {counts} for {capacity} of {duration_ms} ms"
+        assert counts[OutcomeUnknown] <= 0.1 * counts.total(), f"{SERVES}: {counts} of {duration_ms} ms"
+        await self.call(mills[0], None, SETTLES_S)
+
+    async def wait_behind(self, first: Mill, second: Mill) -> None:
+        """The timeouts of some calls pass during a long one."""
+        long = self.call(first, 3_000, SETTLES_S)
+        await self.world.sleep(0.1)
+        calls = [self.call(second, None, timeout_s) for timeout_s in (1, SETTLES_S, 0.5, 2)]
+        outcomes = await asyncio.gather(long, *calls)
+        assert outcomes == [int, Overloaded, int, Overloaded, Overloaded], f"{IN_TIME}: {outcomes}"
+
+    async def _change_leader(self, mills: list[Mill]) -> None:
+        """Calls are refused behind a long one, while their copies go to the next leader."""
+        world, rng = self.world, self._rng
+        leader = await world.elected()
+        calls = [self.call(pick(rng, mills), 3_000, pick(rng, (0.5, 0.5, 5)))]
+        await world.sleep(0.1)
+        calls += [self.call(pick(rng, mills), None, pick(rng, (1, 1, 1.5, 2, 5))) for _ in range(8)]
+        await world.sleep(0.7 + 0.25 * rng.random())
+        if rng.random() < 0.3:
+            world.isolate(leader.id)
+        else:
+            with suppress(TransferFailed):
+                await leader.running.transfer(leader.id % len(world.hosts) + 1)
+        await asyncio.gather(*calls)
+        world.heal()
+        for mill in mills:
+            await self.call(mill, None, SETTLES_S)
+        await world.sleep(3)  # The former leader ends its command.
+
+    # -- checks
+
+    def _require_all_nodes(self) -> None:
+        stopped = [id for id, host in self.world.hosts.items() if not host.up]
+        assert not stopped, f"{SURVIVES}: the nodes {stopped} have stopped"
+
+    async def _check(self) -> None:
+        self._require_all_nodes()
+        mill = await self.client()
+        rows = Counter(await mill.numbers.using(timeout_s=SETTLES_S)())
+        for number, outcome in self.outcomes.items():
+            if issubclass(outcome, NotAppended | CommandInterrupted):
+                assert not rows[number], f"{REFUSED}: {number} has got {outcome.__name__}"
+            elif outcome is int:
+                assert rows[number] == 1, f"{ONCE}: {number} has {rows[number]} rows"

@@ -1,0 +1,23 @@
+"""Random runs of a SQLite class whose commands are slow, endless or too many."""
+
+import pytest
+
+from tests.machinery.levels import by_level
+from totora.sim.workloads.sqlite_overload import FAILING, OverloadedCluster
+
+
+@pytest.mark.ci
+@pytest.mark.parametrize("seed", range(by_level(quick=2, ci=6)))
+def test_random_overload_of_methods(seed):
+    OverloadedCluster(seed).run()
+
+
+def test_failing_commands_with_virtual_tables_stop_no_node():
+    cluster = OverloadedCluster(0, size=1)
+
+    async def scenario():
+        mill = await cluster.client()
+        for sql in FAILING:
+            await cluster.interrupt(mill, sql)
+
+    cluster.run(scenario)
