@@ -9,6 +9,7 @@
 - `copier`: copies the WAL into the file in another thread, so that no commit has to copy all of it.
 - `database`: `Database` and `Cursor`: the part of the interface of `sqlite3` that commands and queries can use.
 - `definitions`: checks that a restore can create each table with the same meaning.
+- `earlier_cursor`: the cursor of commands that every node executes, before `Rule.SQLITE_CURSORS`.
 - `failures`: tells the errors that a statement has on every replica from the failures of one replica's storage.
 - `file_check`: checks a file that another build of SQLite has written, before a node uses it.
 - `files`: the file of the database: how it is opened, and how another one replaces it in spite of crashes.
@@ -22,6 +23,7 @@
 - `machine`: the base class of users, which gives a node the methods of `totora.stored`.
 - `methods`: classes with `@command` and `@query`, whose commands only the leader executes.
 - `migrations`: runs and tries the scripts that create and change the tables.
+- `other_members`: the members of `sqlite3.Connection` that execute no statements, and why `db` refuses most of them.
 - `own_tables`: the tables that totora keeps beside those of the user, so that one transaction changes both.
 - `parallel_connection`: the connection of a query that runs beside commands.
 - `plain_file`: writes saved rows as a SQLite file without anything of totora.

@@ -6,10 +6,13 @@ import sqlite3
 import threading
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from types import TracebackType
-from typing import Any, Final, NoReturn, Protocol, Self, TypeAlias, TypeVar
+from typing import Any, Final, NoReturn, Protocol, Self, TypeAlias, TypeVar, cast
 
+from ..raft.core.rules import Rule
+from . import earlier_cursor
 from .kept_rows import Row
-from .sql_text import statements_of
+from .other_members import ERRORS, REFUSED, UnsupportedMember
+from .sql_text import statement_of, statements_of
 
 T = TypeVar("T")
 
@@ -17,11 +20,14 @@ Parameters: TypeAlias = Sequence[Any] | Mapping[str, Any]
 RowFactory: TypeAlias = Callable[[sqlite3.Cursor, tuple[Any, ...]], Any]
 
 _BLOCK_SAVEPOINT: Final = "totora_block"
+_COUNTS_ROWS: Final = frozenset(("insert", "replace", "update", "delete"))
 
 
 class CallConnection(Protocol):
     """Gets the statements of a call. `CheckedConnection` describes the methods."""
 
+    @property
+    def rules(self) -> int: ...
     def call(self, method: Callable[..., T], *arguments: object) -> T: ...
     def execute(self, sql: str, parameters: Any) -> sqlite3.Cursor: ...
     def fetch(self, cursor: sqlite3.Cursor, count: int | None) -> list[Row]: ...
@@ -33,13 +39,16 @@ class _Call(threading.local):
 
     connection: CallConnection | None = None
     row_factory: RowFactory | None = None
+    has_earlier_rules = False
+    """Whether it is an entry from before `Rule.SQLITE_CURSORS`, which every node executes."""
 
 
 class Database:
-    """The `db` of a `SqliteMachine`. It works like a connection of `sqlite3`, but only within `apply` and `query`.
+    """The `db` of a `SqliteMachine`. It works like a connection of `sqlite3`, but only within commands and queries.
 
     It has `execute`, `executemany`, `executescript` and `cursor`. None of them commits.
-    `with db:` undoes the changes of its block after an error. Refused SQL raises `sqlite3.NotSupportedError`.
+    `with db:` undoes the changes of its block after an error. Refused SQL raises `sqlite3.NotSupportedError`, and so
+    do the other members of a connection, such as `create_function`.
 
     row_factory: as in `sqlite3`, for example `sqlite3.Row`. Set it in your constructor, or within a call for that call.
     """
@@ -67,22 +76,28 @@ class Database:
 
     def execute(self, sql: str, parameters: Parameters = (), /) -> Cursor:
         """Execute one statement."""
-        return Cursor(self).execute(sql, parameters)
+        return self.cursor().execute(sql, parameters)
 
     def executemany(self, sql: str, parameters: Iterable[Parameters], /) -> Cursor:
         """Execute one statement for each set of parameters."""
-        return Cursor(self).executemany(sql, parameters)
+        return self.cursor().executemany(sql, parameters)
 
     def executescript(self, script: str, /) -> Cursor:
         """Execute several statements. Unlike in `sqlite3`, this commits nothing."""
-        return Cursor(self).executescript(script)
+        return self.cursor().executescript(script)
 
-    def cursor(self) -> Cursor:
-        return Cursor(self)
+    def cursor(self, factory: type[sqlite3.Cursor] = sqlite3.Cursor) -> Cursor:
+        has_earlier_rules = self._here.has_earlier_rules
+        if factory is not sqlite3.Cursor:
+            if has_earlier_rules:
+                raise TypeError("Database.cursor() takes 1 positional argument but 2 were given")
+            raise UnsupportedMember("`db` does not support a factory for cursors: set `row_factory` instead")
+        return cast(Cursor, earlier_cursor.Cursor(self)) if has_earlier_rules else Cursor(self)
 
     def commit(self) -> NoReturn:
+        subject = "`apply`" if self._here.has_earlier_rules else "it"
         raise sqlite3.NotSupportedError(
-            "totora commits a command after `apply` has returned: remove commit()"
+            f"totora commits a command after {subject} has returned: remove commit()"
         )
 
     def rollback(self) -> NoReturn:
@@ -106,10 +121,12 @@ class Database:
         here = self._here
         here.connection = connection
         here.row_factory = self._row_factory
+        here.has_earlier_rules = connection.rules < Rule.SQLITE_CURSORS
         try:
             return connection.call(method, *arguments)
         finally:
             here.connection = None
+            here.has_earlier_rules = False
 
     def _current(self) -> CallConnection:
         connection = self._here.connection
@@ -121,46 +138,74 @@ class Database:
 
 
 class Cursor:
-    """The rows of a statement, as in `sqlite3.Cursor`. It is closed when its command or query ends.
+    """The rows of a statement, with all members of `sqlite3.Cursor`. It is closed when its command or query ends.
 
     Later statements of the command do not change its rows.
     """
 
-    __slots__ = ("_cursor", "_database", "_row_factory", "_total_rowcount")
+    __slots__ = (
+        "_cursor",
+        "_database",
+        "_description",
+        "_is_closed",
+        "_lastrowid",
+        "_rowcount",
+        "arraysize",
+        "row_factory",
+    )
 
     def __init__(self, database: Database) -> None:
         self._database = database
         self._cursor: sqlite3.Cursor | None = None
-        self._row_factory: RowFactory | None = None
-        self._total_rowcount: int | None = None
-        """Of all statements of `executemany`."""
+        self._is_closed = False
+        self._description: Any = None
+        self._lastrowid: int | None = None
+        self._rowcount = -1
+        """Applies while there is no `_cursor`."""
+        self.arraysize = 1
+        self.row_factory = database.row_factory
 
     def execute(self, sql: str, parameters: Parameters = (), /) -> Self:
-        if self._cursor is not None:
-            self.close()
-        self._cursor = self._database._current().execute(sql, parameters)
-        self._row_factory = self._database._here.row_factory
+        self._cursor = cursor = self._begin_statement().execute(sql, parameters)
+        self._description, self._lastrowid = cursor.description, cursor.lastrowid
         return self
 
     def executemany(self, sql: str, parameters: Iterable[Parameters], /) -> Self:
-        total = 0
+        connection, statement = self._begin_statement(), statement_of(sql)
+        if statement.first_word in ("select", "values") or not statement.may_change:
+            raise sqlite3.ProgrammingError("executemany() can only execute DML statements.")
+        total = 0 if statement.first_word in _COUNTS_ROWS else -1
         for each in parameters:
-            total += self.execute(sql, each).rowcount
-        self._total_rowcount = max(total, -1)  # Statements that count no rows have -1.
+            cursor = connection.execute(sql, each)
+            self._description = cursor.description
+            while self._description is not None and connection.fetch(cursor, 1):  # Those of RETURNING.
+                pass
+            total = max(total + cursor.rowcount, -1)  # Statements that count no rows have -1.
+        self._rowcount = total
         return self
 
     def executescript(self, script: str, /) -> Self:
+        self._require_open()
+        connection = self._database._current()
         for statement in statements_of(script):
-            for _ in self.execute(statement):  # A SELECT runs only as far as it is read.
+            cursor = connection.execute(statement, ())
+            while connection.fetch(cursor, 1):  # A SELECT runs only as far as it is read.
                 pass
         return self
+
+    def _begin_statement(self) -> CallConnection:
+        if self._is_closed or self._cursor is not None:
+            self._require_open()
+            self._end_statement()
+        self._description, self._rowcount = None, -1
+        return self._database._current()
 
     def fetchone(self) -> Any:
         rows = self._fetch(1)
         return rows[0] if rows else None
 
-    def fetchmany(self, size: int = 1) -> list[Any]:
-        return self._fetch(size)
+    def fetchmany(self, size: int | None = None) -> list[Any]:
+        return self._fetch(self.arraysize if size is None else size)
 
     def fetchall(self) -> list[Any]:
         return self._fetch(None)
@@ -176,29 +221,67 @@ class Cursor:
 
     def _fetch(self, count: int | None) -> list[Any]:
         if self._cursor is None:
+            self._require_open()
             return []
         rows = self._database._current().fetch(self._cursor, count)
-        if self._row_factory is None:
+        if self.row_factory is None:
             return rows
-        return [self._row_factory(self._cursor, row) for row in rows]
+        return [self.row_factory(self._cursor, row) for row in rows]
 
     def close(self) -> None:
+        self._end_statement()
+        self._is_closed = True
+
+    def _end_statement(self) -> None:
+        self._rowcount = self.rowcount
         connection = self._database._connection
         if self._cursor is not None and connection is not None:  # The end of a call closes all its cursors.
             connection.close_cursor(self._cursor)
         self._cursor = None
-        self._total_rowcount = None
+
+    def _require_open(self) -> None:
+        if self._is_closed:
+            raise sqlite3.ProgrammingError("Cannot operate on a closed cursor.")
+
+    def setinputsizes(self, sizes: object, /) -> None:
+        """Does nothing, as in `sqlite3`."""
+
+    def setoutputsize(self, size: object, column: object = None, /) -> None:
+        """Does nothing, as in `sqlite3`."""
+
+    @property
+    def connection(self) -> Database:
+        return self._database
 
     @property
     def rowcount(self) -> int:
-        if self._total_rowcount is not None:
-            return self._total_rowcount
-        return -1 if self._cursor is None else self._cursor.rowcount
+        return self._rowcount if self._cursor is None else self._cursor.rowcount
 
     @property
     def lastrowid(self) -> int | None:
-        return None if self._cursor is None else self._cursor.lastrowid
+        return self._lastrowid
 
     @property
     def description(self) -> Any:
-        return None if self._cursor is None else self._cursor.description
+        return self._description
+
+
+def _other_member(name: str) -> property:
+    """A member of `sqlite3.Connection` that is not in the class above: an error class, or one that is refused."""
+
+    def refuse(database: Database, *_: object) -> NoReturn:
+        if database._here.has_earlier_rules:
+            raise AttributeError(f"'Database' object has no attribute '{name}'")
+        raise UnsupportedMember(
+            f"`db` does not support {name} of sqlite3: {REFUSED.get(name, 'it is read-only')}"
+        )
+
+    def get(database: Database) -> object:
+        is_offered = name in ERRORS and not database._here.has_earlier_rules
+        return getattr(sqlite3, name) if is_offered else refuse(database)
+
+    return property(get, refuse)
+
+
+for _name in (*ERRORS, *REFUSED):
+    setattr(Database, _name, _other_member(_name))

@@ -160,6 +160,8 @@ class Rule(IntEnum):
 
     KEYED_RESULTS = 11
     """The checksum of a result ties each value to its key or field."""
+    SQLITE_CURSORS = 11
+    """Each member of the `db` of a `SqliteMachine` and of its cursors behaves as in `sqlite3`, or says that it is refused."""
     SQLITE_CHANGED_KEYS = 11
     """A migration of a `SqliteMachine` checks only the foreign keys that it can have broken."""
 

@@ -7,6 +7,7 @@ from collections.abc import Callable
 from typing import Any, Final, TypeVar
 
 from ...ports import CallInterrupted
+from ...raft.core.rules import RULES
 from ...raft.system.native_threads import new_reentrant_lock
 from ..database import CallConnection
 from ..kept_rows import Row
@@ -17,6 +18,9 @@ T = TypeVar("T")
 
 class RevocableConnection:
     """The `CallConnection` of one command. version: that of the tables."""
+
+    rules: Final = RULES
+    """No node executes this code again, so it never needs earlier ones."""
 
     def __init__(self, connection: CallConnection, version: int) -> None:
         self._connection: CallConnection | None = connection

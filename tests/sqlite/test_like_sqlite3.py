@@ -1,0 +1,219 @@
+"""Each member of `db` and of its cursors behaves as in `sqlite3`, or raises an error that says so."""
+
+import sqlite3
+from contextlib import ExitStack, closing, suppress
+
+import pytest
+
+from tests.sqlite.machines import machine_with, run
+from totora import Service, SqliteMachine, command, query
+from totora.raft.core.rules import Rule
+from totora.sim import Cluster
+from totora.sqlite.other_members import ERRORS, REFUSED
+
+TABLES = """
+    CREATE TABLE items (id INTEGER PRIMARY KEY, name UNIQUE);
+    INSERT INTO items VALUES (1, 'a'), (2, 'b'), (3, 'c'), (4, 'd');
+"""
+READ, ADD = "SELECT * FROM items ORDER BY id", "INSERT INTO items (name) VALUES (?)"
+
+
+def fail_within(db):
+    with suppress(KeyError), db:
+        db.execute(ADD, ["undone"])
+        raise KeyError
+
+
+def with_rows(cursor):
+    cursor.row_factory = lambda cursor, row: (cursor.description[0][0], *row)
+    return cursor
+
+
+def before_new_factory(db):
+    cursor, db.row_factory = db.cursor(), None
+    return cursor.execute(READ)
+
+
+def after(first, then):
+    def prepare(db):
+        cursor = first(db)
+        with suppress(sqlite3.IntegrityError, sqlite3.OperationalError):
+            then(cursor)
+        return cursor
+
+    return prepare
+
+
+READING = {
+    "new": lambda db: db.cursor(),
+    "select": lambda db: db.execute(READ),
+    "no rows": lambda db: db.execute("SELECT name FROM items WHERE id = :id", {"id": 9}),
+    "partly read": after(lambda db: db.execute(READ), next),
+    "own factory": lambda db: with_rows(db.execute(READ)),
+    "later factory": before_new_factory,
+    "script": lambda db: db.executescript(f"{READ}; {READ}"),
+    "script after select": lambda db: db.execute(READ).executescript("SELECT 7"),
+    "wrong statement": after(lambda db: db.execute(READ), lambda cursor: cursor.execute("SELECT wrong")),
+    "wrong parameters": lambda db: db.execute(READ, [1]),
+    "two statements": lambda db: db.execute(f"{READ}; {READ}"),
+    "many selects": lambda db: db.executemany("SELECT ?", [[1]]),
+}
+WRITING = {
+    "insert": lambda db: db.execute(ADD, ["e"]),
+    "select after insert": lambda db: db.execute(ADD, ["e"]).execute(READ),
+    "update": lambda db: db.execute(ADD, ["e"]).execute("UPDATE items SET name = id WHERE id > 2"),
+    "failed insert": after(lambda db: db.execute(ADD, ["e"]), lambda cursor: cursor.execute(ADD, ["e"])),
+    "many": lambda db: db.executemany(ADD, iter([["e"], ["f"]])),
+    "many after insert": lambda db: db.execute(ADD, ["e"]).executemany(ADD, [["f"], ["g"]]),
+    "none after select": lambda db: db.execute(ADD, ["e"]).execute(READ).executemany(ADD, []),
+    "failed many": after(lambda db: db.cursor(), lambda cursor: cursor.executemany(ADD, [["e"], ["e"]])),
+    "writing script": lambda db: db.executescript("INSERT INTO items VALUES (9, 'z')"),
+    "undone block": lambda db: (fail_within(db), db.execute(ADD, ["e"]).execute(READ))[1],
+}
+if sqlite3.sqlite_version_info >= (3, 35):
+    WRITING["returning"] = after(lambda db: db.execute(f"{ADD} RETURNING id", ["e"]), list)
+STATES = READING | WRITING
+
+USES = {
+    "arraysize": lambda c: (c.arraysize, setattr(c, "arraysize", 3), c.fetchmany()),
+    "close": lambda c: c.close(),
+    "connection": lambda c: c.connection.execute("SELECT 1").fetchall(),
+    "description": lambda c: c.description,
+    "execute": lambda c: c.execute("SELECT 2").fetchall(),
+    "executemany": lambda c: c.executemany("SELECT ?", [[1]]),
+    "executescript": lambda c: c.executescript("SELECT 2") is c,
+    "fetchall": lambda c: c.fetchall(),
+    "fetchmany": lambda c: (c.fetchmany(), c.fetchmany(size=2)),
+    "fetchone": lambda c: c.fetchone(),
+    "lastrowid": lambda c: c.lastrowid,
+    "row_factory": lambda c: (c.row_factory is sqlite3.Row, setattr(c, "row_factory", None), c.fetchone()),
+    "rowcount": lambda c: c.rowcount,
+    "setinputsizes": lambda c: c.setinputsizes([1]),
+    "setoutputsize": lambda c: c.setoutputsize(1),
+    "__next__": lambda c: (next(c, "end"), list(c)),
+}
+UNDO = "DELETE FROM items WHERE id > 4; UPDATE items SET name = char(96 + id)"
+
+
+def shown(value):
+    if isinstance(value, sqlite3.Row):
+        return dict(value)
+    return [shown(each) for each in value] if isinstance(value, list | tuple) else value
+
+
+def outcomes(db, state):
+    """Those of each use of a cursor in this state, when it is open and when it is closed."""
+    found = []
+    for name, use in USES.items():
+        for is_closed in False, True:
+            factory = db.row_factory
+            try:
+                cursor = STATES[state](db)
+                if is_closed:
+                    cursor.close()
+                outcome = shown(use(cursor))
+                if name == "lastrowid" and state in READING:  # It depends on the earlier use of a connection.
+                    outcome = outcome is None
+                cursor.close()
+            except sqlite3.Error as error:
+                outcome = type(error)
+            found.append(f"{name}, {is_closed=}: {outcome}")
+            db.row_factory = factory
+            if state in WRITING:
+                db.executescript(UNDO)
+    return found
+
+
+def refusals(db):
+    found = [f"{getattr(db, name) is getattr(sqlite3, name)}" for name in ERRORS]
+    for name in REFUSED:
+        for use in getattr, lambda db, name: setattr(db, name, None):
+            with pytest.raises(sqlite3.NotSupportedError, match=f"does not support {name}"):
+                use(db, name)
+        assert not hasattr(db, name)
+    for use in db.commit, db.rollback, lambda: db.cursor(type("Own", (sqlite3.Cursor,), {})):
+        with pytest.raises(sqlite3.NotSupportedError):
+            use()
+    return found
+
+
+class Applying(SqliteMachine):
+    tables = TABLES
+
+    def __init__(self):
+        self.db.row_factory = sqlite3.Row
+
+    def use(self, state):
+        return outcomes(self.db, state) if state else refusals(self.db)
+
+    def apply(self, state: str) -> list[str]:
+        return self.use(state)
+
+    def query(self, state: str) -> list[str]:
+        return self.use(state)
+
+
+class Methods(SqliteMachine):
+    tables, __init__, use = TABLES, Applying.__init__, Applying.use
+
+    @command
+    def write(self, state: str) -> list[str]:
+        return self.use(state)
+
+    @query
+    def read(self, state: str) -> list[str]:
+        return self.use(state)
+
+
+def entrances(place, stack):
+    """A function that sends a command, and one that sends a query."""
+    methods = Methods()
+    if place == "direct":
+        return methods.write.direct, methods.read.direct
+    if place == "testing":
+        stack.enter_context(Service(machine=methods).testing())
+        return methods.write.wait, methods.read.wait
+    cluster = (
+        stack.enter_context(Cluster(1, machine=Methods if place == "methods" else Applying)).start().settle()
+    )
+    if place == "methods":
+        cluster.attach(methods)
+        return methods.write.wait, methods.read.wait
+    return (
+        lambda state: cluster.call(lambda node: node.apply(state)),
+        lambda state: cluster.call(lambda node: node.query(state)),
+    )
+
+
+@pytest.mark.parametrize(
+    "place", ["methods", "apply", "direct", pytest.param("testing", marks=pytest.mark.ci)]
+)
+def test_members_behave_as_in_sqlite3_or_are_refused(place):
+    with ExitStack() as stack, closing(sqlite3.connect(":memory:")) as plain:
+        plain.executescript(TABLES)
+        plain.row_factory = sqlite3.Row
+        write, read = entrances(place, stack)
+        for state in STATES:
+            expected = outcomes(plain, state)
+            assert write(state) == expected, state
+            if state in READING:
+                assert read(state) == expected, state
+        assert write("") == read("") == ["True"] * len(ERRORS)
+
+
+def test_each_member_of_sqlite3_is_compared():
+    compared = {"commit", "cursor", "execute", "executemany", "executescript", "rollback", "row_factory"}
+    for kind, covered in (sqlite3.Cursor, USES.keys()), (sqlite3.Connection, {*compared, *ERRORS, *REFUSED}):
+        assert {name for name in dir(kind) if not name.startswith("_")} <= covered
+
+
+@pytest.mark.parametrize(("rules", "lastrowid"), [(Rule.SQLITE_CURSORS - 1, None), (Rule.SQLITE_CURSORS, 1)])
+def test_old_entries_keep_their_effect(rules, lastrowid, start):
+    def add(db):
+        with closing(db.execute(ADD, ["a"])) as cursor:
+            pass
+        return cursor.lastrowid, hasattr(db, "Error")
+
+    machine = start(machine_with())
+    machine.__totora_use_rules__(rules)
+    assert run(machine, add) == [(lastrowid, lastrowid is not None)]
