@@ -506,6 +506,18 @@ async def test_restored_history_keeps_the_log(site):
     assert site.node(1).status().first_index == first_index
 
 
+@procedure(memory=IN_MEMORY, classes=IN_MEMORY)
+async def test_removed_data_is_built_again(site):
+    for id in 2, 3:
+        await site.hosts[id].stop()
+        site.hosts[id].machine_files.replace({})
+        await site.start(id)
+        await site.back_up(3)  # Node 3 then has a checkpoint that lacks the last command.
+        await site.at[1].add(1)
+    await site.expect_total(12)
+    await site.until(lambda: not site.problems())
+
+
 def test_restore_reports_no_difference_if_equal_states_have_different_snapshots(tmp_path, monkeypatch):
     async def scenario(site):
         await site.restore(await site.back_up())

@@ -126,3 +126,33 @@ def test_states_are_read_for_a_repair(tmp_path):
         repaired = json.loads(totora("repair", "--id", 2, "--from", 1, "--json", option_of(nodes)).stdout)
         assert values_in(export(repaired["copy"], out)) == [2, 2, 3]
     assert values_in(export(tmp_path / "2", out)) == [1, 1, 3]
+
+
+@pytest.mark.ci
+def test_rebuild_gives_back_the_space_of_deleted_rows(tmp_path):
+    nodes, data = free_addresses(1), tmp_path / "data"
+    with Node(1, nodes, machine=Shop(), data_dir=data, settings=QUICK) as node:
+        add(node, "zeroblob(2000000)")
+        node.wait(node.apply, "UPDATE t SET a = 1", timeout_s=HANG_S)
+        node.wait(node.snapshot)
+    before = (data / "machine/state.sqlite").stat().st_size
+    shutil.rmtree(data / "machine")
+    with Node(1, nodes, machine=Shop(), data_dir=data, settings=QUICK) as node:
+        add(node, 2)
+    assert (data / "machine/state.sqlite").stat().st_size < before / 10
+    assert values_in(export(data, tmp_path / "out.db")) == [1, 2]
+
+
+def test_backup_warns_if_the_rows_cannot_be_saved(tmp_path):
+    def fail():
+        raise ValueError("no rows today")
+
+    nodes, machine, backup = free_addresses(1), Shop(), tmp_path / "backup"
+    machine.snapshot = fail
+    with Node(1, nodes, machine=machine, data_dir=tmp_path / "data", settings=QUICK) as node:
+        add(node, 1)
+        made = totora("backup", backup, option_of(nodes))
+    for result in made, totora("backup", "--verify", backup):
+        assert result.exit_code == 0
+        assert re.match("warning: .* no rows today", result.stderr)
+    assert values_in(export(backup, tmp_path / "out.db", machine=Shop)) == [1]
