@@ -19,7 +19,7 @@ T = TypeVar("T")
 class RevocableConnection:
     """The `CallConnection` of one command. version: that of the tables."""
 
-    rules: Final = RULES
+    rules: int = RULES
     """No node executes this code again, so it never needs earlier ones."""
 
     def __init__(self, connection: CallConnection, version: int) -> None:
