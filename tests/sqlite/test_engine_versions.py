@@ -142,7 +142,22 @@ async def halt_followers(world, start):
 
 
 @pytest.mark.ci
-def test_nodes_that_cannot_repeat_a_record_vote_until_they_are_repaired(start):
+def test_nodes_that_reject_a_record_take_the_acknowledged_state(start):
+    async def scenario(world):
+        _, *followers = await halt_followers(world, start)
+        await world.until(lambda: not any(host.running.status().unusable for host in followers))
+        for host in followers:
+            assert await words(host) == ["a", "new"]
+            assert len(host.running.status().replaced) == 1
+            assert not host.running.status().unacknowledged
+
+    World(1, machine=Words).run(scenario)
+
+
+@pytest.mark.ci
+def test_nodes_that_cannot_repeat_a_record_vote_until_they_are_repaired(start, monkeypatch):
+    monkeypatch.setattr("totora.sqlite.methods.auditor.HALT_REPAIRS_MAX", 0)
+
     async def scenario(world):
         leader, old, _ = await halt_followers(world, start)
         for part in "recent()", "3.40", "3.54", "Upgrade its engine":
@@ -160,7 +175,9 @@ def test_nodes_that_cannot_repeat_a_record_vote_until_they_are_repaired(start):
 
 @pytest.mark.ci
 @pytest.mark.parametrize("remedy", ["upgrade", "return of the leader"])
-def test_two_old_followers_keep_the_log_after_they_lose_their_leader(start, remedy):
+def test_two_old_followers_keep_the_log_after_they_lose_their_leader(start, remedy, monkeypatch):
+    monkeypatch.setattr("totora.sqlite.methods.auditor.HALT_REPAIRS_MAX", 0)
+
     async def scenario(world):
         leader, first, second = await halt_followers(world, start)
         await add(leader, "'b'")

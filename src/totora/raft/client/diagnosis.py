@@ -138,6 +138,14 @@ def describe_additions(found: Statuses) -> Iterator[str]:
         yield from (f"node {status.id}: {each}" for each in status.possible_copies)
 
 
+def describe_replaced(found: Statuses) -> Iterator[str]:
+    """The files with the states that repairs have replaced. That is no problem by itself."""
+    for status in _answered(found):
+        yield from (
+            f"node {status.id} keeps a state that a repair has replaced in {path}" for path in status.replaced
+        )
+
+
 def _problems_of(status: NodeStatus) -> Iterator[str]:
     if status.why is not None:
         yield _about([status.id], status.why)

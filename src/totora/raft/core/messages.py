@@ -349,11 +349,40 @@ class StateView(msgspec.Struct, frozen=True, array_like=True):
 
     checksum: 0: the same. Nodes that differ in the same way have the same value.
     is_replayed: it results from commands that were executed again after a start.
+    point_index: the comparison point at which the states were compared. 0: the results were, or it runs release 0.8.0.
+    snapshot_checksum: of a snapshot there, if equal states may have other bytes. Only equal values show anything. 0: none.
     """
 
     index: Number
     checksum: Number
     is_replayed: bool
+    point_index: LogIndex = 0
+    snapshot_checksum: Number = 0
+
+
+class Halt(msgspec.Struct, frozen=True, array_like=True):
+    """A node cannot repeat the record in entry `index`.
+
+    outcome: a checksum of what it gets instead. 0: it cannot continue with that, for example because it lacks the syntax.
+    """
+
+    index: LogIndex
+    outcome: Number
+
+
+class Provenance(msgspec.Struct, frozen=True, array_like=True):
+    """Where the state of a node comes from.
+
+    is_changed: since the last comparison that agreed, it has executed entries with another program or build than the one
+        that acknowledged them.
+    copied_from: the member whose state it has taken, until a comparison confirms that.
+    judged_index: it has compared or skipped the checksum entries up to this one.
+    """
+
+    is_changed: bool = False
+    copied_from: NodeId | None = None
+    judged_index: LogIndex = 0
+    halt: Halt | None = None
 
 
 class DataReport(msgspec.Struct, frozen=True, array_like=True):
@@ -393,6 +422,9 @@ class StateReport(msgspec.Struct, frozen=True, array_like=True, tag=15):
         The greatest number: the node has joined with it.
     was_repaired: an operator has just repaired it, and so has seen that the members differed.
     data: None: its state is in memory.
+    provenance: None: it runs release 0.8.0 or earlier, or stores the leader's bytes of transactional classes.
+    saved_steps: rises while it comes closer to the `checkpoint`.
+    chosen_halt: an operator has chosen the state of the members with this halt. They continue up to `chosen_index`.
     """
 
     views: tuple[StateView, ...] = ()
@@ -412,6 +444,10 @@ class StateReport(msgspec.Struct, frozen=True, array_like=True, tag=15):
     changed_index: LogIndex = 0
     was_repaired: bool = False
     data: DataReport | None = None
+    provenance: Provenance | None = None
+    saved_steps: Number = 0
+    chosen_halt: Halt | None = None
+    chosen_index: LogIndex = 0
 
 
 class ExecutorReport(msgspec.Struct, frozen=True, array_like=True):

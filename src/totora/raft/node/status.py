@@ -124,4 +124,5 @@ def _with_state(status: NodeStatus, replica: Replica) -> NodeStatus:
         stuck=tuple(f"node {status.id} {each}" for each in replica.context.supervisor.problems()),
         abandoned_threads=replica.context.supervisor.lingering,
         code_disagrees=auditor.code_disagrees,
+        replaced=auditor.repair.replaced.paths,
     )

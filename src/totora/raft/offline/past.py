@@ -15,7 +15,7 @@ from ...types import LogIndex
 from ..core.batch import Batch, join_payloads
 from ..core.summary import Snapshot
 from ..storage.backup import open_backup
-from ..storage.checkpoints import CheckpointFiles, state_of
+from ..storage.checkpoints import REPLACED, CheckpointFiles, state_of
 from ..storage.frozen import frozen
 from ..storage.snapshot_format import UnreadPart
 from ..storage.snapshots import index_of
@@ -73,7 +73,11 @@ def open_past(source: Path, *, checks_parts: bool = True) -> Generator[Past]:
                 found.times_ns,
                 recovered.summary.configuration.cluster_id or b"",
             )
-    elif source.is_file() and (index := index_of(source.name, "replaced")) is not None:
+    elif (
+        source.is_file()
+        and source.suffix == f".{REPLACED}"
+        and (index := index_of(source.name, _suffix_of(source)))
+    ):
         files, replaced = _replaced_state(source, index)
         yield Past(
             {index: lambda: state_of(files.parts(replaced))},
@@ -109,9 +113,13 @@ def open_past(source: Path, *, checks_parts: bool = True) -> Generator[Past]:
         raise ConfigurationError(f"{source} does not exist: give a data directory or a backup")
 
 
+def _suffix_of(file: Path) -> str:
+    return file.name.partition(".")[2]
+
+
 def _replaced_state(file: Path, index: LogIndex) -> tuple[CheckpointFiles, Snapshot]:
     """The state that a repair has replaced."""
-    files = CheckpointFiles(RealDisk(str(file.parent), read_only=True), "replaced")
+    files = CheckpointFiles(RealDisk(str(file.parent), read_only=True), _suffix_of(file))
     files.inspect()
     for found in files.found():
         if found.last_included_index == index:

@@ -1,6 +1,6 @@
 """What a node has found out about its own state, in the file `AUDIT`. It has the format of `IDENTITY`.
 
-The file exists only after a difference or a repair, or for a stored machine. Earlier releases ignore it. A checkpoint's label has
+The file exists only after a difference or a copy, or for a stored machine. Earlier releases ignore it. A checkpoint's label has
 some of the same facts, but a checkpoint may take minutes or find no space, and a crash may leave it ahead of the log.
 """
 
@@ -13,7 +13,7 @@ import msgspec
 
 from ...errors import ConfigurationError
 from ...ports import Disk
-from ...types import LogIndex
+from ...types import LogIndex, NodeId
 from ..core.summary import Snapshot
 from .identity import NEED_BYTES, read_checked, write_checked
 from .segment import named
@@ -77,12 +77,34 @@ class HistoryRecord(msgspec.Struct, frozen=True):
     confirmed_index: LogIndex = 0
 
 
+class Accepted(msgspec.Struct, frozen=True):
+    """How a replay from `start_index` on differed when an operator started `program` with `accept_replay=option`.
+
+    results: a checksum of all results that differed, up to the checksum entry at `results_index`.
+    state: the view of the last state that differed, at `state_index`.
+    """
+
+    option: LogIndex
+    program: int
+    start_index: LogIndex
+    results_index: LogIndex = 0
+    results: int = 0
+    state_index: LogIndex = 0
+    state: int = 0
+
+    @property
+    def last_index(self) -> LogIndex:
+        return max(self.results_index, self.state_index)
+
+
 class Audit(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """The content of the file.
 
     program, quarantine, mismatch, is_disputed: see `Label`.
     rejected: snapshots of a state that a repair has replaced. The log needs them until there is a newer one.
     download: of an unfinished repair. If a start finds that checkpoint, it continues from the other member's state.
+    copied_from: see `Provenance`.
+    is_unexplained: the state was contradicted, and no change of the program or the build explained that.
     """
 
     program: int = 0
@@ -94,12 +116,16 @@ class Audit(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     found: tuple[Found, ...] = ()
     failed: FailedCommands | None = None
     history: HistoryRecord | None = None
+    copied_from: NodeId | None = None
+    is_unexplained: bool = False
+    accepted: Accepted | None = None
 
 
 class AuditFile:
     """The file of one directory. Calls block, and must be made on one worker.
 
     stored: its content. has_failed: the last write has failed, so the file may have the new content instead.
+    names: of all files in the directory at the start.
     """
 
     def __init__(self, disk: Disk) -> None:
@@ -107,7 +133,8 @@ class AuditFile:
         self._disk = disk
         self.stored, self.has_failed = Audit(), False
         with named(disk, AUDIT):
-            line = read_checked(disk, AUDIT) if AUDIT in disk.list() else b"{}"
+            self.names: Final = disk.list()
+            line = read_checked(disk, AUDIT) if AUDIT in self.names else b"{}"
         if line is None:
             raise ConfigurationError(
                 f"{disk.path}/{AUDIT} is damaged, so the state of this node may be wrong: delete that file, start "

@@ -28,6 +28,9 @@ T = TypeVar("T")
 _NO_SUMMARY: Final = LogSummary(Configuration.unknown()).encode()
 
 
+REPLACED: Final = "replaced"
+"""The end of the name of a state that a repair has replaced. A number precedes it if that name is taken."""
+
 JOINED: Final = NUMBER_MAX
 """See `Label.changed_index`."""
 

@@ -1,5 +1,6 @@
 """A `SqliteMachine` with `@command` and `@query`, whose commands only the leader executes (docs/design/sqlite-methods.md).
 
+- `auditor`: judges the data of a node that repeats records.
 - `calling`: what is special about the calls of these methods.
 - `data`: executes a group of calls in the machine's thread, and makes an entry of each.
 - `declared`: the types of the calls and results of a class.

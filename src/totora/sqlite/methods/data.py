@@ -141,6 +141,10 @@ class RecordedData(StoredData):
         assert len(executed) == len(run.batches), "only the last batch of a group can have large results"
         return executed
 
+    def accept_outcomes(self, last_index: LogIndex) -> None:
+        """Repeat the records up to this one, even if they have another outcome here. Call this while the node is halted."""
+        self._store.accepted_index = last_index
+
     def restore(self, parts: Iterator[bytes], saved_index: LogIndex) -> None:
         """Raises UnrepeatableRecord if this SQLite refuses a definition or a row."""
         try:

@@ -239,17 +239,24 @@ class RecordingConnection(CommandConnection):
 
     # -- on any node
 
-    def repeat(self, steps: Sequence[Step], engine: str) -> None:
-        """engine: the leader's version of SQLite. Raises UnrepeatableRecord and LocalFailure."""
+    def repeat(self, steps: Sequence[Step], engine: str, accepts: bool = False) -> None:
+        """Raises UnrepeatableRecord and LocalFailure.
+
+        engine: the leader's version of SQLite. accepts: an operator has chosen the outcomes of this node.
+        """
         self._draws.is_checked = False
         try:
             with self._own_statements():
                 for sql, step in with_texts(steps):
                     if (difference := self._repeat_step(sql, step)) is not None:
+                        is_rejected = difference.startswith("failed") and engine != self._sqlite_version
+                        if accepts and not is_rejected:
+                            continue
                         raise UnrepeatableRecord(
                             f"{sql!r:.200} {_describe(step.rowcount)} at the leader, with SQLite {engine}, but "
                             f"{difference} here, with SQLite {self._sqlite_version}",
                             is_older=is_older(self._sqlite_version, engine),
+                            outcome="" if is_rejected else f"{sql}: {difference}",
                         )
         finally:
             self._draws.is_checked = True

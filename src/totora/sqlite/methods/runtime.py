@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import sqlite3
+import zlib
 from collections.abc import Callable, Iterable
 from functools import partial
 from typing import Final
@@ -10,7 +12,8 @@ import msgspec
 
 from ...config import Settings
 from ...errors import ConfigurationError
-from ...raft.core.batch import Batch
+from ...raft.core.batch import Batch, Kind
+from ...raft.core.messages import Halt
 from ...raft.core.version_numbers import program_of
 from ...raft.node.machine_runtime import StoredRuntime
 from ...raft.node.node_links import NodeLinks
@@ -18,7 +21,7 @@ from ...raft.node.releases import Releases
 from ...raft.node.requests.other_releases import QueryAdmission
 from ...raft.node.requests.requests import Requests
 from ...raft.state.apply.batches import payloads_of
-from ...raft.state.apply.progress import Surroundings
+from ...raft.state.apply.progress import Surroundings, ignore
 from ...raft.state.apply.stages import InThread
 from ...raft.state.observers import Observer
 from ...raft.state.replica.node_context import NodeContext
@@ -32,8 +35,9 @@ from ...raft.state.stored.local import LocalStored
 from ...raft.state.stored.trials import Trials
 from ...raft.wire.object_entries import name_of_call
 from ...raft.wire.recorded import Stamp, decode_recorded
-from ...types import NodeStatus
+from ...types import LogIndex, NodeStatus, Term
 from ..builds import version_number
+from .auditor import RecordedAuditor
 from .data import RecordedData
 from .proposer import Proposer
 
@@ -60,6 +64,13 @@ class LocalRecorded(LocalStored):
 
 
 class RecordedApplier(StoredApplier):
+    on_halt: Callable[[Halt], None] = staticmethod(ignore)
+
+    def _halt(self, stage: InThread, index: LogIndex, error: UnrepeatableRecord) -> None:
+        if self.progress.stage is stage:
+            self.on_halt(Halt(index, zlib.crc32(error.outcome.encode(errors="replace"))))
+        super()._halt(stage, index, error)
+
     def _decode(self, batch: Batch) -> Commands:
         """Records need no type of the user. A transaction has whole batches, so the data has none of this one."""
         return Commands(batch.first_index, list(map(bytes, payloads_of(batch))))
@@ -71,6 +82,7 @@ class RecordedApplier(StoredApplier):
         if version <= max(1, program_of(self.local.time.version)):
             super()._begin_upgrade(batch)
             return
+        self._admit(batch)  # Its scripts may have another effect with another build too.
         self.progress.stage = stage = InThread()
         self._jobs.submit(
             partial(self._data.repeat_migrations, version, batch.rules, _stamp_in(batch)),
@@ -96,14 +108,34 @@ def _stamp_in(batch: Batch) -> Stamp:
         return Stamp(max(1, batch.utc_ns // 1_000_000), batch.first_index.to_bytes(8))
 
 
+def _engine_in(batch: Batch) -> str:
+    """The version of SQLite that has made this batch. Empty: it does not say."""
+    if batch.kind != Kind.ENTRIES:
+        return _stamp_in(batch).engine
+    try:
+        return next(filter(None, (decode_recorded(each).engine for each in batch.each_payload())), "")
+    except ValueError:  # The applier reports an unknown format.
+        return ""
+
+
 class RecordedRuntime(StoredRuntime):
+    auditor_kind = RecordedAuditor
     stored_applier_kind = RecordedApplier
 
     def __init__(
         self, local: LocalRecorded, around: Surroundings, node: NodeContext, links: NodeLinks
     ) -> None:
         super().__init__(local, around, node, links)
-        self.peer_executors = executors = Executors(node, version_number())
+        auditor, applier = self.replica.auditor, self.applier
+        assert isinstance(auditor, RecordedAuditor), "that is `auditor_kind`"
+        assert isinstance(applier, RecordedApplier), "that is `stored_applier_kind`"
+        self._recorded_auditor = auditor
+        applier.on_halt = partial(setattr, auditor, "last_halt")
+        self._sqlite_version: Final = sqlite3.sqlite_version
+        self._term: Term = 0
+        self._term_version = ""
+        """The version of SQLite in the records of that term, which has only one leader."""
+        self.peer_executors = executors = Executors(node, version_number(), lambda: auditor.repair.is_running)
         self._watch = CallWatch(self.context)
         self.migrations = Trials(self.context, local, lambda: local.data.is_stopping, executors.holds_calls)
         self._proposer = Proposer(
@@ -121,9 +153,14 @@ class RecordedRuntime(StoredRuntime):
         return lambda: now_ns() >= until_ns
 
     def _admit(self, batch: Batch) -> bool:
-        """An old record runs no code of the user, so it is no replay that the auditor would have to doubt."""
-        self._auditor.reached(batch)
-        return True
+        """A record runs no code of the user, so it is a replay only if another build of SQLite has made it."""
+        auditor = self._recorded_auditor
+        auditor.reached(batch)
+        if batch.term != self._term and (version := _engine_in(batch)):
+            self._term, self._term_version = batch.term, version
+        has_other_version = batch.term == self._term and self._term_version != self._sqlite_version
+        auditor.is_foreign = has_other_version or batch.term == self._engines.foreign_term
+        return not auditor.is_foreign or auditor.admit_foreign(batch)
 
     def new_observers(self, requests: Requests) -> Iterable[Observer]:
         yield from super().new_observers(requests)

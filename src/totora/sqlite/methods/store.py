@@ -41,6 +41,8 @@ class RecordedStore(Store):
     def __init__(self, file: DatabaseFile, scripts: Scripts, database: Database, pool: QueryPool) -> None:
         self.stamp: Stamp | None = None
         self.script_error: ConfigurationError | None = None
+        self.accepted_index = 0
+        """An operator has chosen the outcomes that this node gets for the records up to this one."""
         self._group: list[bytes] = []
         """The entries that this node has made last."""
         self._is_ahead = False
@@ -151,16 +153,16 @@ class RecordedStore(Store):
         try:
             entry = decode_recorded(payload)
             if not self._is_confirmed:
-                self._repeat(entry)
+                self._repeat(entry, accepts=index <= self.accepted_index)
         except (LocalFailure, MemoryError):
             raise
         except Exception as error:
             raise UnrepeatableRecord(str(error)) from error
         return msgspec.Raw(entry.result) if entry.raised is None else RecordedFailure(entry.raised)
 
-    def _repeat(self, entry: Recorded) -> None:
+    def _repeat(self, entry: Recorded, *, accepts: bool = False) -> None:
         if entry.steps:
-            self._commands.call(self._recording.repeat, entry.steps, entry.engine)
+            self._commands.call(self._recording.repeat, entry.steps, entry.engine, accepts)
         self._keep_key(entry)
 
     def _keep_key(self, entry: Recorded) -> None:

@@ -164,14 +164,19 @@ def test_saved_state_outranks_a_majority_that_replayed(seed):
 
 
 @pytest.mark.parametrize("restarts", [False, True])
-def test_record_outranks_a_majority_that_replayed(restarts):
+def test_operator_chooses_between_one_original_and_two_unchanged_replays(restarts):
+    """No change explains the difference, so the original may be the damaged one."""
     with Service() as service:
         service.deploy(release()).ask(3, "book", 8)
         service.advance(8).lose_checkpoints(1, 2).stop(3).deploy(release(), 1, 2, skew=1)
         assert service.seats() == [[9]] * 2
         if restarts:
             assert service.stop(1, 2).deploy(release(), 1, 2).status(1).diverged
-        assert service.deploy(release(), 3).advance(3).seats() == [[8]] * 3
+        assert service.deploy(release(), 3).advance(10).seats() == [[9], [9], [8]]
+        assert "no majority agrees" in service.status(1).diverged
+        for id in 1, 2:
+            service.call(lambda node: node.repair(3), at=id)
+        assert service.seats() == [[8]] * 3
 
 
 def counting(step):

@@ -281,10 +281,18 @@ def expect_all_to_serve(service):
     assert service.seats() == [[1, 2]] * 3
 
 
+def hasty_auditor(host):
+    """The auditor of an edited program, which takes the first state that is offered."""
+    auditor = probe.replica(host.running).auditor
+    auditor._provenance._logged_by = "another"
+    auditor._reports.have_judged = lambda index: True
+    return auditor
+
+
 def test_contradicted_leader_takes_no_state_from_a_member_that_needs_its_snapshot():
     with Service() as service:
         resume, host = with_a_member_behind(service), service.host(2)
-        auditor = probe.replica(host.running).auditor
+        auditor = hasty_auditor(host)
         service.host(3).pause()  # The report of node 1 arrives first.
         host.gate.enter(partial(auditor.contradicted, host.raft.commit_index, "it differs", is_fatal=False))
         resume()
@@ -316,7 +324,7 @@ def test_contradicted_node_asks_the_next_member_after_it_has_become_the_leader(i
         snapshot(service.advance(0.3), 3)
         service.objects[3].seats.append(99)
         host = service.host(3)
-        auditor = probe.replica(host.running).auditor
+        auditor = hasty_auditor(host)
         service.host(2).pause()  # The report of node 1 arrives first.
         host.gate.enter(
             partial(auditor.contradicted, host.raft.commit_index, "it differs", is_fatal=is_fatal)

@@ -25,6 +25,7 @@ SPEEDUP_MIN: Final = 4
 """The delays of a successor must be shorter by this factor."""
 
 _LINGERING: Final = "running an abandoned call"
+_REPAIRED: Final = "being repaired"
 _NEWER: Final = "using a newer database engine"
 
 
@@ -131,6 +132,8 @@ class Handover:
         """What makes this node a bad leader; None: nothing does."""
         if self._is_quarantined:
             return "unable to answer calls" if self._raft.id in self._raft.state.unusable else "quarantined"
+        if self._executors is not None and self._auditor is not None and self._auditor.repair.is_running:
+            return _REPAIRED
         if self._executors is not None and self._executors.older_successor() is not None:
             return _NEWER
         if self._supervisor.lingering and not self._has_long_work and leader.upgrade is None:
@@ -190,7 +193,7 @@ class Handover:
             older = self._executors.older_successor()
             return older if older in reports else None  # An earlier report may be outdated.
         better = [peer for peer, report in reports.items() if not report.is_quarantined]
-        if not self._is_quarantined:  # This node still works, so it can wait for a good successor.
+        if not (self._is_quarantined or why == _REPAIRED):  # It still works, so it can wait for a good one.
             delay_ns_max = SLOW_NS if why == _LINGERING else self._delays.sustained_ns // SPEEDUP_MIN
             faster = (peer for peer in better if reports[peer].delay_ns <= delay_ns_max)
             better = [peer for peer in faster if peer not in state.lagging]

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Hashable, Iterator
 from typing import Final, NamedTuple
 
 from ....types import LogIndex
@@ -27,7 +27,7 @@ class _Work(NamedTuple):
     what: str
     entry: LogIndex
     remedy: str
-    position: int = 0
+    position: Hashable = 0
 
 
 class Stalls:
@@ -56,16 +56,21 @@ class Stalls:
             if (self._unchanged[work] - SAMPLES_MIN) % SAMPLES_PER_WARNING == 0:
                 self._log("warning", "no_progress", work=work.what, index=work.entry, remedy=work.remedy)
 
-    def _restored_bytes(self) -> int:
-        """How much the state machine has read in a running restore, during which no index moves."""
-        if self._replica is None or not self._replica.context.progress.is_restoring:
+    def _replaced_position(self) -> Hashable:
+        """How far a repair or a restore has come. No index moves during these."""
+        if self._replica is None:
             return 0
-        return self._replica.context.local.state.size_bytes
+        context = self._replica.context
+        return (
+            context.local.state.size_bytes
+            if context.progress.is_restoring
+            else self._replica.auditor.repair.position
+        )
 
     def _unfinished(self) -> Iterator[_Work]:
         raft = self._engine.raft
         if (index := self._next_index()) <= raft.commit_index:
-            yield _Work("applying its log", index, _TO_APPLY, self._restored_bytes())
+            yield _Work("applying its log", index, _TO_APPLY, self._replaced_position())
         # The leader sees only the requests for chunks, and not whether they arrive.
         if (download := self._engine.snapshots.fetching) is not None:
             snapshot, kept_bytes = download

@@ -1,5 +1,6 @@
 """Saves and restores the state of a node, compares it with the other replicas, and repairs it.
 
+- `accepted`: remembers which other results an operator has accepted, because each start may execute them again.
 - `audit_keeper`: makes a quarantine, a reported difference and the rejection of snapshots durable.
 - `backup_state`: provides the state that a backup has beside its snapshot and its log.
 - `catching_up`: keeps the log that other voters lack, while this node may not send them its snapshots.
@@ -7,11 +8,13 @@
 - `checksum_writer`: appends the checksum entries of this node to the log while it leads.
 - `comparing`: compares the results and the state of this node with the checksum entries in the log.
 - `context`: what the parts that save, compare and repair the state of a node have in common.
-- `divergence`: what follows if the state of this node may differ from the acknowledged one.
+- `divergence`: judges the state of this node by its comparisons and the reports of the members.
 - `full_comparison`: lets a leader find out that every member has its results and its state, before a version rises.
 - `node_context`: what the parts of a running node have in common, with or without a state machine.
 - `opening`: opens the data directory and the log of a node, or a log in memory.
-- `repair`: replaces the state of this node with that of another member.
+- `provenance`: knows whether the state of this node is a copy, and whether a change may explain a difference.
+- `repair`: owns all repairs of a node.
+- `replaced`: the files with the states that repairs have replaced.
 - `replay`: reaches the state of a checkpoint by executing the log, because the file may not contain all data.
 - `replica`: runs the checkpoints, the checksum entries and the auditor of a node, from its start to its stop.
 - `reports`: what the members know about their states.
@@ -21,10 +24,20 @@
 - `skipped`: compares a replay with the newest checkpoint, which this program cannot restore.
 - `snapshot_trial`: finds out whether a replay with other snapshot bytes than the leader's has another state too.
 - `snapshots`: takes and restores snapshots, and reads and stores their chunks for transfers.
-- `verdict`: which replica is right if they differ.
+- `verdict`: which replica is right if they differ, and whose state may replace another one.
 
 A *replica* is the whole state of one node. Its *origin* is the saved state with which the node starts.
 
+These words describe a state that may be wrong. `rights` says what a node may do with it.
+
+- *unchecked*: a replay that is not compared yet.
+- *unconfirmed*: a replay or a copy that no evidence shows to be right or wrong. Data on disk has a *replay flag* then.
+- *contradicted*: a replay that differs from a checksum entry.
+- *disputed*: members differ, and no majority agrees.
+- *outvoted*: a majority has another state. The node is *quarantined* as soon as a restart would know that.
+- *halted*: the node cannot repeat a record of a leader, or restore its snapshot. Its status calls it unusable.
+
+Only `repair` replaces a state that the log does not outdate, and only `verdict.choose_sources` or an operator picks its source.
 A version rises only after all members have confirmed a new comparison. Only an operator removes the record of a
 difference.
 """

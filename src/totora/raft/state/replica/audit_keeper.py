@@ -7,6 +7,7 @@ from functools import partial
 from typing import Final
 
 from ....errors import RaftError, Unavailable
+from ....types import NodeId
 from ...core.summary import Snapshot
 from ...storage.audit import Download, Found
 from ...system.rate_limit import RateLimiter
@@ -28,6 +29,7 @@ class AuditKeeper:
     rejected: the snapshots that must reach no member and no backup.
     found: the differences that no operator has seen. Neither a restart nor an automatic repair removes one.
     history: what the file is to say about the data of a stored machine.
+    copied_from, is_unexplained, accepted: see `Audit`.
     """
 
     def __init__(
@@ -38,6 +40,9 @@ class AuditKeeper:
         self.rejected = opened.origin.rejected
         self.found = opened.audit.stored.found
         self.history = opened.audit.stored.history
+        self.copied_from = opened.audit.stored.copied_from
+        self.is_unexplained = opened.audit.stored.is_unexplained
+        self.accepted = opened.audit.stored.accepted
         self._durable = checkpoints.quarantine, checkpoints.mismatch
         self._is_writing = False
         self._warning_limit = RateLimiter(WARN_EVERY_NS)
@@ -75,7 +80,14 @@ class AuditKeeper:
         current = stored.quarantine, stored.mismatch, stored.is_disputed, stored.rejected
         if not checkpoints.is_state_kept:  # A restart executes the whole log, and judges the state again.
             wanted = current
-        if wanted == current and self.found == stored.found and self.is_durable and self.has_history:
+        notes = {
+            "found": self.found,
+            "copied_from": self.copied_from,
+            "is_unexplained": self.is_unexplained,
+            "accepted": self.accepted,
+        }
+        has_notes = all(getattr(stored, name) == value for name, value in notes.items())
+        if wanted == current and has_notes and self.is_durable and self.has_history:
             return
 
         def written(error: BaseException | None) -> None:
@@ -101,8 +113,8 @@ class AuditKeeper:
             mismatch=wanted[1],
             is_disputed=wanted[2],
             rejected=wanted[3],
-            found=self.found,
             history=self.history,
+            **notes,
         )
         context.keeper.submit(update, lambda _, error: context.guard(written, error))
 
@@ -138,9 +150,10 @@ class AuditKeeper:
 
     # -- repairs
 
-    def record_download(self, download: Download) -> None:
+    def record_download(self, download: Download, source: NodeId) -> None:
         """Call this on the keeper before the checkpoint gets its name. Raises StorageError."""
-        self._file.update(download=download, found=self.found)  # That checkpoint ends all other evidence.
+        # That checkpoint ends all other evidence.
+        self._file.update(download=download, found=self.found, copied_from=source)
 
     def record_repair(self, download: Download) -> None:
         """Call this on the keeper when the checkpoint is restored, and `repaired` afterwards. Raises StorageError."""

@@ -75,6 +75,8 @@ class Comparer:
         self.confirmed_index: LogIndex = 0
         self.checksums: dict[str, int] = {}
         self.has_loss = False
+        self.last_checksum = 0
+        """One number for all `checksums` that were compared last."""
         self.duration_ns = 0
         self.unverified: str | None = None
         self._start_index: Final = context.raft.log.last_index
@@ -216,6 +218,7 @@ class Comparer:
             return
         (index, entry), mine = self._recorded, self.checksums
         self._recorded, self.checksums = None, {}
+        self.last_checksum = zlib.crc32(pack(mine)) or 1
         # Equal states of a custom state machine may have different snapshots. That must not stop an unchanged program.
         is_comparable = self._local.state.is_canonical or (self.is_replayed and self.is_changed)
         differing = differing_names(mine, entry.checksums) if is_comparable else []

@@ -1,8 +1,10 @@
-"""`Auditor`: what follows if the state of this node may differ from the acknowledged one (docs/design/divergence.md).
+"""`Auditor`: judges the state of this node by its comparisons and the reports of the members (docs/design/divergence.md).
+
+It says what the node may do (`rights`), and why it needs another state (`need`). It replaces nothing; `repair` does that.
 
 another program may have replayed commands -> calls wait until the state is compared
-a replay contradicts a checksum entry -> take the state of a member -> there is none: a changed program stops, others report it
-only strict checksums differ after a replay -> take the state of a member -> there is none: continue,
+a replay contradicts a checksum entry -> it needs another state -> there is none: a changed program stops, others report it
+only strict checksums differ after a replay -> it needs another state -> there is none: continue,
     but a changed program stops if the state allows no checkpoints, because then nothing else protects it
 other differences -> the members exchange reports (`verdict`) -> a minority is quarantined until it is repaired
 a state that allows no checkpoints cannot be repaired: its quarantine ends if all its checksums are the leader's after a restart
@@ -21,7 +23,7 @@ from msgspec.structs import replace
 
 from ....errors import ConfigurationError, RaftError, RepairFailed, ReplayMismatch
 from ....types import LogIndex, NodeId, RepairStatus
-from ...core.messages import Message, StateReport, StateView
+from ...core.messages import Halt, Message, Provenance, StateReport, StateView
 from ...core.quorum import has_quorum
 from ...core.rules import Rule
 from ...session.differences import CHOOSE_A_STATE, NO_MAJORITY, describe_unacknowledged
@@ -29,16 +31,19 @@ from ...storage.audit import Found
 from ...storage.checkpoints import JOINED
 from ..apply.checksum_entries import ChecksumEntry
 from ..fingerprint.program import LIBRARY_ONLY
+from .accepted import AcceptedReplay
 from .audit_keeper import AuditKeeper
 from .checkpoints import Checkpoints
 from .comparing import Comparer, Finding
 from .context import Context
 from .opening import Opened
+from .provenance import ProvenanceKeeper
 from .repair import Need, Repair, Rounds
+from .replaced import ReplacedStates
 from .reports import Reports
 from .rights import Right, may
 from .snapshot_trial import SnapshotTrial
-from .verdict import Claim, decide
+from .verdict import Claim, confirms_copy, decide
 
 _DISPUTED: Final = "the members have differed, and no comparison has shown since that they agree"
 
@@ -62,6 +67,7 @@ class Mismatch:
     """A replay had another outcome. Calls wait for the state of a member until `deadline_ns`.
 
     is_reported: that time is over, so the node serves and reports the difference.
+    has_witness: the source of its repair has the same state, so the checksum entry was wrong.
     error: the state can never be used, so the node stops with this if it gets no other.
     trial: only the bytes of a custom snapshot differ, so there is no alarm unless this shows another state.
     """
@@ -73,6 +79,7 @@ class Mismatch:
     is_reported: bool = False
     is_remembered: bool = False
     trial: SnapshotTrial | None = None
+    has_witness: bool = False
 
 
 class Auditor:
@@ -83,7 +90,7 @@ class Auditor:
     still start. A program that has gone back is first compared with the checkpoint of the later one (`awaits_skipped`).
     Until then no repair begins that could return to the own state, because that would cancel the comparison.
 
-    Only a majority can quarantine a node, and a view that results from a replay has no vote. All members apply the same
+    Only a majority can quarantine a node, and replays alone make none. All members apply the same
     function to the same reports (`verdict`). If each node trusted the leader's checksum entry instead, one wrong leader would put
     all correct nodes out of service.
 
@@ -115,7 +122,19 @@ class Auditor:
         """Whether the replay is still to be compared with the checkpoint of that program."""
         self.comparer = self._new_comparer(is_changed=is_changed)
         self._reports = Reports(context, checkpoints, send, lambda: self.may("send"))
-        self.repair: Repair = Repair(context, checkpoints, self.audit, self._reports, self)
+        replaced = ReplacedStates(checkpoints.files, opened.audit.names)
+        self.repair: Repair = Repair(context, checkpoints, self.audit, self._reports, self, replaced)
+        is_inherited = self._has_gone_back or checkpoints.mismatch is not None or self._first_index > 0
+        self._provenance = ProvenanceKeeper(
+            context,
+            self.audit,
+            self.comparer,
+            is_inherited=is_inherited,
+            may_be_edited=self._local.is_in_memory and not self._is_unchanged,
+        )
+        if checkpoints.mismatch is not None:
+            # The views of that time are lost, so a new comparison must choose its source.
+            self._reports.disputed_index = context.raft.log.last_index
         self._check: _Check | None = None
         self._awaits_trial = False
         """A repair has ended, and calls wait for the outcome of its `SnapshotTrial`."""
@@ -130,7 +149,8 @@ class Auditor:
         """How the members differ, if no majority agrees."""
         self._legacy_difference = ""
         """How this node differs from a leader whose release knows no majorities."""
-        self._accepted_index = context.settings.accept_replay
+        self._acceptance = AcceptedReplay(context, self.audit, opened.start_index)
+        self._accepted_index = self._acceptance.option_index
         """Differences up to this entry are accepted. It is older than this start, whatever the setting says."""
         self._recheck_index: LogIndex = self._progress.restored_index + 1 if checkpoints.is_disputed else 0
         """The states must be compared after this entry, although no call waits for that."""
@@ -179,6 +199,11 @@ class Auditor:
         """The first command whose original effect the data lacks. 0: there is none."""
         return 0
 
+    @property
+    def _halt(self) -> Halt | None:
+        """The record of a leader that this node cannot repeat."""
+        return None
+
     def prepare_backup(self) -> bool:
         """Returns whether a backup may have the present state. Otherwise call it again, because a comparison comes first."""
         return True
@@ -200,6 +225,7 @@ class Auditor:
             "quarantined": self._is_outvoted and is_durable,
             "recording": not is_durable,
             "unusable": self._gate.unusable,
+            "halted": self._local.unrepeatable and not (self._halt and self._halt.outcome),
             "repairing": self.repair.is_running,
             "without checkpoints": not self._has_checkpoints or self._checkpoints.awaits_removal,
         }
@@ -237,7 +263,10 @@ class Auditor:
         if self._is_outvoted:
             return self._explain_quarantine()
         if self._mismatch is not None and self._mismatch.trial is None:
-            return f"the replay of the log differs from what was acknowledged: {self._mismatch.difference}"
+            choice = (
+                f"; it keeps its state, because {NO_MAJORITY} on another" * self.repair.rounds.is_disputed
+            )
+            return f"the replay of the log differs from what was acknowledged: {self._mismatch.difference}{choice}"
         if self._dispute:
             return f"the members differ, and {NO_MAJORITY}: {self._dispute}"
         return (
@@ -411,6 +440,9 @@ class Auditor:
 
     def _await_state(self, index: LogIndex, mismatch: Mismatch) -> None:
         self._check, self._mismatch = None, mismatch
+        if mismatch.error is None:
+            self._provenance.contradicted(is_changed=self._is_changed)
+            self.audit.write()
         self._reports.disputed_index = index
         self._reports.forget()
         self.repair.rounds = Rounds()
@@ -446,13 +478,21 @@ class Auditor:
             mismatch.is_remembered = True
             program, has_peers = self._context.program, bool(self._context.raft.link_peers)
             # The only node stays ready, because no other one could serve instead.
-            is_blamed = has_peers and program != LIBRARY_ONLY
-            self.audit.remember(Found(mismatch.difference, program if is_blamed else None))
+            is_blamed = has_peers and program != LIBRARY_ONLY and not mismatch.has_witness
+            self.audit.remember(
+                Found(mismatch.difference, program if is_blamed else None, mismatch.has_witness)
+            )
 
     def _refusal(self, mismatch: Mismatch) -> ReplayMismatch:
-        return ReplayMismatch(mismatch.difference, self._context.raft.log.last_index)
+        choice = f", and {NO_MAJORITY} on a state that it could take" * self.repair.rounds.is_disputed
+        return ReplayMismatch(mismatch.difference + choice, self._context.raft.log.last_index)
 
     # -- comparisons
+
+    def compare(self, index: LogIndex, entry: ChecksumEntry) -> None:
+        """The applier has reached this checksum entry."""
+        self._provenance.comparing(entry)
+        self.comparer.compare(index, entry)
 
     def _compared_states(self, finding: Finding) -> None:
         """End the quarantine of a state that no repair can replace, if the restart has corrected it.
@@ -468,6 +508,8 @@ class Auditor:
             if finding.is_identical and (has_loss or self._checkpoints.awaits_removal):
                 self._checkpoints.quarantine = None
                 self._reset()
+        if finding.difference is None and self.difference is None:
+            self._provenance.agreed(finding)
         self._state_view = finding.view
         self.last_comparison = finding.entry.point_index, finding.view.index
 
@@ -493,8 +535,14 @@ class Auditor:
             self.compare_after(view.index)
             self.ask_members()
             return
+        if (judged := self._acceptance.judge(finding)) is not None:
+            if judged != "accepted":
+                why = f"the entries up to {view.index:,} no longer have the effect that `--accept-replay` has accepted"
+                self.contradicted(view.index, why, is_fatal=judged == "edited")
+            return
         if entry.point_index:
             self._compared_states(finding)
+            view = self._of_states(view, entry.point_index)
         if self._accepted_index < view.index <= self._context.raft.commit_index:
             self._reports.add_view(view if self.may("count") else replace(view, is_replayed=True))
         is_fatal = self._is_refusable(entry)
@@ -516,6 +564,14 @@ class Auditor:
             self.ask_members()
         if self._reports.latest:
             self._decide()
+
+    def _of_states(self, view: StateView, point_index: LogIndex) -> StateView:
+        """Add what the other members need to know about a comparison of the states."""
+        if self._local.state.is_canonical:
+            return replace(view, point_index=point_index)
+        if self._local.is_in_memory:
+            return replace(view, point_index=point_index, snapshot_checksum=self.comparer.last_checksum)
+        return view  # Nothing was compared.
 
     def _is_refusable(self, entry: ChecksumEntry) -> bool:
         """Whether a replay that contradicts this entry keeps the node from starting. An unchanged program always starts."""
@@ -554,7 +610,18 @@ class Auditor:
             failed_mark_index=self.comparer.failed_point_index,
             program=self._context.program,
             changed_index=self._checkpoints.changed_index,
+            provenance=None if self._local.has_catalog else self._describe_provenance(),
         )
+
+    def _describe_provenance(self) -> Provenance:
+        point_index = self.comparer.point_index
+        is_comparing = self._context.saver.is_busy and point_index > self.last_comparison[0]
+        judged_index = point_index if is_comparing else self._progress.applied_index
+        return Provenance(self._is_changed, self.audit.copied_from, judged_index, self._halt)
+
+    @property
+    def _is_changed(self) -> bool:
+        return self._provenance.is_changed(is_replay=self.comparer.is_replayed or self._mismatch is not None)
 
     def forget_answers(self) -> None:
         """Begin a poll. The reports that the members have sent so far may be outdated."""
@@ -562,6 +629,8 @@ class Auditor:
 
     def ask_members(self, *, was_repaired: bool = False) -> None:
         report = replace(self.report(), wanted_index=self.repair.wanted_index, was_repaired=was_repaired)
+        if self.repair.chosen_halt is not None:
+            report = replace(report, chosen_halt=self.repair.chosen_halt, chosen_index=report.wanted_index)
         self._reports.ask_all(report, self.repair.source)
 
     def compare_after(self, index: LogIndex) -> None:
@@ -604,6 +673,10 @@ class Auditor:
         if self._is_outvoted or self.is_contradicted:
             return
         all_reports = {raft.id: self.report(), **reports.latest}
+        if (index := self._copy_view_index) and confirms_copy(
+            raft.id, index, all_reports, raft.configuration
+        ):
+            self._provenance.confirmed()
         verdict = decide(raft.id, all_reports, raft.configuration)
         if verdict is None:
             if self._checkpoints.is_disputed:
@@ -631,6 +704,16 @@ class Auditor:
             self._dispute, reports.disputed_index = difference, verdict.index
             self._context.clock.call_at(self._after(1), lambda: self._context.guard(self._log_dispute))
 
+    @property
+    def _copy_view_index(self) -> LogIndex:
+        """The entry from which comparisons can confirm that the state, which is a copy, is right. 0: there is none yet."""
+        if self.audit.copied_from is None or self._local.has_catalog:
+            return 0
+        views = [view for view in self._reports.views.values() if view.index > self._provenance.copied_index]
+        if self.comparer.compares_regularly:  # Otherwise the results must do.
+            views = [view for view in views if view.point_index]
+        return max((view.index for view in views), default=0)
+
     def _announce(self) -> None:
         """An attempt to write the audit file has ended. After a failure the operator is told, but calls still wait."""
         index, self._recording_index = self._recording_index, None
@@ -644,7 +727,7 @@ class Auditor:
         if self._dispute:
             self._state_view, self._recheck_index = None, self._progress.applied_index
         elif view is not None and has_quorum(
-            raft.configuration, lambda id: id == raft.id or self._reports.view_of(id, view.index) == view
+            raft.configuration, lambda id: id == raft.id or self._reports.has_view(id, view)
         ):
             self._checkpoints.is_disputed = False
 
@@ -678,8 +761,8 @@ class Auditor:
         self._others_differ = self._is_outvoted and self.repair.choice(Claim("outvoted")).is_disputed
         if self._mismatch is not None:
             self._review_mismatch(self._mismatch)
-        differs = self._mismatch or self._difference or self._dispute or self._checkpoints.is_disputed
-        if self.is_busy or self._is_outvoted or differs or self.unconfirmed_index:
+        differs = self._difference or self._checkpoints.is_disputed or self._halt or self.difference
+        if self.is_busy or differs or self.unconfirmed_index or self._copy_view_index:
             self.ask_members()
 
     # -- repairs
@@ -705,7 +788,7 @@ class Auditor:
                 self._first_index,
             ),
             was_served=mismatch.is_reported,
-            needs_copy=mismatch.is_reported,
+            needs_copy=mismatch.is_reported or not (mismatch.error or self._checkpoints.awaits_removal),
             may_stop=mismatch.is_fatal and not mismatch.is_reported,
             refusal=self._refusal(mismatch) if is_later_state else None,
         )
@@ -722,19 +805,25 @@ class Auditor:
             raise RepairFailed(
                 "its state allows no checkpoints: restart the node, which executes the log again"
             )
-        if source is None and self._local.unrepeatable is not None:
-            source = self._context.raft.leader_id
-            if source is None or source in self._context.raft.state.unusable:
-                raise RepairFailed("no leader has applied that entry: start a member that can repeat it")
-        if source is None and not self._is_outvoted:
-            raise RepairFailed(
-                "it does not differ from a majority: name the member whose state it should take"
-            )
-        self.repair.request(source, Claim("outvoted", self._context.raft.commit_index), resolve)
+        claim = Claim("outvoted", self._context.raft.commit_index)
+        self.repair.request(
+            source, claim if source is not None or self._is_outvoted else self._own_claim(), resolve
+        )
 
-    def repairing(self) -> None:
+    def _own_claim(self) -> Claim:
+        """Why a node that is not quarantined may be repaired without a named source. Raises RepairFailed."""
+        raise RepairFailed("it does not differ from a majority: name the member whose state it should take")
+
+    def installing(self, index: LogIndex) -> None:
+        """A snapshot of the leader replaces the state."""
+        if not self._local.has_catalog:
+            self._provenance.copied(self._context.raft.leader_id, index)
+            self.audit.write()
+
+    def repairing(self, *, has_witness: bool) -> None:
         """An automatic repair begins."""
         if self._mismatch is not None:
+            self._mismatch.has_witness = has_witness
             self._remember_mismatch(self._mismatch)
 
     def repaired(self, outcome: RepairStatus | RaftError, *, is_requested: bool) -> None:
@@ -752,6 +841,8 @@ class Auditor:
                 mismatch.trial.conclude(
                     partial(self._concluded_trial, mismatch, self._reports.disputed_index)
                 )
+            has_witness = self._mismatch is not None and self._mismatch.has_witness
+            self._provenance.copied(outcome.source, outcome.index, is_unexplained=has_witness)
             self._reset()
             if is_requested:
                 self.audit.forget(only_disputes=False)

@@ -3,35 +3,33 @@
     an operator asks, or the auditor has a `Need` -> the members are asked -> `choose_sources`, unless the operator names one
     -> copying the own state -> fetching a checkpoint of the source -> verifying it -> restoring it, or else the copy
 
-A download belongs to one repair, and ends with it. Otherwise a start would use the file of a repair that has failed.
+A repair that fails leaves no file. A start would use its download, and its copy would take the place of an earlier one.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Hashable
 from dataclasses import dataclass, field
 from functools import partial
 from typing import Final, NamedTuple, Protocol, TypeAlias
 
 from ....errors import ConfigurationError, RaftError, RepairFailed
 from ....types import FAR_NS, LogIndex, NodeId, RepairStatus
-from ...core.messages import StateReport
+from ...core.messages import Halt, StateReport
 from ...core.summary import Snapshot
 from ...session.differences import CHOOSE_A_STATE, NO_MAJORITY
 from ...storage.audit import Download
 from ...storage.checkpoints import CheckpointFiles, Label, state_of
-from ...storage.snapshots import SnapshotWriter
 from ..apply.local_machine import LocalMachine
+from ..apply.progress import ignore
 from .audit_keeper import AuditKeeper
 from .checkpoints import Checkpoints
 from .context import Context
+from .replaced import ReplacedStates
 from .reports import Reports
 from .restoring import index_of
 from .saver import SaveJob
-from .verdict import Choice, Claim, choose_sources
-
-COPIES_MAX: Final = 3
-"""The number of replaced states that are kept."""
+from .verdict import Choice, Claim, choose_sources, halt_of
 
 PAUSE_NS: Final = 60_000_000_000
 """The longest pause between two rounds of automatic repairs."""
@@ -40,14 +38,16 @@ COMPARE_NS: Final = 60_000_000_000
 """The longest time that a repair waits for a comparison of the other members. Then their known differences decide."""
 
 STALL_NS: Final = 60_000_000_000
-"""Another member is asked if one has not saved its state in this time. It doubles with each round, for a large state."""
+"""A repair fails if it makes no progress for this time. It doubles after each such failure, up to the following multiple."""
+
+STALL_FACTOR_MAX: Final = 16
 
 
 class Need(NamedTuple):
     """What a repair must know about the state that it replaces.
 
     was_served: callers have seen it. Otherwise only the replay is in doubt, so the node can still go back to an earlier program.
-    needs_copy: it is only replaced if its copy succeeds.
+    needs_copy: it is only replaced if its copy succeeds. False: it is empty, or this program cannot use or save it.
     kept_index: it is not in doubt up to this entry, so the snapshots up to there stay in use.
     may_stop: the node must not continue with it, so an error of the restore stops the node.
     refusal: the node then stops with this, if this program cannot read the member's state. None: with that error.
@@ -65,7 +65,6 @@ class Judge(Protocol):
     """What the repairs need of the `Auditor`."""
 
     awaits_skipped: bool
-    last_comparison: tuple[LogIndex, LogIndex]
 
     def need(self) -> Need | None: ...
 
@@ -73,19 +72,30 @@ class Judge(Protocol):
 
     def compare_after(self, index: LogIndex) -> None: ...
 
-    def repairing(self) -> None: ...
+    def repairing(self, *, has_witness: bool) -> None: ...
 
     def repaired(self, outcome: RepairStatus | RaftError, *, is_requested: bool) -> None: ...
 
 
 @dataclass(slots=True)
 class _Plan:
-    """former: the checkpoints of earlier programs that stay. copy: of the own state. None: there is none, or none yet."""
+    """former: the checkpoints of earlier programs that stay. copy: of the own state, among `copies`. None: there is none.
+
+    copied_from: of the own state. position: that of the repair when it has last moved, at `moved_ns`.
+    """
 
     source: NodeId
     need: Need
     former: tuple[Snapshot, ...]
+    copied_from: NodeId | None
+    copies: CheckpointFiles | None = None
     copy: Snapshot | None = None
+    position: Hashable = None
+    moved_ns: int = 0
+
+    @property
+    def copy_name(self) -> str | None:
+        return None if self.copies is None or self.copy is None else self.copies.name_of(self.copy)
 
 
 class _Idle:
@@ -94,19 +104,23 @@ class _Idle:
 
 @dataclass(slots=True)
 class _Copying:
-    """The node saves its own state."""
+    """The node saves its own state. has_begun: it no longer waits for the end of a command."""
 
     plan: _Plan
+    has_begun: bool = False
 
 
 @dataclass(slots=True)
 class _Fetching:
-    """The source saves its state after `wanted_index`, and sends it. download: None: it has offered no file yet."""
+    """The source saves its state after `wanted_index`, and sends it. download: None: it has offered no file yet.
+
+    halt: the source has stopped there, and an operator has chosen its outcome.
+    """
 
     plan: _Plan
     wanted_index: LogIndex
-    began_ns: int
     download: Snapshot | None = None
+    halt: Halt | None = None
 
 
 @dataclass(slots=True)
@@ -129,13 +143,19 @@ _Stage: TypeAlias = _Idle | _Copying | _Fetching | _Verifying | _Restoring
 
 @dataclass(slots=True)
 class _Request:
-    """An operator waits for a repair. source: None: the members decide, at most until `compared_ns`."""
+    """An operator waits for a repair. source: None: the reports decide."""
 
     source: NodeId | None
     claim: Claim
     resolve: Callable[[RepairStatus | RaftError], None]
-    compared_ns: int
-    deadline_ns: int
+
+
+@dataclass(slots=True)
+class _Asking:
+    """The members are asked until `until_ns`, unless all answer before. has_compared: a comparison was requested."""
+
+    until_ns: int
+    has_compared: bool = False
 
 
 @dataclass(slots=True)
@@ -143,12 +163,14 @@ class Rounds:
     """Automatic repairs try each source once in a round. The pauses between the rounds double.
 
     failed: the number of rounds that brought no state. failure: why the last attempt did not. next_ns: the end of the pause.
+    is_disputed: only an operator may choose a source.
     """
 
     failed: int = 0
     failure: str = ""
     tried: set[NodeId] = field(default_factory=set[NodeId])
     next_ns: int = FAR_NS
+    is_disputed: bool = False
 
 
 def restore_difference(local: LocalMachine) -> str | None:
@@ -163,17 +185,27 @@ class Repair:
     """The repairs of one node, one at a time. Nothing else replaces its state, except a snapshot of the leader.
 
     restore_has_failed: the last checkpoint could not be restored, so the node has returned to its own state.
+    on_abandoned: removes the unfinished file of a download.
     """
 
     def __init__(
-        self, context: Context, checkpoints: Checkpoints, audit: AuditKeeper, reports: Reports, judge: Judge
+        self,
+        context: Context,
+        checkpoints: Checkpoints,
+        audit: AuditKeeper,
+        reports: Reports,
+        judge: Judge,
+        replaced: ReplacedStates,
     ) -> None:
         self._context, self._applier = context, context.applier
         self._local, self._progress = context.local, context.progress
         self._checkpoints, self._audit, self._reports, self._judge = checkpoints, audit, reports, judge
-        self._copies = CheckpointFiles(checkpoints.files.disk, "replaced")
+        self.replaced = replaced
+        self.on_abandoned: Callable[[Snapshot], None] = ignore
         self._stage: _Stage = _Idle()
         self._request: _Request | None = None
+        self._asking: _Asking | None = None
+        self._stall_factor = 1
         self.rounds = Rounds()
         self.restore_has_failed = False
 
@@ -184,7 +216,8 @@ class Repair:
     @property
     def is_pending(self) -> bool:
         """Whether a repair is running, or may be about to begin. That ends in a limited time."""
-        return self.is_running or self._request is not None
+        is_asking = self._asking is not None and self._context.clock.now_ns() < self._asking.until_ns
+        return self.is_running or self._request is not None or is_asking
 
     @property
     def source(self) -> NodeId | None:
@@ -200,6 +233,28 @@ class Repair:
         """The file that the node is fetching or verifying."""
         return self._stage.download if isinstance(self._stage, _Fetching | _Verifying) else None
 
+    @property
+    def chosen_halt(self) -> Halt | None:
+        """See `StateReport`."""
+        return self._stage.halt if isinstance(self._stage, _Fetching) else None
+
+    @property
+    def position(self) -> Hashable:
+        """Changes with each progress of a repair before its restore."""
+        context, stage = self._context, self._stage
+        if isinstance(stage, _Copying):
+            return context.saver.step_count
+        if not isinstance(stage, _Fetching):
+            return None
+        if stage.download is not None:
+            return stage.download, context.engine.snapshots.fetching
+        report = self._reports.latest.get(stage.plan.source, StateReport())
+        # An offered file is fetched when the log of this node has reached it.
+        reached_index = min(
+            context.raft.commit_index, context.raft.log.durable_index, index_of(report.checkpoint)
+        )
+        return report.saved_steps, reached_index
+
     # -- when, and from whom
 
     def request(
@@ -211,12 +266,7 @@ class Repair:
         if source is not None and source not in self._reports.peers:
             raise RepairFailed(f"node {source} is not another member that is connected and runs this release")
         self._reports.forget()
-        compared_ns = self._context.clock.now_ns()
-        if source is None and self._reports.peers:
-            compared_ns += min(self._checkpoints.interval_ns, COMPARE_NS)
-            self._judge.compare_after(claim.index)
-        deadline_ns = compared_ns + self._context.settings.election_max_ns
-        self._request = _Request(source, claim, resolve, compared_ns, deadline_ns)
+        self._request, self._asking = _Request(source, claim, resolve), None
 
     def end_request(self, outcome: RepairStatus | RaftError) -> None:
         """Answer the operator who waits for a repair, if there is one."""
@@ -226,7 +276,7 @@ class Repair:
 
     def review(self) -> None:
         """Begin a repair that is due, or end one that cannot go on."""
-        if isinstance(self._stage, _Fetching):
+        if isinstance(self._stage, _Copying | _Fetching):
             self._watch(self._stage)
         if self.is_running or self._progress.is_restoring:
             return
@@ -234,44 +284,62 @@ class Repair:
             self._review_request(self._request)
         elif (need := self._judge.need()) is not None:
             self._review_need(need)
+        else:
+            self._asking = None
 
     def choice(self, claim: Claim) -> Choice:
         raft, reports = self._context.raft, self._reports
         all_reports = {raft.id: self._judge.report(), **reports.latest}
         return choose_sources(raft.id, claim, all_reports, reports.peers, raft.configuration)
 
+    def _has_asked(self, claim: Claim, choice: Choice) -> bool:
+        """Whether all members that can be reached have had their say. One may not be connected yet, so it gets some time."""
+        context, now = self._context, self._context.clock.now_ns()
+        until_ns = now + context.settings.election_max_ns
+        asking = self._asking = self._asking or _Asking(until_ns)
+        if not choice.lacks_comparison:
+            asking.until_ns = min(asking.until_ns, until_ns)
+        elif not asking.has_compared:
+            asking.has_compared = True
+            asking.until_ns = until_ns + min(self._checkpoints.interval_ns, COMPARE_NS)
+            applied = (report.applied_index for report in self._reports.latest.values())
+            self._judge.compare_after(max(claim.index, context.raft.commit_index, *applied))
+        is_complete = (
+            choice.sources and not choice.lacks_comparison and self._reports.have_judged(claim.index)
+        )
+        return bool(is_complete) or now >= asking.until_ns
+
     def _review_request(self, request: _Request) -> None:
-        """The members may have begun to differ since they outvoted this node. A repair would then decide between them."""
         if request.source is not None:
             self._begin(request.source, Need(request.claim))
-            return
-        now = self._context.clock.now_ns()
-        point_index, checksums_index = self._judge.last_comparison
-        is_fresh = point_index >= request.claim.index and self._reports.have_compared(checksums_index)
-        choice = self.choice(Claim("outvoted", checksums_index if is_fresh else 0))
-        if is_fresh:  # A member may still report a dispute that this comparison ends.
-            request.compared_ns = min(request.compared_ns, now + self._context.settings.election_max_ns)
-        if (choice.is_disputed or not is_fresh) and now < request.compared_ns:
-            return
-        if (source := next(filter(self._reports.can_supply, choice.sources), None)) is not None:
-            self._begin(source, Need(request.claim))
-        elif choice.is_disputed:
-            self.give_up(f"the other members differ, and {NO_MAJORITY}: {CHOOSE_A_STATE}")
-        elif now >= request.deadline_ns:
-            self.give_up("no member of the majority can supply its state")
+        elif self._has_asked(request.claim, choice := self.choice(request.claim)):
+            if (source := next(filter(self._reports.can_supply, choice.sources), None)) is not None:
+                self._begin(source, Need(request.claim))
+            elif choice.is_disputed:
+                self.give_up(f"the members differ, and {NO_MAJORITY}: {CHOOSE_A_STATE}")
+            else:
+                self.give_up("no member of the majority can supply its state")
 
     def _review_need(self, need: Need) -> None:
         rounds, now = self.rounds, self._context.clock.now_ns()
         if now >= rounds.next_ns:
-            rounds.tried, rounds.next_ns = set(), FAR_NS
+            rounds.tried, rounds.next_ns, self._asking = set(), FAR_NS, None
         choice = self.choice(need.claim)
+        if not (choice.sources or choice.is_disputed):
+            self._asking = None
+            return
+        if not self._has_asked(need.claim, choice):
+            return
+        rounds.is_disputed = choice.is_disputed
         untried = (peer for peer in choice.sources if peer not in rounds.tried)
         if (source := next(filter(self._reports.can_supply, untried), None)) is not None:
             rounds.tried.add(source)
-            self._judge.repairing()
+            self._judge.repairing(has_witness=source in choice.witnesses)
             self._begin(source, need)
-        elif choice.sources and rounds.next_ns == FAR_NS:
-            if not rounds.tried:
+        elif rounds.next_ns == FAR_NS:
+            if choice.is_disputed:
+                rounds.failure = f"{NO_MAJORITY} on another state"
+            elif not rounds.tried:
                 rounds.failure = f"node {choice.sources[0]} cannot supply its state"
             pause_ns = self._context.settings.election_min_ns << min(rounds.failed, 32)
             rounds.next_ns = now + min(pause_ns, PAUSE_NS)
@@ -281,49 +349,68 @@ class Repair:
 
     def _begin(self, source: NodeId, need: Need) -> None:
         self._stage = stage = _Copying(
-            _Plan(source, need, () if need.was_served else self._checkpoints.former)
+            _Plan(source, need, () if need.was_served else self._checkpoints.former, self._audit.copied_from)
         )
         self._applier.at(0, partial(self._save_copy, stage))
 
     def _save_copy(self, stage: _Copying) -> None:
-        files, plan = self._copies, stage.plan
-        files.log_needs_bytes = self._checkpoints.files.log_needs_bytes
-        index, term = self._progress.applied_index, self._local.time.term
+        if self._stage is not stage:
+            return
+        context, plan, index = self._context, stage.plan, self._progress.applied_index
+        stage.has_begun, plan.copies = True, self.replaced.files_for(index)
         is_required = plan.need.needs_copy and self._local.state.unrestored is None
 
-        def create() -> SnapshotWriter:
-            files.inspect()
-            files.keep_only(files.found()[: COPIES_MAX - 1])
-            return files.create(
-                index, term, Label(self._context.program, changed_index=self._checkpoints.changed_index)
-            )
-
         def saved(job: SaveJob) -> None:
+            if self._stage is not stage:
+                return
             plan.copy = job.snapshot
             if job.snapshot is None and is_required:
                 self.give_up(
                     f"no copy of the present state could be saved: {job.failure or 'it was interrupted'}"
                 )
             else:
-                self._fetch(plan, max(index, 1))  # Even the first entry can fail.
+                self._stage = _Fetching(plan, max(index, 1))  # Even the first entry can fail.
 
-        self._context.saver.start(SaveJob(create, saved))
+        label = Label(context.program, changed_index=self._checkpoints.changed_index)
+        context.saver.start(SaveJob(partial(plan.copies.create, index, self._local.time.term, label), saved))
 
-    def _fetch(self, plan: _Plan, wanted_index: LogIndex) -> None:
-        self._stage = _Fetching(plan, wanted_index, self._context.clock.now_ns())
+    def _watch(self, stage: _Copying | _Fetching) -> None:
+        plan, now = stage.plan, self._context.clock.now_ns()
+        if (position := self.position) != plan.position:
+            plan.position, plan.moved_ns = position, now
+        limit_ns = STALL_NS * self._stall_factor
+        if now >= plan.moved_ns + limit_ns:
+            # The source may need longer for one step, or run a release that reports no progress.
+            self._stall_factor = min(2 * self._stall_factor, STALL_FACTOR_MAX)
+            work = (
+                "saving its own state"
+                if isinstance(stage, _Copying)
+                else f"getting the state of node {plan.source}"
+            )
+            self.give_up(f"it has made no progress in {work} for {limit_ns / 1e9:.0f} s")
+        elif isinstance(stage, _Fetching):
+            self._watch_source(stage)
 
-    def _watch(self, stage: _Fetching) -> None:
-        source = stage.plan.source
-        # Its `snapshot` may hang. A repair that an operator has requested keeps its source.
-        is_late = self._context.clock.now_ns() >= stage.began_ns + (STALL_NS << self.rounds.failed)
-        if not self._reports.can_supply(source):
+    def _watch_source(self, stage: _Fetching) -> None:
+        raft, source = self._context.raft, stage.plan.source
+        report = self._reports.latest.get(source, StateReport())
+        halt = halt_of(report) if stage.download is None else None
+        if not self._reports.can_supply(source) or (halt is not None and self._request is None):
             self.give_up(f"node {source} cannot be reached, or cannot supply its state")
-        elif is_late and self._request is None and stage.download is None:
-            self.give_up(f"node {source} has not saved its state in time")
+        elif halt is not None and stage.halt is None:
+            # The source must pass all records that this node has made with its former state.
+            last_index = raft.log.last_index if raft.role_name == "leader" else raft.commit_index
+            stage.halt, stage.wanted_index = halt, max(stage.wanted_index, last_index)
 
     def give_up(self, why: str) -> None:
         self._end_download()
-        self._stage, self.rounds.failure = _Idle(), why
+        stage, self._stage, self.rounds.failure = self._stage, _Idle(), why
+        if isinstance(stage, _Copying) and stage.has_begun:
+            self._context.saver.cancel()
+        if not isinstance(stage, _Idle):
+            self._audit.copied_from = stage.plan.copied_from
+        if not isinstance(stage, _Idle) and (name := stage.plan.copy_name) is not None:
+            self._context.keeper.submit(partial(self.replaced.remove, [name]), ignore)
         self._end(RepairFailed(why))
 
     def _end(self, outcome: RepairStatus | RaftError) -> None:
@@ -333,6 +420,7 @@ class Repair:
     def _end_download(self) -> None:
         if self.download is not None:
             self._context.engine.snapshots.end(self.download)
+            self.on_abandoned(self.download)
 
     def offered(self, peer: NodeId, checkpoint: Snapshot) -> None:
         """Download this file, or continue to, once the log of this node has reached it."""
@@ -354,7 +442,8 @@ class Repair:
         assert isinstance(self._stage, _Fetching), "a download ends with its repair"
         plan = self._stage.plan
         self._stage = _Verifying(plan, checkpoint)
-        return partial(self._audit.record_download, Download(checkpoint, plan.need.kept_index))
+        self._audit.copied_from = plan.source
+        return partial(self._audit.record_download, Download(checkpoint, plan.need.kept_index), plan.source)
 
     def downloaded(self, checkpoint: Snapshot) -> None:
         """The file is verified and durable."""
@@ -362,7 +451,7 @@ class Repair:
         context, index, plan = self._context, checkpoint.last_included_index, self._stage.plan
         self._end_download()
         if index < context.snapshot_index:  # The leader has sent a snapshot in the meantime.
-            self._fetch(plan, context.snapshot_index)
+            self._stage = _Fetching(plan, context.snapshot_index)
             return
         self._stage = _Restoring(plan)
         has_fallback = not plan.need.may_stop and index_of(plan.copy) >= context.snapshot_index
@@ -383,7 +472,7 @@ class Repair:
 
     def _restore(self, plan: _Plan, checkpoint: Snapshot, fallback: Snapshot | None) -> str | None:
         """Returns why the fallback was restored instead; None: it was not."""
-        files, copies = self._checkpoints.files, self._copies
+        files, copies = self._checkpoints.files, plan.copies
         try:
             self._local.state.restore(state_of(files.parts(checkpoint)))
             if (difference := restore_difference(self._local)) is not None:
@@ -392,7 +481,7 @@ class Repair:
         except Exception as error:
             if not self._start_needs(plan, checkpoint, has_fallback=fallback is not None):
                 self._remove(checkpoint)
-            if fallback is None:
+            if fallback is None or copies is None:
                 if (
                     self._local.state.unrestored is not None
                 ):  # The node has had no usable state before either.
@@ -428,10 +517,14 @@ class Repair:
         self.give_up(f"this node cannot use the state of node {self.source}: {failure}")
 
     def _restored(self, plan: _Plan, checkpoint: Snapshot) -> None:
-        copies = self._copies
-        path = "no file" if plan.copy is None else f"{copies.disk.path}/{copies.name_of(plan.copy)}"
+        path = "no file"
+        if (name := plan.copy_name) is not None:
+            if older := self.replaced.keep(name):
+                self._context.keeper.submit(partial(self.replaced.remove, older), ignore)
+            path = self.replaced.paths[-1]
         status = RepairStatus(source=plan.source, index=checkpoint.last_included_index, copy=path)
         self._stage, self.rounds, self.restore_has_failed = _Idle(), Rounds(), False
+        self._asking, self._stall_factor = None, 1
         self._checkpoints.replaced(checkpoint, plan.former)
         self._applier.restored(status.index)
         self._context.log("warning", "repaired", peer=status.source, index=status.index, copy=status.copy)

@@ -98,7 +98,7 @@ class Replica(Observer):
                     index > self.context.raft.commit_index == self._progress.applied_index
                     and not entry.is_point
                 ):
-                    auditor.comparer.compare(index, entry)
+                    auditor.compare(index, entry)
             entries.clear()
 
         self._applier.at(self._opened.recovered.commit_index, compare_rest)
@@ -145,7 +145,7 @@ class Replica(Observer):
                 self.auditor.reached_new_entry(batch.first_index)
             elif not self._local.has_catalog and self._local.runs_once(self.context.settings):
                 self.auditor.before_catalog_index = batch.first_index
-            self.auditor.comparer.compare(batch.first_index, entry)
+            self.auditor.compare(batch.first_index, entry)
             self.expedite()
         elif self._local.is_in_memory and not self._local.state.is_canonical and skips_to(batch) is not None:
             self.auditor.comparer.passed_restore()  # Such a state is compared only if the program has changed.
@@ -191,6 +191,13 @@ class Replica(Observer):
             when_ns = clock.now_ns() + (BUSY_TICK_NS if self._is_expedited else TICK_NS)
             self._timer = clock.call_at(when_ns, partial(self.context.guard, self._tick))
 
+    @property
+    def _has_skipped_point(self) -> bool:
+        """Whether the log ends with a comparison point at which this node was busy, for example as the source of a repair."""
+        comparer, context = self.auditor.comparer, self.context
+        is_last = comparer.failed_point_index < comparer.point_index == context.raft.log.last_index
+        return is_last and not (comparer.checksums or context.saver.is_busy)
+
     def _tick(self) -> None:
         self.auditor.tick()
         self.checkpoints.tick()
@@ -198,6 +205,10 @@ class Replica(Observer):
         self.writer.tick()
         if self.context.raft.role_name == "leader":
             self.writer.request_point(self.auditor.unconfirmed_index)
+            if (
+                self.checkpoints.is_disputed and self._has_skipped_point
+            ):  # Only a comparison ends the dispute.
+                self.writer.request_new_point()
         self._write_checksums()
         self._arm()
 

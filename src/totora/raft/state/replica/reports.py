@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Callable
 from functools import partial
 from typing import Final
@@ -41,6 +42,7 @@ class Reports:
         self._wanted: dict[NodeId, LogIndex] = {}
         self._offers: dict[NodeId, Snapshot | None] = {}
         """The checkpoint for each member that wants one. None: it could not be taken or read."""
+        self._saved_steps = Counter[NodeId]()
         self.views: dict[LogIndex, StateView] = {}
         self.disputed_index: LogIndex = 0
         self.polled: dict[NodeId, StateReport] = {}
@@ -67,16 +69,29 @@ class Reports:
         views = self._received[peer].views if peer in self._received else ()
         return next((view for view in views if view.index == index), None)
 
+    def has_view(self, peer: NodeId, view: StateView) -> bool:
+        """Whether a member has found the same, and in the same way."""
+        theirs = self.view_of(peer, view.index)
+        return theirs is not None and (theirs.checksum, theirs.is_replayed) == (
+            view.checksum,
+            view.is_replayed,
+        )
+
     @property
     def in_service(self) -> dict[NodeId, StateReport]:
         """The last reports of the other members that are connected and not quarantined."""
         peers = self.peers
         return {peer: each for peer, each in self.latest.items() if peer in peers and not each.is_quarantined}
 
-    def have_compared(self, index: LogIndex) -> bool:
-        """Whether all connected members have reported their views of this checksum entry, or a quarantine."""
-        has_all = all(peer in self._received for peer in self.peers)
-        return has_all and all(self.view_of(peer, index) for peer in self.in_service)
+    def have_judged(self, index: LogIndex) -> bool:
+        """Whether all other members have reported from beyond this entry, or will not get there."""
+
+        def has_judged(report: StateReport | None) -> bool:
+            if report is None or report.provenance is None:
+                return report is not None
+            return report.provenance.judged_index >= index or report.provenance.halt is not None
+
+        return all(has_judged(self._received.get(each.id)) for each in self._context.raft.link_peers)
 
     def can_supply(self, peer: NodeId) -> bool:
         """Whether the member is connected, can catch up, and has not said that it supplies no state."""
@@ -118,11 +133,14 @@ class Reports:
         self._wanted[peer] = index
         self._offers.pop(peer, None)
         if index:
-            self._checkpoints.request(index, partial(self._offers.__setitem__, peer))
+            stepped = partial(self._saved_steps.update, [peer])
+            self._checkpoints.request(index, partial(self._offers.__setitem__, peer), on_progress=stepped)
 
     def _send_to(self, peer: NodeId, report: StateReport) -> None:
         if peer in self._offers and report.can_supply:
             offer = self._offers[peer]
             offer = self._offers[peer] = offer and self._checkpoints.renew(offer)
             report = msgspec.structs.replace(report, checkpoint=offer, can_supply=offer is not None)
+        elif self._wanted.get(peer):
+            report = msgspec.structs.replace(report, saved_steps=self._saved_steps[peer])
         self._send(peer, report)

@@ -47,6 +47,8 @@ _DENIED: Final[dict[str, tuple[Right, ...]]] = {
     "recording": ("answer",),
     # Its release cannot use the state, or it is halted.
     "unusable": ("admit", "lead", "migrate"),
+    # It gets no further than an entry that it cannot repeat.
+    "halted": ("supply",),
     # Its state is about to be replaced.
     "repairing": ("supply", "save", "migrate"),
     "without checkpoints": ("supply",),

@@ -51,6 +51,9 @@ class Snapshots:
         self._failed: tuple[LogIndex, str] | None = None
         """The last entry of the latest snapshot that has failed, and the cause."""
 
+        if replica is not None:
+            replica.auditor.repair.on_abandoned = self._abandon
+
     @property
     def failure(self) -> str | None:
         """Why the latest snapshot has failed; None: none has, or the node has got one since that is as new."""
@@ -268,6 +271,14 @@ class Snapshots:
 
         self._worker.submit(keep, done)
 
+    def _abandon(self, snapshot: Snapshot) -> None:
+        def abandon() -> None:
+            if (incoming := self._incoming) is not None and incoming.snapshot == snapshot:
+                self._incoming = None
+                incoming.abandon()
+
+        self._worker.submit(abandon, ignore)
+
     def _corrupt(self, snapshot: Snapshot, error: BaseException) -> None:
         if not isinstance(error, RaftError | ProtocolError):
             self._fail(error)
@@ -284,6 +295,8 @@ class Snapshots:
         self.cancel()
         index = snapshot.last_included_index
         self._log("info", "snapshot_installed", index=index, size_bytes=snapshot.size_bytes)
+        if self._replica is not None:
+            self._replica.auditor.installing(index)
         machine = self._machine
         if machine is not None:
             machine.suspend()

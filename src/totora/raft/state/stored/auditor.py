@@ -16,6 +16,7 @@ from ....errors import RaftError, ReplayMismatch
 from ....types import FAR_NS, LogIndex, NodeId, RepairStatus
 from ...core.batch import Batch
 from ...core.messages import DataReport, Message, StateReport
+from ...session.differences import NO_MAJORITY
 from ...storage.audit import Contradiction, Found
 from ..replica.checkpoints import INTERVAL_NS, Checkpoints
 from ..replica.checksum_writer import QUIET_NS
@@ -225,6 +226,11 @@ class StoredAuditor(Auditor):
         return replace(report, data=data)
 
     @property
+    def _is_changed(self) -> bool:
+        """A copy has the replay flag of its source, and the change that caused it."""
+        return (self._history.is_inherited and not self.audit.is_unexplained) or super()._is_changed
+
+    @property
     def _first_index(self) -> LogIndex:
         """The first command whose original effect this node lacks."""
         return self._history.replayed_index or self._blocked_index
@@ -292,7 +298,9 @@ class StoredAuditor(Auditor):
         if self._is_holding:
             is_needed = self._expects_state and not self._is_held_in_vain
             return (
-                Need(claim, was_served=False, needs_copy=False, kept_index=kept_index) if is_needed else None
+                Need(claim, was_served=False, needs_copy=not self._blocked_index, kept_index=kept_index)
+                if is_needed
+                else None
             )
         # After a restore that has failed, each further one would make calls wait, and fail again.
         may_copy = self._context.clock.now_ns() >= self._evidence_ns and not self.repair.restore_has_failed
@@ -449,7 +457,7 @@ class StoredAuditor(Auditor):
             return False
         if not self._has_valid_views(self._reports.latest[peer]):
             return False
-        return self._reports.view_of(peer, view.index) == replace(view, is_replayed=False)
+        return self._reports.has_view(peer, replace(view, is_replayed=False))
 
     def tick(self) -> None:
         super().tick()
@@ -500,7 +508,8 @@ class StoredAuditor(Auditor):
             "Start a member that has the original data. Without one, remove the data of this state machine "
             "before you change the program, because it has the new effect now"
         )
-        return ReplayMismatch(f"{mismatch.difference}. {remedy}", self._context.raft.log.last_index)
+        choice = f", and {NO_MAJORITY} on a state that it could take" * self.repair.rounds.is_disputed
+        return ReplayMismatch(f"{mismatch.difference}{choice}. {remedy}", self._context.raft.log.last_index)
 
     def repaired(self, outcome: RepairStatus | RaftError, *, is_requested: bool) -> None:
         if isinstance(outcome, RepairStatus):

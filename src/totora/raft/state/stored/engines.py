@@ -35,6 +35,8 @@ class EngineCheck:
         self._announced: tuple[Term, frozenset[NodeId]] = 0, frozenset()
         """The term of the last announcement, and the members that have been connected since."""
         self.difference: str | None = None
+        self.foreign_term: Term = 0
+        """The last term whose leader has announced another engine."""
 
     def tick(self) -> None:
         """Announce the engine in each term, and whenever a member connects, because it may have another one now."""
@@ -53,11 +55,15 @@ class EngineCheck:
 
     def passed(self, batch: Batch) -> None:
         """The applier has reached this entry of a leader. One of an earlier term may be outdated."""
-        if batch.kind != Kind.NOOP or batch.count != 1 or batch.term != self._raft.current_term:
+        if batch.kind != Kind.NOOP or batch.count != 1:
             return
         try:
             leader = _DECODE(next(batch.each_payload()))
         except ValueError:
+            return
+        if leader.engine != self._engine:
+            self.foreign_term = batch.term
+        if batch.term != self._raft.current_term:
             return
         before = self.difference
         self.difference = None if leader.leader == self._raft.id else self._difference_from(leader)

@@ -7,6 +7,7 @@ unhealthy, and a newer member does not use its priority. So the leadership comes
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import Final
 
 from ....types import NodeId, Term
@@ -20,9 +21,10 @@ REPORTS_NS: Final = 500_000_000
 
 
 class Executors:
-    """The `PeerExecutors` of a node."""
+    """The `PeerExecutors` of a node. is_repairing: whether its data is about to be replaced."""
 
-    def __init__(self, node: NodeContext, engine_version: int) -> None:
+    def __init__(self, node: NodeContext, engine_version: int, is_repairing: Callable[[], bool]) -> None:
+        self._is_repairing = is_repairing
         self._state, self._clock = node.engine.raft.state, node.ports.clock
         self._version = engine_version
         self._wait_ns = REPORTS_NS + node.settings.election_max_ns
@@ -66,6 +68,8 @@ class Executors:
         It waits once in a term for each reason, so a member that is silent or cannot win does not stop the cluster.
         """
         state = self._state
+        if self._is_repairing():  # Records of the former data might not fit the new one.
+            return True
         if self.older_successor() is not None:
             return self._waits_for("successor")
         is_unknown = any(peer in state.linked and peer not in self._reports for peer in state.other_voters)

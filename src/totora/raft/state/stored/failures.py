@@ -17,11 +17,12 @@ class UnrepeatableRecord(LocalFailure):
     """A statement that a leader has recorded has another outcome here. Its transaction is undone, and the data is intact.
 
     is_older: the engine of this node is known to be older than that of the leader.
+    outcome: what this node gets instead. Empty: it could not continue with that, even if an operator chose its data.
     """
 
-    def __init__(self, why: str, *, is_older: bool = False) -> None:
+    def __init__(self, why: str, *, is_older: bool = False, outcome: str = "") -> None:
         super().__init__(why)
-        self.is_older = is_older
+        self.is_older, self.outcome = is_older, outcome
 
     @property
     def remedy(self) -> str:

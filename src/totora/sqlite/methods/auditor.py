@@ -1,0 +1,139 @@
+"""`RecordedAuditor`: judges the data of a node that repeats records (docs/design/divergence.md#records-of-sqlite-methods).
+
+A record runs no code of the user, so only another build of SQLite makes it a replay.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from ...errors import RaftError, RepairFailed
+from ...raft.core.batch import Batch
+from ...raft.core.messages import Halt, StateReport
+from ...raft.state.replica.divergence import Mismatch
+from ...raft.state.replica.repair import Need
+from ...raft.state.replica.verdict import Claim, halt_of, halted_majority, is_changed
+from ...raft.state.stored.auditor import StoredAuditor
+from ...types import NodeId, RepairStatus
+from .data import RecordedData
+
+HALT_REPAIRS_MAX: Final = 3
+"""A node that cannot repeat a record of another build takes the state of a member this often after each start."""
+
+PAUSE_MIN_NS: Final = 60_000_000_000
+PAUSE_MAX_NS: Final = 64 * PAUSE_MIN_NS
+"""While another build leads, new records may cause the same difference again. So the pause after each copy doubles."""
+
+
+class RecordedAuditor(StoredAuditor):
+    """last_halt: where the applier has stopped last. is_foreign: another build has made the latest records."""
+
+    last_halt: Halt | None = None
+    is_foreign = False
+    _halt_repairs = _pause_ns = _copy_ns = 0
+    _advice: str | None = None
+    """What an operator can do about a record that a majority cannot repeat."""
+
+    def admit_foreign(self, batch: Batch) -> bool:
+        """Give the data the replay flag for these records. Returns whether that is durable, so that they may be repeated."""
+        self._history.mark_unconfirmed(batch.first_index)
+        self._progress.replayed_index = max(self._progress.replayed_index, batch.last_index)
+        self._update()
+        return self.audit.has_history
+
+    @property
+    def _is_changed(self) -> bool:
+        return not self._history.has_vote
+
+    @property
+    def _halt(self) -> Halt | None:
+        is_halted = self._local.unrepeatable is not None and self._local.state.unrestored is None
+        return self.last_halt if is_halted else None
+
+    @property
+    def warning(self) -> str | None:
+        """`EngineCheck` reports another build."""
+        return self._unconfirmed_warning
+
+    # -- a majority that cannot repeat a record
+
+    @property
+    def difference(self) -> str | None:
+        return self._advice or super().difference
+
+    def received(self, peer: NodeId, report: StateReport) -> None:
+        if report.chosen_halt is not None and report.chosen_halt == self._halt and not self.repair.is_running:
+            assert isinstance(self._data, RecordedData), "only its records can halt a node"
+            self._data.accept_outcomes(report.chosen_index)
+            self._local.unrepeatable = None
+            self._context.applier.review_release()
+            self._context.applier.wake()
+        super().received(peer, report)
+        self._advice = self._advise()
+
+    def tick(self) -> None:
+        super().tick()
+        self._advice = self._advise()
+
+    def _advise(self) -> str | None:
+        raft, reports = self._context.raft, self._reports.in_service
+        if not any(map(halt_of, reports.values())):
+            return None
+        reports[raft.id] = self.report()
+        halted = halted_majority(reports, raft.configuration)
+        if not halted or (halt := halt_of(reports[halted[0]])) is None:
+            return None
+        ahead = min((id for id, each in reports.items() if each.applied_index >= halt.index), default=None)
+        if ahead is None:
+            return None
+        found = f"nodes {', '.join(map(str, halted))} get another outcome for entry {halt.index:,} than node {ahead}"
+        if not any(is_changed(reports[id]) for id in halted):
+            return f"{found} with the same SQLite, so its data is probably damaged: run `totora repair --id {ahead}`"
+        repairs = " and ".join(f"`totora repair --id {id} --from {ahead}`" for id in halted)
+        return (
+            f"{found}, which may be due to their SQLite: keep the acknowledged data with {repairs}, "
+            f"or theirs with `totora repair --id {ahead} --from {halted[0]}`"
+        )
+
+    # -- repairs
+
+    def need(self) -> Need | None:
+        if (halt := self._halt) is None:
+            return None if self._is_pausing else super().need()
+        may_repair = self._halt_repairs < HALT_REPAIRS_MAX and not self.repair.restore_has_failed
+        return Need(Claim("contradicted", halt.index)) if self._is_changed and may_repair else None
+
+    @property
+    def _is_pausing(self) -> bool:
+        is_following = self._context.raft.role_name != "leader"
+        return self.is_foreign and is_following and self._context.clock.now_ns() < self._copy_ns
+
+    def _review_mismatch(self, mismatch: Mismatch) -> None:
+        if self._is_pausing:  # No copy is coming, so calls need not wait.
+            mismatch.deadline_ns = 0
+        super()._review_mismatch(mismatch)
+
+    def _remember_mismatch(self, mismatch: Mismatch) -> None:
+        """Another build is no mistake that an operator must acknowledge, and its upgrade must be able to go on."""
+
+    def _own_claim(self) -> Claim:
+        raft = self._context.raft
+        if self._local.unrepeatable is None:
+            return super()._own_claim() if self._advice is None else Claim("outvoted", raft.commit_index)
+        if raft.leader_id is None or raft.leader_id in raft.state.unusable:
+            raise RepairFailed("no leader has applied that entry: start a member that can repeat it")
+        has_no_data = self._history.is_empty and not (
+            self._progress.command_index or self._progress.restored_index
+        )
+        return (
+            Claim("unconfirmed")
+            if self._halt is None or has_no_data
+            else Claim("contradicted", self._halt.index)
+        )
+
+    def repaired(self, outcome: RepairStatus | RaftError, *, is_requested: bool) -> None:
+        if isinstance(outcome, RepairStatus) and not is_requested:
+            self._halt_repairs += self._mismatch is None
+            self._pause_ns = min(max(2 * self._pause_ns, PAUSE_MIN_NS), PAUSE_MAX_NS)
+            self._copy_ns = self._context.clock.now_ns() + self._pause_ns
+        super().repaired(outcome, is_requested=is_requested)
