@@ -50,6 +50,8 @@ class ReturnInjector(Injector):
     Python runs signal handlers there, in the middle of a line. Only callers in `files` count.
     """
 
+    _returned = None
+
     def start(self, *, after=0):
         self._left += after
         self._former, self._task = sys.getprofile(), self._current_task()
@@ -57,9 +59,14 @@ class ReturnInjector(Injector):
 
     def stop(self):
         sys.setprofile(self._former)
+        if self._returned is not None:
+            self._returned.clear()  # The traceback of a signal handler would not keep its variables.
 
-    def _profile(self, frame, event, _):
-        if frame.f_code.co_name == "__del__":  # No caller gets its errors.
+    def _profile(self, frame, event, result):
+        del result  # The traceback of a signal handler would not keep it.
+        if (
+            frame.f_code.co_name == "__del__" or "weakref" in frame.f_code.co_filename
+        ):  # No caller gets its errors.
             return
         if event == "c_return":
             caller = frame
@@ -73,4 +80,5 @@ class ReturnInjector(Injector):
             self._left -= 1
             if self._left < 0:
                 self.error, self.place = self._kind(), f"{caller.f_code.co_filename}:{caller.f_lineno}"
+                self._returned = None if frame is caller else frame
                 raise self.error
