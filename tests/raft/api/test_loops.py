@@ -15,7 +15,7 @@ from support.ports import free_addresses
 from support.waiting import HANG_S, run
 from tests.classes.upgrades.till import Till
 from tests.machinery import probe
-from totora import Client, ConfigurationError, Node, NodeStopped
+from totora import Client, ConfigurationError, Node, NodeStopped, Settings
 from totora.objects import Counter
 from totora.raft.api import portal
 
@@ -41,6 +41,15 @@ def test_request_on_another_event_loop_is_an_error_immediately() -> None:
         assert counter.add.wait(2) == 2
         run(ask(node, client))
         assert remote.add.wait(1) == 3
+
+
+def test_trim_is_refused_in_a_thread_without_an_event_loop() -> None:
+    """Otherwise, two threads would run the core at once."""
+    settings = Settings(snapshot_bytes=1, keep_until_trimmed=True)
+    with Node(1, free_addresses(1), entry_type=str, settings=settings) as node:
+        with pytest.raises(ConfigurationError, match=r"no event loop runs in this thread: .*wait\("):
+            node.trim(1)
+        node.wait(node.trim, 1)
 
 
 def test_manually_started_node_accepts_thread_calls() -> None:

@@ -28,7 +28,7 @@ from ...types import (
 )
 from ..api.body import Body
 from ..api.discovery_names import Discovery
-from ..api.futures import failed, new_call_future, settle
+from ..api.futures import failed, new_call_future, running_loop, settle
 from ..api.leadership import LeaderFeed, Leaders, Leading
 from ..api.machine_api import MachineApi
 from ..api.pending import must_be_awaited
@@ -457,6 +457,7 @@ class Node(MachineApi[T, ResultT_co, QueryT_contra, AnswerT_co]):
 
         Call it on every node, and again after each start: until then, a node deletes nothing. It deletes in steps, and
         always keeps `snapshot_bytes`. Entries that it does not know to be committed stay until a later call.
+        In a thread, call `node.wait(node.trim, index)`.
 
         Raises ConfigurationError, InvalidRequest, NodeStopped.
         """
@@ -464,6 +465,7 @@ class Node(MachineApi[T, ResultT_co, QueryT_contra, AnswerT_co]):
             raise ConfigurationError(
                 "trim needs Settings(keep_until_trimmed=True), and a log without a state machine"
             )
+        running_loop()  # This refuses another thread, which would run the core at the same time as the event loop.
         self._find_backend().trim(before)
 
     def repair(self, source: NodeId | None = None) -> asyncio.Future[RepairStatus]:
