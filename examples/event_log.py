@@ -15,11 +15,11 @@ import asyncio
 import sqlite3
 import sys
 from collections.abc import Callable, Coroutine
-from contextlib import closing
+from contextlib import closing, suppress
 
 import msgspec
 
-from totora import Client, Node, OutcomeUnknown, Settings, Unavailable
+from totora import Client, Compacted, Node, OutcomeUnknown, Settings, Unavailable
 
 # The sizes are small, so that a trial soon deletes files.
 SETTINGS = Settings(keep_until_trimmed=True, snapshot_bytes=64 << 10, segment_bytes=64 << 10)
@@ -42,11 +42,18 @@ Event = Ordered | Handled
 async def run_node(nodes: str, id: str, data_dir: str) -> None:
     node: Node[Event] = Node(int(id), nodes, entry_type=Event, data_dir=data_dir, settings=SETTINGS)
     async with node:
-        # A restart forgets the calls of `trim`. The last report follows the entries that it gives up, so the log still has it.
-        async for entry in node.watch("oldest"):
-            if isinstance(entry.value, Handled):
-                node.trim(entry.value.index + 1)
-                print(f"the log begins at index {node.status().first_index}", flush=True)
+        await trim_as_reported(node)
+
+
+async def trim_as_reported(node: Node[Event]) -> None:
+    """A restart forgets the calls of `trim`. The last report follows the entries that it gives up, so the log still has it."""
+    while True:
+        # After a long absence, the log of this member begins again where that of the leader does. Only later reports matter.
+        with suppress(Compacted):
+            async for entry in node.watch("oldest"):
+                if isinstance(entry.value, Handled):
+                    node.trim(entry.value.index + 1)
+                    print(f"the log begins at index {node.status().first_index}", flush=True)
 
 
 async def order(nodes: str, *items: str) -> None:

@@ -1,4 +1,4 @@
-"""The event log, with its member and its consumer in processes of their own."""
+"""The event log, in processes of its own and in the simulator."""
 
 from __future__ import annotations
 
@@ -7,9 +7,11 @@ from contextlib import closing
 
 import pytest
 
+from examples.event_log import SETTINGS, Event, Handled, Ordered, trim_as_reported
 from support.ports import free_addresses
 from support.waiting import eventually_in_thread
 from tests.examples.test_examples import printed, running
+from totora.sim.world import World
 
 
 def first_index(node) -> int:
@@ -35,3 +37,29 @@ def test_consumer_resumes_and_the_log_is_trimmed(tmp_path):
         eventually_in_thread("most entries are deleted", lambda: first_index(node) > 120)
     with closing(sqlite3.connect(tmp_path / "orders.db")) as database:
         assert [item for (item,) in database.execute("SELECT item FROM orders ORDER BY log_index")] == items
+
+
+def test_member_returns_after_the_others_have_trimmed_its_next_entry():
+    async def order_and_report(node):
+        for _ in range(8):
+            entry = await node.propose(Ordered("x" * 40_000))
+        await node.propose(Handled(entry.index))
+        return entry.index
+
+    async def scenario(world):
+        await world.start_all()
+        leader = await world.elected()
+        absent = next(host for host in world.hosts.values() if host is not leader)
+        await order_and_report(leader.running)
+        await absent.stop()
+        trimming = [world.task(trim_as_reported(leader.running))]
+        await order_and_report(leader.running)
+        await world.sleep(1)
+        trimming.append(world.task(trim_as_reported(await absent.start())))
+        await world.sleep(1)
+        last_index = await order_and_report(leader.running)
+        await world.until(lambda: absent.running.status().first_index > last_index - 5)
+        for task in trimming:
+            task.cancel()
+
+    World(1, settings=SETTINGS, entry_type=Event).run(scenario)
