@@ -2,6 +2,7 @@
 
 A later snapshot cannot replace a damaged one, because a follower that gets it would lack the entries in between
 (`raft.core.retention`). So the summaries are also kept in memory, and a damaged file is written again with the same bytes.
+At a start, memory has no copy. So a node does not start if the file with which its followers would begin is damaged.
 """
 
 from __future__ import annotations
@@ -12,9 +13,9 @@ from ...errors import StorageError
 from ...ports import Disk
 from ...types import LogIndex
 from ..core.summary import LogSummary, Snapshot, log_bytes_in
-from .segment import is_shortage
+from .segment import is_shortage, named
 from .snapshot_format import END_BYTES, encode_header
-from .snapshots import REWRITTEN, SnapshotFiles, SnapshotWriter
+from .snapshots import REWRITTEN, SnapshotFiles, SnapshotWriter, index_of
 
 
 class SummaryFiles(SnapshotFiles):
@@ -31,6 +32,24 @@ class SummaryFiles(SnapshotFiles):
     def _forget(self, index: LogIndex) -> None:
         super()._forget(index)
         self._summaries.pop(index, None)
+
+    def require_oldest(self, base_index: LogIndex) -> None:
+        """Raises StorageError if the oldest snapshot that a log after `base_index` continues is damaged.
+
+        A complete log needs none, because followers get it from its first entry.
+        """
+        if (intact := self.oldest(base_index, ())) is None:
+            return
+        with named(self.disk, ""):
+            names = sorted(self.disk.list())
+        for name in names:
+            if base_index <= (index_of(name) or 0) < intact.last_included_index:
+                raise StorageError(
+                    f"{self.disk.path}/{name}",
+                    None,
+                    f"damaged, so new members and backups would lack the entries up to {intact.last_included_index:,}: copy "
+                    "the file from another member, or replace this node by a new one, or delete the file to accept that",
+                )
 
     def sizes(self, base_index: LogIndex) -> dict[Snapshot, int]:
         """`LogSummary.log_bytes` of each snapshot that a log after `base_index` continues, ascending."""

@@ -24,13 +24,9 @@ class KeptLog:
         self._trimmed: dict[NodeId, LogIndex] = {}
         """The last entry that each node may delete, by the calls of `trim` since its start."""
         self._trimmed_anywhere: LogIndex = 0
-        self._after_damage: set[LogIndex] = set()
-        """The oldest snapshots of nodes that have started with a faulty disk. They may be unable to send an older one."""
 
     def opened(self, raft: Raft) -> None:
         self._derived.opened(raft)
-        if self._world.hosts[raft.id].may_fail and raft.retained:
-            self._after_damage.add(raft.retained[0].last_included_index)
         self._trimmed[raft.id] = 0
         self._check(raft, self._trimmed_anywhere, "after its start")
 
@@ -52,7 +48,7 @@ class KeptLog:
     def _check(self, raft: Raft, trimmed_index: LogIndex, when: str) -> None:
         """A follower gets all committed entries after the start of its log, so they count even if it still lacks some."""
         base_index, promised_bytes = raft.log.base_index, self._world.settings.snapshot_bytes
-        if not base_index or base_index in self._after_damage:
+        if not base_index:
             return
         if self._world.settings.keep_until_trimmed:
             why = f"lacks entry {base_index} {when}, but only entries up to {trimmed_index} are trimmed"

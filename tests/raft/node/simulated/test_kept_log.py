@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from tests.machinery.simulated.clients import client_elsewhere
-from totora import Compacted, ConfigurationError, InvalidRequest, Settings
+from totora import Compacted, ConfigurationError, InvalidRequest, Settings, StorageError
 from totora.raft.core.retention import SNAPSHOTS_MAX
 from totora.sim.workloads.key_value import Command, KeyValue
 from totora.sim.world import World
@@ -75,6 +75,47 @@ def test_new_and_absent_members_get_the_kept_entries(change, settings):
             assert len(kept) <= len(needed) + 12
 
     World(1, joiners=3, settings=settings).run(scenario)
+
+
+@pytest.mark.parametrize("settings", [BY_SIZE, UNTIL_TRIMMED], ids=["by size", "until trimmed"])
+@pytest.mark.parametrize("offset", [0, 100, -1], ids=["magic", "summary", "end"])
+def test_node_does_not_start_with_a_damaged_oldest_snapshot(settings, offset):
+    """As a leader, it could give its followers only the entries after the next one."""
+
+    async def scenario(world):
+        await world.start_all()
+        host = await world.elected()
+        written = await append(world, 45)
+        if settings.keep_until_trimmed:
+            host.running.trim(written[20].index)
+        await world.sleep(1)
+        await host.stop()
+        oldest = snapshots_of(host)[0]
+        host.disk.flip(oldest, offset % len(host.disk.names[oldest].data))
+        for _ in range(2):
+            with pytest.raises(StorageError, match=f"{oldest}: damaged.*from another member"):
+                await host.start()
+        host.disk.remove(oldest)
+        await host.start()
+        assert (await entries_of(host))[-7:] == written[-7:]
+
+    World(1, size=1, settings=settings).run(scenario)
+
+
+@pytest.mark.parametrize(("trimmed", "damaged"), [(0, 0), (20, 1), (20, -1)])
+def test_node_starts_with_a_damaged_snapshot_that_no_follower_needs(trimmed, damaged):
+    async def scenario(world):
+        await world.start_all()
+        host = await world.elected()
+        written = await append(world, 45)
+        host.running.trim(written[trimmed].index)
+        await world.sleep(1)
+        await host.stop()
+        host.disk.flip(snapshots_of(host)[damaged], 100)
+        await host.start()
+        assert (await entries_of(host))[trimmed - 45 :] == written[trimmed:]
+
+    World(1, size=1, settings=UNTIL_TRIMMED).run(scenario)
 
 
 def test_large_append_is_kept_until_enough_follows_it():
