@@ -9,8 +9,9 @@ import pytest
 
 from totora import Replicated, migration
 from totora.classes.node.user_code.completeness import COMPARED_MAX, Completeness
+from totora.classes.node.user_code.decoding_code import DecodingCode
 from totora.machines import Objects
-from totora.raft.state.fingerprint.program import LIBRARY_ONLY, fingerprint_of
+from totora.raft.state.fingerprint.program import LIBRARY_ONLY, fingerprint_of, fingerprint_of_method
 from totora.sim.workloads.key_value import KeyValue
 
 FILES = {
@@ -129,6 +130,54 @@ def test_fingerprint_follows_lazy_imports(is_used, tmp_path, monkeypatch):
     for number, (head, value) in enumerate(LAZY_IMPORTS if sys.version_info >= (3, 15) else ()):
         unused, edited = (load(number, head, value, rate, is_used=False) for rate in (20, 7))
         assert load(number, head, value, 20, is_used=is_used) == unused != edited, head
+
+
+HOOK = """
+from dataclasses import dataclass
+@dataclass
+class Shop:
+    def __post_init__(self): self.cost = {}
+"""
+
+
+@pytest.mark.skipif(sys.version_info < (3, 15), reason="earlier versions have no lazy imports")
+@pytest.mark.parametrize(
+    ("head", "value"),
+    [
+        *LAZY_IMPORTS,
+        ("from .prices import price", "price()"),
+        ("from . import prices", "prices.price()"),
+        ("import store_app.prices", "store_app.prices.price()"),
+        ("import store_app.prices as prices", "prices.price()"),
+    ],
+)
+def test_use_of_a_lazy_import_changes_no_fingerprint(head, value, tmp_path, monkeypatch):
+    """An ordinary import that Python postpones must also count as in a version that does not."""
+
+    def load(rate, *, is_used=False, postponed=("store_app", "store_app.prices")):
+        folder = tmp_path / f"{rate}-{is_used}-{len(postponed)}" / "store_app"
+        folder.mkdir(parents=True)
+        shop = f"{head}\n{HOOK.format(value)}"
+        files = {"shop": shop, "rates": f"def rate(): return {rate}", "views": LAZY_IMPORTS[0][0]}
+        for name, text in (FILES | files).items():
+            (folder / f"{name}.py").write_text(text)
+        monkeypatch.syspath_prepend(folder.parent)
+        try:
+            spec = importlib.util.find_spec("store_app.shop")
+            module = sys.modules[spec.name] = importlib.util.module_from_spec(spec)
+            module.__lazy_modules__ = postponed
+            spec.loader.exec_module(module)
+            assert not is_used or module.Shop().cost == rate
+            code, method = DecodingCode(module.Shop), fingerprint_of_method(module.Shop, "__post_init__")
+            return fingerprint_of([module.Shop]), code.fingerprint, code.checksum, code.settings, method
+        finally:
+            for name in [name for name in sys.modules if name.startswith("store_app")]:
+                del sys.modules[name]
+
+    unused, edited = load(20), load(7)
+    assert unused == load(20, is_used=True) == load(20, postponed=())
+    assert unused[0] != edited[0]
+    assert unused[1] != edited[1]
 
 
 def test_lazy_module_is_not_loaded(tmp_path, monkeypatch):

@@ -24,7 +24,7 @@ from typing import Any, Final
 
 from ....raft.schema.models import is_model
 from ....raft.schema.type_info import HOOKS, classes_in, fields_of
-from ....raft.state.fingerprint.program import describe, fingerprint_of, is_of_user
+from ....raft.state.fingerprint.program import describe, fingerprint_of, globals_named, is_of_user
 from ....raft.state.fingerprint.references import (
     each_once,
     enclosed_in,
@@ -166,13 +166,13 @@ def _attribute(owner: object, name: str) -> object:
 def _used_by(function: FunctionType, kinds: list[type], packages: set[str]) -> Iterator[object]:
     """The globals of a function, and what its names may mean in these classes and in the modules of the user."""
     scope, names = function.__globals__, list(dict.fromkeys(names_in(function.__code__)))
-    used = [scope[name] for name in dict.fromkeys(loaded_by(function.__code__)) if name in scope]
+    used = list(globals_named(loaded_by(function.__code__), scope).values())
     modules: list[ModuleType] = []
     for value in used:
         yield value
         if type(value) is ModuleType and value not in modules and is_of_user(value.__name__, packages):
             modules.append(value)
-            used += (vars(value)[name] for name in names if name in vars(value))
+            used += globals_named(names, vars(value)).values()
     for kind in kinds:
         for base in kind.__mro__:
             if is_of_user(base.__module__, packages):
@@ -184,11 +184,11 @@ def _used_by(function: FunctionType, kinds: list[type], packages: set[str]) -> I
 def _functions_named(caller: FunctionType, names: set[str]) -> Iterator[FunctionType]:
     """The functions of the user with these names in the globals of the caller, or in the modules among those."""
     packages = {module_of(caller).partition(".")[0]}
-    waiting: list[Any] = [*map(caller.__globals__.get, names), *enclosed_in(caller)]
+    waiting: list[Any] = [*globals_named(names, caller.__globals__).values(), *enclosed_in(caller)]
     for value in each_once(waiting):
         waiting += (*wrapped_by(value), *enclosed_in(value))
         if type(value) is ModuleType and is_of_user(value.__name__, packages):
-            waiting += map(vars(value).get, names)
+            waiting += globals_named(names, vars(value)).values()
         elif type(value) is FunctionType and is_of_user(module_of(value), packages):
             yield value
 

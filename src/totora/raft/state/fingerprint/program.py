@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import sys
 import zlib
-from collections.abc import Container, Iterable, Mapping, Sequence
+from collections.abc import Callable, Container, Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import MISSING, fields, is_dataclass
 from functools import cache, lru_cache
@@ -22,7 +22,8 @@ from zipimport import zipimporter
 from ...machine.members import declared_members
 from ...schema.models import is_model
 from ...system.platforms import portable_source
-from .imports import imports_in, lazy_imports_in
+from .imports import imports_in
+from .lazy_globals import settled_globals
 from .references import each_once, loaded_by, module_of, names_in, variables_of, wrapped_by
 
 LIBRARY_ONLY: Final = 1
@@ -31,7 +32,6 @@ LIBRARY_ONLY: Final = 1
 LIBRARIES: Final = sys.stdlib_module_names | {"totora", "msgspec"}
 _INSTALLED: Final = frozenset(("site-packages", "dist-packages"))
 _CONSTANTS: Final = (NoneType, bool, int, float, str, bytes)
-_NOT_FOLLOWED: Final = object()
 
 
 def fingerprint_of(classes: Iterable[type]) -> int:
@@ -52,7 +52,8 @@ def fingerprint_of_method(kind: type, name: str) -> int:
             facts.add("" if value is None else describe(value))
             waiting += wrapped_by(value)
         elif not is_library(module_of(value)):
-            code, scopes = value.__code__, (*members, value.__globals__)
+            code = value.__code__
+            scopes = (*members, globals_named(names_in(code), value.__globals__))
             facts.add(describe(code))
             waiting += (scope.get(used) for scope in scopes for used in names_in(code))
             waiting.append(vars(value).get("__wrapped__"))
@@ -66,7 +67,7 @@ def _checksum_of(facts: set[str]) -> int:
 class Walk:
     """Follows the references of classes and functions within the user's code.
 
-    It calls no code of the user and enters no container, so the size of the program limits it.
+    It calls no function of the user and enters no container, so the size of the program limits it.
 
     classes, functions, modules: those of the user.
     variables: the globals, closures and defaults of the functions, and the default factories of the classes.
@@ -114,7 +115,7 @@ class Walk:
         if code.co_name == "__annotate__" or not self._add_module(module):  # Python 3.14 adds these.
             return
         parameters = {"": function.__defaults__, **(function.__kwdefaults__ or {}), **variables_of(function)}
-        used = self._globals_named(loaded_by(code), scope)
+        used = globals_named(loaded_by(code), scope, self._source_of)
         is_generated = code.co_filename.startswith("<")
         if self._source_of(module) and not is_generated:
             self.facts.add(f"{code.co_name} {code.co_firstlineno}")
@@ -126,19 +127,11 @@ class Walk:
         for value in used.values():
             if type(value) is ModuleType and self._add_module(value.__name__):
                 self.modules.append(value)
-                variables += self._globals_named(names_in(code), vars(value)).values()
+                variables += globals_named(names_in(code), vars(value), self._source_of).values()
         self._waiting += variables
         if not (is_generated and is_reserved(code.co_name)):
             self.functions.append(function)
             self.variables += variables
-
-    def _globals_named(self, names: Iterable[str], scope: Mapping[str, object]) -> dict[str, object]:
-        """Those of these names that a module has.
-
-        A lazy import is not followed, because it must make no difference whether it has been used yet. Its source counts.
-        """
-        lazy = lazy_imports_in(self._source_of(str(scope.get("__name__")))).names
-        return {name: _NOT_FOLLOWED if name in lazy else scope[name] for name in names if name in scope}
 
     def _add_parameters(self, owner: type | FunctionType, values: Mapping[str, object]) -> None:
         """Add the constants of a definition that a function or `exec` has made, because no source shows them."""
@@ -239,6 +232,15 @@ def _source_of(module: str) -> bytes:
     except OSError:
         return b""
     return portable_source(source)
+
+
+def globals_named(
+    names: Iterable[str], scope: Mapping[str, object], source_of: Callable[[str], bytes] = _source_of
+) -> dict[str, object]:
+    """Those of these names that a module has. Whether it has used a lazy import yet makes no difference."""
+    if sys.version_info >= (3, 15):
+        return settled_globals(names, scope, source_of(str(scope.get("__name__"))))
+    return {name: scope[name] for name in names if name in scope}
 
 
 def describe(value: Any) -> str:
