@@ -1,5 +1,7 @@
 """Tests whom a CA file with intermediate CAs admits."""
 
+import errno
+import os
 import ssl
 import tempfile
 from base64 import encodebytes
@@ -12,6 +14,7 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 
 from totora import ConfigurationError, tls_contexts, tls_server_context
+from totora.cli.support.supervised import is_permanent
 from totora.raft.system.host_certificates import host_contexts
 from totora.raft.system.intermediates import _FOR_SERVERS_AND_CLIENTS, _TRUSTED
 from totora.raft.system.tls import current_context, tls_failure
@@ -149,3 +152,17 @@ def test_only_a_mixed_file_needs_a_temporary_directory(tmp_path, monkeypatch):
         tls_contexts(*files(tmp_path, "own", authorities))
     with pytest.raises(ConfigurationError, match="set TMPDIR"):
         tls_contexts(*files(tmp_path, "own", "own old"))
+
+
+def test_full_disk_is_no_wrong_configuration(tmp_path, monkeypatch):
+    def write_to_full_disk(*_):
+        raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
+
+    paths = files(tmp_path, "own", "own old")
+    with monkeypatch.context() as patches:
+        patches.setattr(tempfile, "tempdir", None)  # It tries each directory again.
+        patches.setattr(os, "write", write_to_full_disk)
+        with pytest.raises(ConfigurationError) as raised:
+            tls_contexts(*paths)
+    assert not is_permanent(raised.value)
+    assert "disk is full" in str(raised.value)

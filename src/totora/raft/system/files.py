@@ -6,6 +6,7 @@ itself, so that a write costs no further call.
 
 from __future__ import annotations
 
+import errno
 import gc
 import os
 import shutil
@@ -13,7 +14,7 @@ import sys
 from collections.abc import Generator
 from contextlib import contextmanager, suppress
 from pathlib import Path
-from tempfile import TemporaryDirectory
+from tempfile import TemporaryDirectory, gettempdir
 from typing import Final
 
 from .platforms import IS_POSIX
@@ -71,6 +72,12 @@ def temporary_directory(prefix: str) -> Generator[str]:
 
     For example, a stored machine need not have `close`.
     """
+    try:
+        gettempdir()
+    except FileNotFoundError as error:
+        # Python hides why it could write nowhere, and a missing file would count as a wrong setting.
+        why = "no directory for temporary files can be written, because its disk is full or read-only"
+        raise OSError(errno.ENOSPC, why) from error
     directory = TemporaryDirectory(prefix=prefix, ignore_cleanup_errors=not IS_POSIX)
     try:
         yield directory.name
