@@ -293,12 +293,14 @@ def test_index_of_another_table_warns_that_it_gets_all_rows(file):
         ("PRAGMA user_version = 3", "", "user_version = 3"),
         ("PRAGMA application_id = 3", "", "application_id = 3"),
         ("", "DROP TRIGGER a; CREATE TRIGGER a AFTER INSERT ON t BEGIN SELECT 1; END", "create them as b, a"),
+        ("", "DROP INDEX x; CREATE INDEX x ON t (a)", "create them as y, x"),
         ("PRAGMA page_size = 512; PRAGMA journal_mode = WAL", "ANALYZE; DELETE FROM sqlite_stat1", None),
     ],
 )
 def test_loss_that_changes_behaviour_gets_a_warning(before, after, words, file):
     triggers = "".join(f"CREATE TRIGGER {name} AFTER INSERT ON t BEGIN SELECT 1; END;" for name in "ab")
-    tables = schema_of(execute(file, f"{before}; {SIMPLE} {triggers}"))
+    indexes = "CREATE INDEX x ON t (a); CREATE INDEX y ON t (a);"
+    tables = schema_of(execute(file, f"{before}; {SIMPLE} {triggers} {indexes}"))
     warnings = report_of(execute(file, after), tables)["warnings"]
     assert [words in each for each in warnings] == [True] * bool(words)
 

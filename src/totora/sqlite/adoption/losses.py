@@ -8,6 +8,12 @@ from __future__ import annotations
 import sqlite3
 from collections import defaultdict
 from collections.abc import Iterator
+from typing import Final
+
+_EFFECTS_OF_ORDER: Final = {
+    "trigger": ("triggers", "they may run in another order"),
+    "index": ("indexes", "a query may get another plan, and another order without ORDER BY"),
+}
 
 
 def losses(source: sqlite3.Connection, target: sqlite3.Connection) -> Iterator[str]:
@@ -31,12 +37,14 @@ def losses(source: sqlite3.Connection, target: sqlite3.Connection) -> Iterator[s
         )
     if value_of("auto_vacuum"):
         yield "PRAGMA auto_vacuum is not kept: the file reuses the space of deleted rows, but does not shrink"
-    old, new = _triggers_of(source), _triggers_of(target)
-    for table, names in old.items():
-        if [each for each in names if each in new[table]] != [each for each in new[table] if each in names]:
+    old, new = _names_by_table(source), _names_by_table(target)
+    for (kind, table), names in old.items():
+        copied = new[kind, table]
+        if [each for each in names if each in copied] != [each for each in copied if each in names]:
+            plural, effect = _EFFECTS_OF_ORDER[kind]
             yield (
-                f"`tables` creates the triggers of {table} in another order than the file, so they may run in another "
-                f"order: create them as {', '.join(names)}"
+                f"`tables` creates the {plural} of {table} in another order than the file, so {effect}: "
+                f"create them as {', '.join(names)}"
             )
 
 
@@ -46,10 +54,11 @@ def _has_statistics(source: sqlite3.Connection) -> bool:
     return bool(exists and source.execute("SELECT 1 FROM sqlite_stat1 LIMIT 1").fetchall())
 
 
-def _triggers_of(connection: sqlite3.Connection) -> defaultdict[str, list[str]]:
-    """Their names by table, in the order of their creation."""
-    found = defaultdict[str, list[str]](list)
-    select = "SELECT lower(tbl_name), lower(name) FROM sqlite_master WHERE type = 'trigger' ORDER BY rowid"
-    for table, name in connection.execute(select):
-        found[table].append(name)
+def _names_by_table(connection: sqlite3.Connection) -> defaultdict[tuple[str, str], list[str]]:
+    """Those of the triggers and indexes by kind and table, in the order of their creation. Indexes of constraints have no SQL."""
+    found = defaultdict[tuple[str, str], list[str]](list)
+    select = "SELECT type, lower(tbl_name), lower(name) FROM sqlite_master WHERE sql NOT NULL ORDER BY rowid"
+    for kind, table, name in connection.execute(select):
+        if kind in _EFFECTS_OF_ORDER:
+            found[kind, table].append(name)
     return found
