@@ -240,6 +240,19 @@ def test_call_behind_a_long_one_is_refused_in_time(place):
         await cluster.wait_behind(mill, second)
 
 
+def test_forwarded_calls_are_refused_in_time_after_a_long_wait():
+    """A follower that gave them up would leave their sender in doubt."""
+
+    @play(3)
+    async def _(cluster, leader, mill):
+        other = await cluster.client(leader.id % 3 + 1)
+        calls = [cluster.call(mill, 20_000, 60)]
+        for _ in range(3):
+            await cluster.world.sleep(0.1)
+            calls.append(cluster.call(other, None, 15))
+        assert await asyncio.gather(*calls) == [int, Overloaded, Overloaded, Overloaded]
+
+
 def test_call_is_refused_behind_a_long_one_of_its_own_proposal():
     @play()
     async def _(cluster, leader, mill):

@@ -24,7 +24,7 @@ ENDLESS: Final = "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n
 FAILING: Final = (
     ENDLESS,
     f"INSERT INTO done {ENDLESS}",
-    "INSERT INTO texts (rowid, body) SELECT abs(random()), term FROM words",
+    "INSERT INTO texts (rowid, body) SELECT 0 - rowid, term FROM words",
 )
 """The last one changes a table while it reads that, which SQLite reports like a failure of the storage."""
 

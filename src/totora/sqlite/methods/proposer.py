@@ -32,7 +32,7 @@ from ...raft.state.stored.jobs import Jobs
 from ...raft.state.supervision.early_refusals import EarlyRefusals
 from ...raft.state.supervision.order import CallOrder
 from ...raft.state.supervision.usage import Usage
-from ...raft.state.supervision.waiting import Waiting
+from ...raft.state.supervision.waiting import REPORT_NS, Waiting
 from ...raft.state.supervision.wakeups import Wakeups
 from ...raft.state.supervision.work import Work
 from ...types import LogIndex, Term
@@ -77,6 +77,7 @@ class Proposer(Observer):
         self._group: Group | None = None
         """The one in the thread."""
         self._began_ns = 0
+        self._next_report_ns = 0
         self.usage: Final = Usage(self._state.id)
 
     # -- questions
@@ -141,8 +142,7 @@ class Proposer(Observer):
         self._give_back(self._order.take_absent(now))
         # Senders would leave a node that stays silent. They should leave one that has stopped executing.
         if self._group is not None or self._clock.awake_ns() - self._began_ns < 2 * RUN_NS:
-            attempts = self._waiting.last_attempts(self._chosen())
-            self._refuse([each for each in attempts if now - each.arrived_ns >= RUN_NS], "executing")
+            self._report_executing(now)
         self._wake()
 
     def abandon(self) -> None:
@@ -191,6 +191,18 @@ class Proposer(Observer):
     def _refuse(self, proposals: Iterable[Proposed], reason: RefusalReason) -> None:
         for each in proposals:
             self._context.engine.refuse(each, reason)
+
+    def _report_executing(self, now: int) -> None:
+        """One report is enough for a client. But a follower gives up each forwarded attempt of which it hears nothing."""
+        if now < self._next_report_ns:
+            return
+        self._next_report_ns = now + REPORT_NS
+        attempts = {each.key: each for each in self._waiting.last_attempts(self._chosen())}
+        for each in map(self._waiting.last_attempt, self.unappended()):
+            origin, _ = each.key
+            if each.is_divisible and isinstance(origin, int) and origin != self._state.id:
+                attempts[each.key] = each
+        self._refuse([each for each in attempts.values() if now - each.arrived_ns >= RUN_NS], "executing")
 
     def _report_refusal(self, work: Work, calls: range) -> None:
         attempt = self._waiting.last_attempt(work.rest)

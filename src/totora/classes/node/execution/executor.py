@@ -31,7 +31,7 @@ from ....raft.state.observers import Observer
 from ....raft.state.replica.context import Context
 from ....raft.state.supervision.order import CONFIRMATION_NS, CallOrder
 from ....raft.state.supervision.usage import Usage
-from ....raft.state.supervision.waiting import Waiting
+from ....raft.state.supervision.waiting import REPORT_NS, Waiting
 from ....raft.state.supervision.wakeups import Wakeups
 from ....raft.state.supervision.work import Failure, Work
 from ....raft.wire.object_entries import GROUP_MAX
@@ -46,9 +46,6 @@ from .bypass import Bypass
 from .range_writer import RangeWriter
 from .runner import Runner
 from .stages import RENEW_BYTES, CatchingUp, Executing, NoState, Origin, Ready, Stage
-
-REPORT_NS: Final = 250_000_000
-"""At this interval, clients whose calls wait learn that the leader is executing. Otherwise they would leave their node."""
 
 POLL_NS: Final = 10_000_000
 """While it cannot go on, it looks again at this interval, and whenever entries are applied."""

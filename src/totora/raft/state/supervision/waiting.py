@@ -16,6 +16,9 @@ WAITING_MAX: Final = 65_536
 WAITING_BYTES_MAX: Final = 64 << 20
 """Further proposals are refused as overloaded. A client that has none gets twice the room, so that others cannot keep it out."""
 
+REPORT_NS: Final = 250_000_000
+"""At this interval, clients whose calls wait learn that the leader is executing. Otherwise they would leave their node."""
+
 RETRIES_MAX: Final = 4
 """So many retries of a proposal get a response. Its sender only waits for the latest one."""
 
