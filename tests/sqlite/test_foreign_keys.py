@@ -70,6 +70,7 @@ BREAKING = [
     "DROP TABLE teams",
     "DROP INDEX by_mail",
     "ALTER TABLE settings ADD COLUMN user DEFAULT 9 REFERENCES users",
+    "ALTER TABLE settings ADD COLUMN rename DEFAULT 9 REFERENCES users",
     "CREATE TABLE wrong (note REFERENCES users (note))",
     "UPDATE events SET user = 9; ALTER TABLE events RENAME user TO owner",
     "UPDATE events SET user = 9; ALTER TABLE events RENAME TO 'Log'",

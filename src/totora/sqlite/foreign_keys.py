@@ -103,9 +103,9 @@ class ScriptEffects:
         if ("rename", "to") in pairwise(tokens):
             self._add_table(table)
             self._add_table(unquoted(tokens[tokens.index("to") + 1]))
-        elif "rename" in tokens:
+        if "rename" in tokens:  # It may also be the name of a table or a column.
             self._with_renamed_columns.add(table)
-        elif "references" in tokens:
+        if "references" in tokens:
             self._children.add(table)
 
     def tables_to_check(self, connection: sqlite3.Connection) -> list[str]:
