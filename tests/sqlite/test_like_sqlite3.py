@@ -1,6 +1,7 @@
 """Each member of `db` and of its cursors behaves as in `sqlite3`, or raises an error that says so."""
 
 import sqlite3
+import warnings
 from contextlib import ExitStack, closing, suppress
 
 import pytest
@@ -92,6 +93,7 @@ USES = {
     "setoutputsize": lambda c: c.setoutputsize(1),
     "__next__": lambda c: (next(c, "end"), list(c)),
 }
+WITHOUT_ROWID = ("script", "many", "writing script")
 UNDO = "DELETE FROM items WHERE id > 4; UPDATE items SET name = char(96 + id)"
 
 
@@ -106,6 +108,8 @@ def outcomes(db, state):
     found = []
     for name, use in USES.items():
         for is_closed in False, True:
+            if (is_closed and name.startswith("execute")) or (name == "lastrowid" and state in WITHOUT_ROWID):
+                continue  # These give a warning, which `test_programs_of_0_8_0_get_a_warning` shows.
             factory = db.row_factory
             try:
                 cursor = STATES[state](db)
@@ -199,6 +203,24 @@ def test_members_behave_as_in_sqlite3_or_are_refused(place):
             if state in READING:
                 assert read(state) == expected, state
         assert write("") == read("") == ["True"] * len(ERRORS)
+
+
+@pytest.mark.parametrize(
+    "use",
+    [
+        lambda db: db.executemany(ADD, [["a"], ["b"]]).lastrowid - 1,
+        lambda db: db.executescript("INSERT INTO items (name) VALUES ('a')").lastrowid,
+        lambda db: after(lambda db: db.cursor(), lambda c: c.close())(db).execute("SELECT 1").fetchone()[0],
+    ],
+)
+def test_programs_of_0_8_0_get_a_warning(use, start):
+    with pytest.warns(RuntimeWarning, match="unlike in sqlite3"):
+        assert run(start(machine_with()), use) == [1]
+
+
+def test_filter_of_warnings_does_not_change_the_effect_of_a_command(start):
+    with warnings.catch_warnings(action="error"):
+        assert run(start(machine_with()), lambda db: db.executemany(ADD, [["a"]]).lastrowid) == [1]
 
 
 def test_each_member_of_sqlite3_is_compared():

@@ -5,10 +5,12 @@ from __future__ import annotations
 import sqlite3
 import threading
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from contextlib import suppress
 from types import TracebackType
 from typing import Any, Final, NoReturn, Protocol, Self, TypeAlias, TypeVar, cast
 
 from ..raft.core.rules import Rule
+from ..raft.machine.lines import warn_at_users_line
 from . import earlier_cursor
 from .kept_rows import Row
 from .other_members import ERRORS, REFUSED, UnsupportedMember
@@ -149,6 +151,7 @@ class Cursor:
         "_description",
         "_is_closed",
         "_lastrowid",
+        "_lastrowid_of_many",
         "_rowcount",
         "arraysize",
         "row_factory",
@@ -160,6 +163,8 @@ class Cursor:
         self._is_closed = False
         self._description: Any = None
         self._lastrowid: int | None = None
+        self._lastrowid_of_many: int | None = None
+        """That of `executemany` or `executescript`. `sqlite3` has none, but programs of 0.8.0 may store it."""
         self._rowcount = -1
         """Applies while there is no `_cursor`."""
         self.arraysize = 1
@@ -175,27 +180,29 @@ class Cursor:
         if statement.first_word in ("select", "values") or not statement.may_change:
             raise sqlite3.ProgrammingError("executemany() can only execute DML statements.")
         total = 0 if statement.first_word in _COUNTS_ROWS else -1
+        lastrowid = None
         for each in parameters:
             cursor = connection.execute(sql, each)
-            self._description = cursor.description
+            self._description, lastrowid = cursor.description, cursor.lastrowid
             while self._description is not None and connection.fetch(cursor, 1):  # Those of RETURNING.
                 pass
             total = max(total + cursor.rowcount, -1)  # Statements that count no rows have -1.
-        self._rowcount = total
+        self._rowcount, self._lastrowid_of_many = total, lastrowid
         return self
 
     def executescript(self, script: str, /) -> Self:
-        self._require_open()
+        self._reopen()
         connection = self._database._current()
         for statement in statements_of(script):
             cursor = connection.execute(statement, ())
+            self._lastrowid_of_many = cursor.lastrowid
             while connection.fetch(cursor, 1):  # A SELECT runs only as far as it is read.
                 pass
         return self
 
     def _begin_statement(self) -> CallConnection:
         if self._is_closed or self._cursor is not None:
-            self._require_open()
+            self._reopen()
             self._end_statement()
         self._description, self._rowcount = None, -1
         return self._database._current()
@@ -239,6 +246,12 @@ class Cursor:
             connection.close_cursor(self._cursor)
         self._cursor = None
 
+    def _reopen(self) -> None:
+        """`sqlite3` raises an error instead, which would stop programs of 0.8.0."""
+        if self._is_closed:
+            _warn("a closed cursor executes this statement, unlike in sqlite3: use a new cursor")
+            self._is_closed = False
+
     def _require_open(self) -> None:
         if self._is_closed:
             raise sqlite3.ProgrammingError("Cannot operate on a closed cursor.")
@@ -259,11 +272,20 @@ class Cursor:
 
     @property
     def lastrowid(self) -> int | None:
+        if self._lastrowid is None and self._lastrowid_of_many is not None:
+            _warn("executemany and executescript set lastrowid, unlike in sqlite3: use execute")
+            return self._lastrowid_of_many
         return self._lastrowid
 
     @property
     def description(self) -> Any:
         return self._description
+
+
+def _warn(text: str) -> None:
+    """A filter may turn the warning into an error at only some replicas, so that must not fail the command."""
+    with suppress(RuntimeWarning):
+        warn_at_users_line(text)
 
 
 def _other_member(name: str) -> property:
