@@ -6,7 +6,10 @@ import asyncio
 import errno
 import os
 import random
+import shutil
 import sqlite3
+import subprocess
+import sys
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, contextmanager
@@ -15,11 +18,13 @@ import pytest
 
 from support.ports import free_addresses
 from support.waiting import HANG_S
-from tests.sqlite.machines import add, names, run_all
+from tests.sqlite.machines import UP_TO, add, machine_with, names, run_all
 from totora import Node, RaftError, SqliteMachine
 from totora.errors import LocalFailure
+from totora.raft.core.rules import RULES
 from totora.sqlite import copier, files, flushing, reading
 from totora.sqlite.copier import Copier
+from totora.sqlite.store import Store
 
 STEP, FULL = 16, 128
 PAGE_BYTES = files.PAGE_BYTES + 24
@@ -100,8 +105,10 @@ def test_full_wal_is_reused_under_steady_commits(start, tmp_path, copies):
         assert other.execute("PRAGMA integrity_check").fetchall() == [("ok",)]
 
 
-def test_commits_continue_beside_a_slow_copy_until_the_limit(start, tmp_path, monkeypatch):
-    waits, wait = threading.Event(), Copier._wait
+@pytest.mark.parametrize("is_copy_complete", [False, True])
+def test_commits_continue_beside_a_slow_copy_until_the_limit(start, tmp_path, monkeypatch, is_copy_complete):
+    """After a complete copy, SQLite reuses the WAL although the thread still syncs the file."""
+    waits, wait, syncs_file = threading.Event(), Copier._wait, threading.Event()
 
     def noted_wait(self):
         if self._is_copying:
@@ -110,14 +117,24 @@ def test_commits_continue_beside_a_slow_copy_until_the_limit(start, tmp_path, mo
 
     def commit_until_one_waits():
         machine = start()
+        if is_copy_complete:
+            run_all(machine, add(bytes(STEP * PAGE_BYTES)))
+            assert syncs_file.wait(HANG_S)
         for number in range(FULL):
             run_all(machine, add(number))
             if waits.is_set():
                 break
         machine.close()
 
+    def held_sync_of_file(_flushing):
+        syncs_file.set()
+        released.wait(HANG_S)
+
     monkeypatch.setattr(Copier, "_wait", noted_wait)
     with ThreadPoolExecutor(1) as thread, held_syncs(monkeypatch) as released:
+        if is_copy_complete:
+            monkeypatch.setattr(os, "fsync", lambda _: None)
+            monkeypatch.setattr(flushing.Flushing, "sync", held_sync_of_file)
         commits = thread.submit(commit_until_one_waits)
         assert waits.wait(HANG_S)
         assert FULL + STEP <= wal_pages(tmp_path) < FULL + 2 * STEP
@@ -191,6 +208,118 @@ def test_file_is_synced_after_each_copy_and_during_that_of_a_large_wal(start, tm
     wait_for_copy()
     assert threads[0].startswith("totora-sqlite-flush")
     assert threads[-1] == "totora-sqlite-copier"
+
+
+def test_large_wal_is_copied_when_no_thread_can_start(start, monkeypatch, copies):
+    def refuse(_thread):
+        raise RuntimeError("can't create new thread at interpreter shutdown")
+
+    machine = start()
+    monkeypatch.setattr(flushing, "LARGE_WAL_BYTES", STEP * PAGE_BYTES)
+    monkeypatch.setattr(threading.Thread, "start", refuse)
+    run_all(machine, add(bytes(STEP * PAGE_BYTES)))
+    machine.close()
+    assert sum(copies["here"]) >= STEP
+
+
+def test_failed_sync_during_the_copy_of_a_large_wal_is_raised(tmp_path, monkeypatch):
+    for name in ("db", "db-wal"):
+        (tmp_path / name).write_bytes(b"page")
+    monkeypatch.setattr(flushing, "LARGE_WAL_BYTES", 1)
+    monkeypatch.setattr(os, "fsync", failing_sync)
+    with closing(flushing.Flushing(tmp_path / "db")) as syncs:
+        with pytest.raises(OSError, match="the disk has failed"), syncs.during_copy():
+            pass
+        (tmp_path / "db-wal").unlink()
+
+
+@pytest.mark.parametrize("has_crashed", [False, True])
+def test_undone_pages_free_their_space_without_a_copy(start, tmp_path, monkeypatch, has_crashed):
+    """If they have filled the disk, no copy is possible before that, and the next one would stop the node."""
+    script = f"""
+        INSERT INTO items (name) {UP_TO.format(FULL)} SELECT zeroblob(4000 + n) FROM up;
+        INSERT INTO items (name) VALUES ('a')
+    """
+    monkeypatch.setattr(files, "WRITER_PRAGMAS", (*files.WRITER_PRAGMAS, "cache_size = 10"))
+    kind = machine_with(migrations={2: script})
+    machine = start(kind)
+    with closing(machine.snapshot()):  # It prevents the copy, as a full disk does.
+        run_all(machine, add("a"), add("b"))
+        wait_for_copy()
+        committed_pages = wal_pages(tmp_path)
+        if has_crashed:
+            monkeypatch.setattr(Store, "_shorten_wal", lambda _: None)
+        assert "UNIQUE" in machine.__totora_try_version__(2, RULES, lambda: False)
+        if has_crashed:
+            assert wal_pages(tmp_path) > FULL
+            shutil.copytree(tmp_path / "a", tmp_path / "restarted/a")
+            machine, tmp_path = start(kind, "restarted/a"), tmp_path / "restarted"
+        assert committed_pages <= wal_pages(tmp_path) < committed_pages + STEP  # A start commits too.
+        run_all(machine, add("c"))
+    assert names(machine) == ["a", "b", "c"]
+
+
+@pytest.mark.parametrize("step", ["restore", "restart"])
+def test_no_descriptor_is_lost_while_another_connection_has_the_file_open(start, tmp_path, monkeypatch, step):
+    """That of a replaced file would also keep its space on the disk."""
+    descriptors, open_file, close = set(), os.open, os.close
+
+    def noted_open(path, *arguments, **options):
+        descriptor = open_file(path, *arguments, **options)
+        if str(path).endswith(files.FILE_NAME):
+            descriptors.add(descriptor)
+        return descriptor
+
+    monkeypatch.setattr(os, "open", noted_open)
+    monkeypatch.setattr(os, "close", lambda descriptor: (descriptors.discard(descriptor), close(descriptor)))
+    machine = start()
+    for number in range(3):
+        run_all(machine, add(bytes(STEP * PAGE_BYTES + number)))
+        wait_for_copy()
+        assert len(descriptors) == 1
+        with closing(sqlite3.connect(tmp_path / "a/state.sqlite")) as other:
+            other.execute("SELECT count(*) FROM items").fetchall()
+            if step == "restore":
+                machine.restore(iter(list(machine.snapshot())))
+            else:
+                machine.close()
+                machine.open(tmp_path / "a")
+    machine.close()
+    assert not descriptors
+
+
+COPIES_UNDER_GEVENT = """
+from gevent import monkey
+monkey.patch_all()
+import gc, sys, threading
+from totora import SqliteMachine
+from totora.sqlite import copier, flushing
+
+class Rows(SqliteMachine):
+    tables = "CREATE TABLE rows (data)"
+    def apply(self, _: None) -> None:
+        self.db.execute("INSERT INTO rows VALUES (zeroblob(20000))")
+    def query(self, _: None) -> None:
+        pass
+
+copier.STEP_PAGES = flushing.LARGE_WAL_BYTES = 1
+machine = Rows()
+for index in range(1, 21):
+    machine.open(sys.argv[1])
+    with machine.transaction():
+        machine.apply(None, index)
+    machine.close()
+gc.collect()
+print(sum(type(each).__name__ == "Hub" for each in gc.get_objects()) + threading.active_count())
+"""
+
+
+@pytest.mark.ci
+def test_copies_leave_no_hubs_or_threads_under_gevent(tmp_path):
+    words = [sys.executable, "-c", COPIES_UNDER_GEVENT, tmp_path]
+    ended = subprocess.run(words, capture_output=True, text=True, timeout=HANG_S, check=False)
+    assert ended.returncode == 0, ended.stderr
+    assert int(ended.stdout) < 5
 
 
 @pytest.mark.parametrize("next_step", ["commit", "snapshot", "close"])

@@ -14,7 +14,7 @@ from typing import Final, NamedTuple
 
 from ..raft.machine.local_failures import is_shortage
 from ..raft.system.files import file_calls
-from ..raft.system.native_threads import start_thread
+from ..raft.system.native_threads import start_plain_thread
 from .failures import failure_of
 from .files import WAL_PAGES, DatabaseFile
 from .flushing import Flushing
@@ -27,6 +27,8 @@ _PAGE_HEADER_BYTES: Final = 24
 _PAGE_SIZE: Final = slice(8, 12)
 _SALT: Final = slice(16, 24)
 _PAGE_SALT_OFFSET: Final = 8
+_COMMIT_OFFSET: Final = 4
+_NO_COMMIT: Final = bytes(4)
 
 
 class _Progress(NamedTuple):
@@ -70,7 +72,9 @@ class Copier:
                 return
             self._start()
         # Commands must not write faster than the disk can copy, or the WAL would have no limit.
-        if self._has(self._progress.length + STEP_PAGES + WAL_PAGES):
+        header = self._read(_HEADER_BYTES, 0)  # SQLite may have reused the WAL while the thread still syncs.
+        length = self._progress.length if header == self._header else 0
+        if self._has_in(header, length + STEP_PAGES + WAL_PAGES):
             self._copy_here(self._copy)
 
     def after_reading(self) -> None:
@@ -85,12 +89,37 @@ class Copier:
 
         def copy() -> None:
             try:
+                self.remove_undone_pages()
                 self._copy()
             except sqlite3.Error as error:
                 if not is_shortage(error):
                     raise
 
         self._copy_here(copy)
+
+    def remove_undone_pages(self) -> None:
+        """End the WAL at its last commit. No transaction may be open, and no copy may run. Raises OSError and sqlite3.Error.
+
+        SQLite frees that space only after a complete copy, which may itself need space.
+        """
+        self._connection.execute("BEGIN IMMEDIATE")
+        try:
+            ((page_bytes,),) = self._connection.execute("PRAGMA page_size").fetchall()
+            size_bytes = _PAGE_HEADER_BYTES + page_bytes
+            wal_bytes = end = os.fstat(self._wal).st_size
+            for offset in reversed(range(_HEADER_BYTES, wal_bytes, size_bytes)):
+                is_whole = offset + size_bytes <= wal_bytes
+                # Only the last page of a transaction has a value there.
+                if (
+                    is_whole
+                    and file_calls.pread(self._wal, len(_NO_COMMIT), offset + _COMMIT_OFFSET) != _NO_COMMIT
+                ):
+                    break
+                end = offset
+            if end < wal_bytes:
+                os.ftruncate(self._wal, end)
+        finally:
+            self._connection.rollback()
 
     def close(self) -> None:
         """Call this before the connection of the commits is closed. It raises only a failure that nobody has got yet."""
@@ -107,14 +136,17 @@ class Copier:
             self._header, self._progress = header, _Progress()
 
     def _has(self, pages: int) -> bool:
+        return self._has_in(self._header, pages)
+
+    def _has_in(self, header: bytes, pages: int) -> bool:
         """Whether the WAL has reached this length. Pages that were rolled back may count too.
 
         `sqlite3` does not report the length, and a reused file keeps its size. But only its new pages have the salt of
         its header (https://www.sqlite.org/fileformat.html#walformat).
         """
-        size_bytes = _PAGE_HEADER_BYTES + int.from_bytes(self._header[_PAGE_SIZE])
+        size_bytes = _PAGE_HEADER_BYTES + int.from_bytes(header[_PAGE_SIZE])
         offset = _HEADER_BYTES + (pages - 1) * size_bytes + _PAGE_SALT_OFFSET
-        salt = self._header[_SALT]
+        salt = header[_SALT]
         return bool(salt) and self._read(len(salt), offset) == salt
 
     def _read(self, size_bytes: int, offset: int) -> bytes:
@@ -140,7 +172,9 @@ class Copier:
     def _start(self) -> None:
         self._is_copying = True
         try:
-            self._join = start_thread(lambda: self._attempt(self._copy_and_sync), "totora-sqlite-copier")
+            self._join = start_plain_thread(
+                lambda: self._attempt(self._copy_and_sync), "totora-sqlite-copier"
+            )
         except RuntimeError:  # The process ends, or has too many threads.
             self._attempt(self._copy_and_sync)
 

@@ -8,19 +8,21 @@ from __future__ import annotations
 
 import os
 from collections.abc import Generator
-from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager, suppress
+from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
-from threading import Event
 from typing import Final
 
 from ..raft.system.files import CLOSE_RELEASES_ALL_LOCKS, file_calls
+from ..raft.system.native_threads import new_lock, start_plain_thread
 
 SYNC_BYTES: Final = 16 << 20
 """A file that grows is synced after this much, so that the syncs of the log do not wait for one long flush."""
 LARGE_WAL_BYTES: Final = 128 << 20
 """Only a long read lets the WAL grow beyond this."""
 SYNC_INTERVAL_S: Final = 0.01
+
+_left_open: Final[dict[Path, int]] = {}
+"""The descriptors that `close` could not close. The next `Flushing` of each path takes over."""
 
 
 class Flushing:
@@ -29,8 +31,11 @@ class Flushing:
     def __init__(self, path: Path) -> None:
         self._path = path
         self.wal_path: Final = path.with_name(f"{path.name}-wal")
-        self._descriptor: int | None = None
+        self._descriptor: int | None = _left_open.pop(path, None)
         """Of the database. It stays open, because closing it releases all locks of this process on that file."""
+        if self._descriptor is not None and not _is_at(self._descriptor, path):
+            os.close(self._descriptor)  # Otherwise the replaced file would keep its space.
+            self._descriptor = None
 
     def measure_wal(self) -> int:
         return self.wal_path.stat().st_size
@@ -46,14 +51,8 @@ class Flushing:
         if descriptor is None:
             yield
             return
-        ended = Event()
-        with ThreadPoolExecutor(1, "totora-sqlite-flush") as thread:
-            syncing = thread.submit(_sync_until, ended, descriptor)
-            try:
-                yield
-            finally:
-                ended.set()
-        syncing.result()
+        with _syncing(descriptor):
+            yield
 
     def _opened(self) -> int | None:
         """No data depends on these syncs, so a shortage of descriptors does not stop the node."""
@@ -69,13 +68,39 @@ class Flushing:
             return
         # The last connection removes the WAL. Any other one may be in this process, and must keep its locks.
         if CLOSE_RELEASES_ALL_LOCKS and self.wal_path.exists():
-            return
-        os.close(self._descriptor)
+            _left_open[self._path] = self._descriptor
+        else:
+            os.close(self._descriptor)
         self._descriptor = None
 
 
-def _sync_until(ended: Event, descriptor: int) -> None:
-    while True:
-        os.fsync(descriptor)
-        if ended.wait(SYNC_INTERVAL_S):
-            return
+def _is_at(descriptor: int, path: Path) -> bool:
+    try:
+        return os.path.samestat(os.fstat(descriptor), path.stat())
+    except FileNotFoundError:
+        return False
+
+
+@contextmanager
+def _syncing(descriptor: int) -> Generator[None]:
+    copying = new_lock()
+    copying.acquire()
+    failures: list[OSError] = []
+
+    def sync() -> None:
+        try:
+            os.fsync(descriptor)
+            while not copying.acquire(timeout=SYNC_INTERVAL_S):
+                os.fsync(descriptor)
+        except OSError as error:  # Some systems report a failed sync only once.
+            failures.append(error)
+
+    with ExitStack() as ending:
+        with suppress(
+            RuntimeError
+        ):  # The process ends, or has too many threads. No data depends on these syncs.
+            ending.callback(start_plain_thread(sync, "totora-sqlite-flush"))
+        ending.callback(copying.release)
+        yield
+    if failures:
+        raise failures[0]

@@ -67,6 +67,7 @@ class Store:
             self._connect_writer()
             self._copier = Copier(file, self._flushing)
             opened.callback(self._copier.close)
+            self._copier.remove_undone_pages()  # The process may have ended while they filled the disk.
             self.version = self._load().version
             if max(self.version, 1) < scripts.latest_version:
                 self._try_scripts()

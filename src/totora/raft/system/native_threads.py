@@ -144,6 +144,30 @@ def start_thread(run: Callable[[], None], name: str) -> Callable[[], object]:
     return lambda: gevent.get_hub().threadpool.apply(join)
 
 
+def start_plain_thread(run: Callable[[], None], name: str) -> Callable[[], object]:
+    """Like `start_thread`, for frequent work that needs no greenlets. gevent never frees the hub of a thread.
+
+    Waiting for its end blocks the whole thread of the caller.
+    """
+    if not uses_gevent():
+        return start_thread(run, name)
+    running = new_lock()
+    running.acquire()
+
+    def run_without_hub() -> None:
+        try:
+            run()
+        finally:
+            running.release()
+
+    def join() -> None:
+        with running:
+            pass
+
+    unpatched("_thread", "start_new_thread")(run_without_hub, ())
+    return join
+
+
 @atexit.register
 def _wait_for_hubs() -> None:
     """The process aborts if Python's exit ends a thread while the greenlet of its hub runs."""
