@@ -297,7 +297,7 @@ def _warn(message: str) -> None:
 def _client_ports(tls: ssl.SSLContext | None, nodes: Mapping[NodeId, Address], dial: Dial | None) -> Ports:
     # A client listens nowhere, so the server's half of the pair is never used.
     ports = real_ports(None, None if tls is None else (tls, tls), nodes)
-    return ports if dial is None else replace(ports, network=OwnNetwork(dial))
+    return ports if dial is None else replace(ports, network=OwnNetwork(dial, is_patient=True))
 
 
 def stay_at_node(client: Client[Any]) -> None:

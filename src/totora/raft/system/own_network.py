@@ -96,9 +96,11 @@ class OwnNetwork:
     """`ports.Network` on the running event loop. Call `finish` last.
 
     tcp: `listen` also binds its address in this network, for the command `totora`; None: it opens no port.
+    is_patient: silence does not end a dialled stream. It is for clients, which judge their nodes themselves.
     """
 
-    def __init__(self, dial: Dial, tcp: Network | None = None) -> None:
+    def __init__(self, dial: Dial, tcp: Network | None = None, *, is_patient: bool = False) -> None:
+        self._is_patient: Final = is_patient
         self._dial: Final = dial
         self._tcp: Final = tcp
         self._listener: _Listener | None = None
@@ -168,7 +170,7 @@ class OwnNetwork:
         try:
             connection = await self._open(address)
             check_connection(connection)
-            stream = OwnStream(connection, format_address(address))
+            stream = OwnStream(connection, format_address(address), is_patient=self._is_patient)
             error = await self._run(stream, handler)
             if not stream.received_bytes:
                 error = _unanswered(error)

@@ -6,6 +6,8 @@ A connection may stall, accept any amount of data, or drop a message, all withou
 * The first number reveals data that was lost, repeated or reordered.
 * The second one limits the data that the connection holds to `WINDOW_BYTES_MAX`.
 * Each side sends a record every second, so silence means that the connection or the other side has vanished.
+
+Only a complete record with the right checksum counts, because later records could pass for a lost part of it.
 """
 
 from __future__ import annotations
@@ -17,6 +19,7 @@ from collections.abc import Awaitable, Callable, Sequence
 from inspect import isawaitable
 from struct import Struct
 from typing import Any, Final, TypeVar
+from zlib import crc32
 
 from ...errors import ConfigurationError, ProtocolError
 from ...ports import Connection, StreamHandler
@@ -25,8 +28,8 @@ from .log_messages import log_event
 
 T = TypeVar("T")
 
-_HEADER: Final = Struct("!BQQH")
-"""The format of the record, the bytes that were sent and received before it, and the size of its data."""
+_HEADER: Final = Struct("!BQQHI")
+"""The format of the record, the bytes that were sent and received before it, and the size and checksum of its data."""
 
 _FORMAT: Final = 1
 
@@ -53,11 +56,15 @@ def awaitable(result: Awaitable[T], name: str) -> Awaitable[T]:
 
 
 class OwnStream:
-    """`ports.Stream` over a connection. It does not close the connection, which may belong to another event loop."""
+    """`ports.Stream` over a connection. It does not close the connection, which may belong to another event loop.
+
+    is_patient: silence does not end it, because its handler knows when the other side may be busy for long.
+    """
 
     peer_names = None
 
-    def __init__(self, connection: Connection, peer: str) -> None:
+    def __init__(self, connection: Connection, peer: str, *, is_patient: bool = False) -> None:
+        self._is_patient: Final = is_patient
         self._connection: Final = connection
         self.peer: Final = peer
         self._loop: Final = asyncio.get_running_loop()
@@ -72,7 +79,8 @@ class OwnStream:
         self.buffered_bytes = self._sent_bytes = self._confirmed_bytes = 0
 
         self._header: Final = bytearray()
-        self._missing_bytes = 0
+        self._data = bytearray()
+        self._missing_bytes = self._checksum = 0
         """Of the data of the record that is arriving."""
         self.received_bytes = self._reported_bytes = 0
 
@@ -137,10 +145,11 @@ class OwnStream:
             self.abort()
 
     async def _tick(self) -> None:
-        while self._silent_ticks <= SILENT_TICKS_MAX:
+        while self._is_patient or self._silent_ticks <= SILENT_TICKS_MAX:
             await asyncio.sleep(TICK_S)
             self._silent_ticks += 1
-            self._owe_record()
+            if self._silent_ticks <= SILENT_TICKS_MAX:  # Further ones would only pile up in the connection.
+                self._owe_record()
         raise TimeoutError(f"nothing has arrived for {SILENT_TICKS_MAX * TICK_S:g} s")
 
     # -- sending
@@ -160,9 +169,7 @@ class OwnStream:
 
     def _next_record(self, room_bytes: int) -> bytes:
         size_bytes = min(self.buffered_bytes, room_bytes, RECORD_BYTES_MAX - _HEADER.size)
-        parts: list[bytes | memoryview] = [
-            _HEADER.pack(_FORMAT, self._sent_bytes, self.received_bytes, size_bytes)
-        ]
+        parts: list[bytes | memoryview] = []
         left_bytes = size_bytes
         while self._unsent and len(self._unsent[0]) <= left_bytes:
             left_bytes -= len(self._unsent[0])
@@ -170,16 +177,17 @@ class OwnStream:
         if left_bytes:
             parts.append(self._unsent[0][:left_bytes])
             self._unsent[0] = self._unsent[0][left_bytes:]
+        data = b"".join(parts)
+        header = _HEADER.pack(_FORMAT, self._sent_bytes, self.received_bytes, size_bytes, crc32(data))
         self.buffered_bytes -= size_bytes
         self._sent_bytes += size_bytes
         self._reported_bytes, self._owes_record = self.received_bytes, False
-        return b"".join(parts)
+        return header + data
 
     # -- receiving
 
     async def _receive(self, handler: StreamHandler) -> None:
         while not self._ended.done() and (data := await awaitable(self._connection.recv(), "recv")):
-            self._silent_ticks = 0
             rest = self._view_of(data)
             while rest and not self._ended.done():
                 rest = self._take_data(rest, handler) if self._missing_bytes else self._take_header(rest)
@@ -193,12 +201,18 @@ class OwnStream:
             raise ProtocolError(self.peer, f"`recv` returned {type(data).__name__}, not bytes") from None
 
     def _take_data(self, arrived: memoryview, handler: StreamHandler) -> memoryview:
-        """Returns the bytes after this record."""
-        data = arrived[: self._missing_bytes]
-        self._missing_bytes -= len(data)
-        self.received_bytes += len(data)
-        self._call(handler.received, data)
-        return arrived[len(data) :]
+        """Returns the bytes after this record. Raises ProtocolError."""
+        piece = arrived[: self._missing_bytes]
+        self._missing_bytes -= len(piece)
+        self._data += piece
+        if not self._missing_bytes:
+            data, self._data = memoryview(self._data), bytearray()
+            if crc32(data) != self._checksum:
+                raise ProtocolError(self.peer, "the connection has lost, repeated or reordered data")
+            self._silent_ticks = 0
+            self.received_bytes += len(data)
+            self._call(handler.received, data)
+        return arrived[len(piece) :]
 
     def _take_header(self, arrived: memoryview) -> memoryview:
         """Returns the bytes after it. Raises ProtocolError."""
@@ -207,12 +221,14 @@ class OwnStream:
         if self._header[0] != _FORMAT:
             raise ProtocolError(self.peer, "these bytes do not come from `dial` or `serve` of totora")
         if len(self._header) == _HEADER.size:
-            _, offset, confirmed_bytes, self._missing_bytes = _HEADER.unpack(self._header)
+            _, offset, confirmed_bytes, self._missing_bytes, self._checksum = _HEADER.unpack(self._header)
             self._header.clear()
             is_in_order = self._confirmed_bytes <= confirmed_bytes <= self._sent_bytes
             if offset != self.received_bytes or not is_in_order:
                 raise ProtocolError(self.peer, "the connection has lost, repeated or reordered data")
             self._confirmed_bytes = confirmed_bytes
+            if not self._missing_bytes:
+                self._silent_ticks = 0
             if self._unsent:
                 self._may_send.set()
         return arrived[needed_bytes:]

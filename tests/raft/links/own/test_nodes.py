@@ -3,6 +3,7 @@
 import asyncio
 import logging
 import ssl
+import time
 from contextlib import AsyncExitStack, asynccontextmanager
 from dataclasses import replace
 from functools import partial
@@ -134,6 +135,41 @@ def test_bind_opens_a_port_for_tools():
             assert node.address == addresses[1]
 
     run(scenario())
+
+
+class Busy:
+    """It keeps the event loop of its node busy for much longer than a connection may be silent."""
+
+    calls = 0
+
+    def apply(self, command: int) -> int:
+        return command
+
+    def query(self, query: None) -> int:
+        self.calls += 1
+        time.sleep(15 * own_stream.TICK_S)
+        return self.calls
+
+    def snapshot(self):
+        return iter([bytes(self.query(None))])
+
+    def restore(self, parts):
+        list(parts)
+
+
+@pytest.mark.ci
+def test_client_waits_for_a_slow_snapshot(monkeypatch, tmp_path):
+    monkeypatch.setattr(own_stream, "TICK_S", 0.1)
+    switch, machine = Switch(), Busy()
+
+    async def scenario():
+        async with Client(ALONE, machine=Busy, **switch.options) as client:
+            await client.apply(1)
+            await client.snapshot(1)
+            assert machine.calls == 1
+
+    with Node(1, ALONE, machine=machine, data_dir=tmp_path, **switch.options) as switch.nodes[NAMES[1]]:
+        run(scenario())
 
 
 def node_in_thread():

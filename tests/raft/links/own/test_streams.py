@@ -7,7 +7,7 @@ import pytest
 
 from tests.raft.links.own.connections import FAULTS, Pipe, pipes
 from totora.raft.system.own_network import OwnNetwork
-from totora.raft.system.own_stream import RECORD_BYTES_MAX, WINDOW_BYTES_MAX
+from totora.raft.system.own_stream import RECORD_BYTES_MAX, SILENT_TICKS_MAX, WINDOW_BYTES_MAX
 from totora.sim.env.clock import VirtualLoop
 
 ADDRESS = ("host", 1)
@@ -108,7 +108,7 @@ def test_slow_connection_without_a_limit_gets_only_a_window_and_stays_open():
 class Dividing(Pipe):
     async def send(self, data):
         while data:
-            size = self.random.choice([1, 2, 18, 19, 20, 5_000, 100_000])
+            size = self.random.choice([1, 2, 22, 23, 24, 5_000, 100_000])
             await super().send(bytearray(data[:size]))
             data = data[size:]
 
@@ -120,7 +120,7 @@ def test_close_delivers_everything_however_it_is_divided(seed):
         own = Dividing(own.incoming, own.outgoing)
         own.random = rng
         _, dialled, accepted = await joined(own, other)
-        sizes = [0, 1, 50, RECORD_BYTES_MAX - 19, RECORD_BYTES_MAX, 300_000]
+        sizes = [0, 1, 50, RECORD_BYTES_MAX - 23, RECORD_BYTES_MAX, 300_000]
         parts = [rng.randbytes(rng.choice(sizes)) for _ in range(30)] + [bytes(2 * WINDOW_BYTES_MAX), b""]
         dialled.stream.write(parts)
         dialled.stream.close()
@@ -128,6 +128,60 @@ def test_close_delivers_everything_however_it_is_divided(seed):
         await asyncio.sleep(0.1)
         assert (accepted.data == b"".join(parts), accepted.ends) == (True, [None])
 
+    play(scenario)
+
+
+def drop(pieces):
+    del pieces[2]
+
+
+def swap(pieces):
+    pieces[2], pieces[3] = pieces[3], pieces[2]
+
+
+def repeat(pieces):
+    pieces.insert(2, pieces[2])
+
+
+@pytest.mark.parametrize("following_bytes", [0, 100_000])
+@pytest.mark.parametrize("damage", [drop, swap, repeat])
+def test_damage_within_a_record_ends_the_stream_and_is_not_delivered(damage, following_bytes):
+    """Later records, even those without data, must not pass for the missing bytes."""
+
+    async def send_in_pieces(data):
+        pieces = [data[at : at + 1_000] for at in range(0, len(data), 1_000)]
+        damage(pieces)
+        for piece in pieces:
+            own.outgoing.put_nowait(piece)
+        del own.send
+
+    async def scenario():
+        _, dialled, accepted = await joined(own, other)
+        own.send = send_in_pieces
+        dialled.stream.write([random.Random(1).randbytes(10_000)])
+        await asyncio.sleep(0.1)
+        dialled.stream.write([bytes(following_bytes)])
+        await asyncio.sleep(14)
+        assert (len(dialled.ends), len(accepted.ends), len(accepted.data)) == (1, 1, 0)
+
+    own, other = pipes()
+    play(scenario)
+
+
+def test_patient_stream_outlasts_a_silence_and_sends_little_meanwhile():
+    async def scenario():
+        own, other = pipes()
+        network = OwnNetwork(lambda _: asyncio.sleep(0, own), is_patient=True)
+        network.connect(ADDRESS, dialled := Handler())
+        await asyncio.sleep(600)
+        assert own.outgoing.qsize() <= SILENT_TICKS_MAX
+        await network.listen(ADDRESS, lambda: accepted)
+        network.serve(other, "peer")
+        await asyncio.sleep(30)
+        assert dialled.ends == accepted.ends == []
+        await network.finish()
+
+    accepted = Handler()
     play(scenario)
 
 
