@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import sqlite3
+from contextlib import closing
 from itertools import product
 
 import pytest
@@ -289,3 +290,26 @@ def test_node_that_cannot_build_its_tables_keeps_its_vote(start, cause, remedy):
     World(1, machine=machine, settings=Settings(segment_bytes=1 << 16)).run(
         lambda world: asyncio.wait_for(scenario(world), 60)
     )
+
+
+@pytest.mark.ci
+def test_node_that_waits_for_its_next_copy_is_not_quarantined(start):
+    async def scenario(world):
+        *_, new = await start_all(world, start, (OLD, OLD, NEW))
+        leader = await lasting_leader(world)
+        for _ in range(3):
+            await add(leader, "'a'")
+            await world.sleep(0.5)
+            with closing(sqlite3.connect(new.machine.path)) as db, db:
+                db.execute("UPDATE words SET word = 'as computed by the newer version'")
+            await world.sleep(7)
+            assert new.running.status().replaced
+            assert not new.running.status().quarantined
+            assert not new.running.status().unacknowledged
+
+    class Located(Words):
+        def open(self, directory):
+            self.path = directory / "state.sqlite"
+            super().open(directory)
+
+    World(1, machine=Located).run(scenario)

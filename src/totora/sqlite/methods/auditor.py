@@ -12,7 +12,7 @@ from ...raft.core.batch import Batch
 from ...raft.core.messages import Halt, StateReport
 from ...raft.state.replica.divergence import Mismatch
 from ...raft.state.replica.repair import Need
-from ...raft.state.replica.verdict import Claim, halt_of, halted_majority, is_changed
+from ...raft.state.replica.verdict import Claim, halt_of, halted_majority, outvotes_leader
 from ...raft.state.stored.auditor import StoredAuditor
 from ...types import NodeId, RepairStatus
 from .data import RecordedData
@@ -87,11 +87,12 @@ class RecordedAuditor(StoredAuditor):
         if ahead is None:
             return None
         found = f"nodes {', '.join(map(str, halted))} get another outcome for entry {halt.index:,} than node {ahead}"
-        if not any(is_changed(reports[id]) for id in halted):
+        if outvotes_leader(halted, reports, raft.configuration):
             return f"{found} with the same SQLite, so its data is probably damaged: run `totora repair --id {ahead}`"
         repairs = " and ".join(f"`totora repair --id {id} --from {ahead}`" for id in halted)
         return (
-            f"{found}, which may be due to their SQLite: keep the acknowledged data with {repairs}, "
+            f"{found}, which may be due to their SQLite or to a copy of damaged data: "
+            f"keep the acknowledged data with {repairs}, "
             f"or theirs with `totora repair --id {ahead} --from {halted[0]}`"
         )
 
@@ -107,6 +108,10 @@ class RecordedAuditor(StoredAuditor):
     def _is_pausing(self) -> bool:
         is_following = self._context.raft.role_name != "leader"
         return self.is_foreign and is_following and self._context.clock.now_ns() < self._copy_ns
+
+    @property
+    def _awaits_copy(self) -> bool:
+        return self._mismatch is not None
 
     def _review_mismatch(self, mismatch: Mismatch) -> None:
         if self._is_pausing:  # No copy is coming, so calls need not wait.

@@ -108,6 +108,41 @@ def test_replay_takes_the_side_of_the_member_that_agrees_with_it():
     run(Applied, scenario)
 
 
+def test_halted_copy_counts_as_one_with_its_source():
+    async def scenario(world):
+        damaged = await damage(world, lambda leader: leader)
+        copy, good = (host for host in world.hosts.values() if host is not damaged)
+        await copy.running.repair(damaged.id)
+        await damaged.running.transfer(good.id)
+        await add(good, "a")
+        await world.sleep(2)
+        assert f"--from {good.id}" in good.running.status().why
+        with pytest.raises(RepairFailed, match="no majority agrees"):
+            await good.running.repair()
+        assert holders(world) == [good.id]
+
+    run(Recorded, scenario)
+
+
+def test_deployed_node_waits_for_a_slow_member():
+    async def scenario(world):
+        leader = await damage(world, lambda leader: leader)
+        slow, deployed = (host for host in world.hosts.values() if host is not leader)
+        await deployed.stop()
+        applier = probe.replica(slow.running).context.applier
+        applier.pause()
+        await add(leader, "a")
+        await world.sleep(1.5)
+        world.machine = type("Applied", (Applied,), {"__module__": "edited_release", "edit": 1})
+        await deployed.start()
+        await world.sleep(4)
+        applier.resume()
+        await world.sleep(6)
+        assert holders(world) == [slow.id, deployed.id]
+
+    run(Applied, scenario)
+
+
 @pytest.mark.ci
 @pytest.mark.parametrize("machine", [Applied, Recorded])
 @pytest.mark.parametrize("seed", range(by_level(quick=4, ci=24)))

@@ -99,3 +99,19 @@ def test_new_format_raises_an_alarm_only_with_another_state(run, name, rate, way
         assert await site.probe(id) == (503 if rate == 2 else 200)
 
     run(SILENT, scenario)
+
+
+@pytest.mark.ci
+def test_varying_bytes_raise_no_alarm_after_a_command_of_the_new_release(run):
+    async def scenario(site):
+        await site.hosts[3].stop()
+        site.edit(1, VARYING_SNAPSHOTS + "\n    edited = True\n")
+        await site.world.sleep(1)
+        await site.deploy()
+        await site.caller.add(1)
+        await site.world.sleep(7)
+        await site.start(3)
+        await site.world.sleep(12)
+        assert not site.logged("diverged")
+
+    run(SILENT, scenario)

@@ -38,7 +38,7 @@ from .comparing import Comparer, Finding
 from .context import Context
 from .opening import Opened
 from .provenance import ProvenanceKeeper
-from .repair import Need, Repair, Rounds
+from .repair import NOT_RESTORED, Need, Repair, Rounds
 from .replaced import ReplacedStates
 from .reports import Reports
 from .rights import Right, may
@@ -204,6 +204,11 @@ class Auditor:
         """The record of a leader that this node cannot repeat."""
         return None
 
+    @property
+    def _awaits_copy(self) -> bool:
+        """Whether the difference is an expected one that a copy will end, so that the node is not quarantined."""
+        return False
+
     def prepare_backup(self) -> bool:
         """Returns whether a backup may have the present state. Otherwise call it again, because a comparison comes first."""
         return True
@@ -351,7 +356,7 @@ class Auditor:
             # The state differed from the checksums before, so they cannot judge a replay. The node keeps its state and its vote.
             self._progress.replayed_index = 0
         elif not self._is_unchanged and self._local.takes_snapshots and not self._is_outvoted:
-            self._hold_calls(self._check and self._check.need)
+            self._hold_calls(None if self._check is None else self._check.need)
 
     def _hold_calls(self, need: Need | None) -> None:
         self._check = _Check(self._progress.replayed_index, self._after(1), need=need)
@@ -621,6 +626,8 @@ class Auditor:
 
     @property
     def _is_changed(self) -> bool:
+        if self._mismatch is not None and self._mismatch.trial is not None:
+            return True  # Only a changed program has a trial, and its bytes may differ in each process.
         return self._provenance.is_changed(is_replay=self.comparer.is_replayed or self._mismatch is not None)
 
     def forget_answers(self) -> None:
@@ -691,7 +698,7 @@ class Auditor:
         )
         if reports.views[verdict.index].is_replayed and self._mismatch is None and verdict.kind != "disputed":
             self.contradicted(verdict.index, difference, is_fatal=False)
-        elif verdict.kind == "outvoted":
+        elif verdict.kind == "outvoted" and not self._awaits_copy:
             self._checkpoints.quarantine, self._check = difference, None
             self._recording_index = verdict.index
             self.audit.remember(Found(difference))
@@ -781,9 +788,11 @@ class Auditor:
             return None
         # No declaration lets a program read the state of a later one, although the error of the restore suggests that.
         is_later_state = self._has_gone_back and mismatch.error is None
+        # Then the node itself knows that its state is wrong. The audit file has only the sentence.
+        is_unusable = mismatch.error is not None or NOT_RESTORED in mismatch.difference
         return Need(
             Claim(
-                "contradicted" if mismatch.error is None else "unconfirmed",
+                "unconfirmed" if is_unusable else "contradicted",
                 self._reports.disputed_index,
                 self._first_index,
             ),

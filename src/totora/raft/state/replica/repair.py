@@ -35,12 +35,14 @@ PAUSE_NS: Final = 60_000_000_000
 """The longest pause between two rounds of automatic repairs."""
 
 COMPARE_NS: Final = 60_000_000_000
-"""The longest time that a repair waits for a comparison of the other members. Then their known differences decide."""
+"""The longest time that a repair waits for a comparison, or for a slow member. Then their known differences decide."""
 
 STALL_NS: Final = 60_000_000_000
 """A repair fails if it makes no progress for this time. It doubles after each such failure, up to the following multiple."""
 
 STALL_FACTOR_MAX: Final = 16
+
+NOT_RESTORED: Final = "cannot be restored: check the settings that __post_init__ and prepare() use"
 
 
 class Need(NamedTuple):
@@ -154,6 +156,7 @@ class _Request:
 class _Asking:
     """The members are asked until `until_ns`, unless all answer before. has_compared: a comparison was requested."""
 
+    began_ns: int
     until_ns: int
     has_compared: bool = False
 
@@ -178,7 +181,7 @@ def restore_difference(local: LocalMachine) -> str | None:
     if not local.state.not_restored:
         return None
     name = local.state.not_restored[0]
-    return f"{name} cannot be restored: check the settings that __post_init__ and prepare() use"
+    return f"{name} {NOT_RESTORED}"
 
 
 class Repair:
@@ -296,7 +299,7 @@ class Repair:
         """Whether all members that can be reached have had their say. One may not be connected yet, so it gets some time."""
         context, now = self._context, self._context.clock.now_ns()
         until_ns = now + context.settings.election_max_ns
-        asking = self._asking = self._asking or _Asking(until_ns)
+        asking = self._asking = self._asking or _Asking(now, until_ns)
         if not choice.lacks_comparison:
             asking.until_ns = min(asking.until_ns, until_ns)
         elif not asking.has_compared:
@@ -304,6 +307,9 @@ class Repair:
             asking.until_ns = until_ns + min(self._checkpoints.interval_ns, COMPARE_NS)
             applied = (report.applied_index for report in self._reports.latest.values())
             self._judge.compare_after(max(claim.index, context.raft.commit_index, *applied))
+        if claim.cause == "contradicted" and self._reports.is_awaited(claim.index):
+            # A slow member may yet show that this node is right.
+            asking.until_ns = max(asking.until_ns, min(until_ns, asking.began_ns + COMPARE_NS))
         is_complete = (
             choice.sources and not choice.lacks_comparison and self._reports.have_judged(claim.index)
         )

@@ -20,6 +20,11 @@ from .context import Context
 VIEWS_MAX: Final = 32
 
 
+def _has_judged(report: StateReport, index: LogIndex) -> bool:
+    provenance = report.provenance
+    return provenance is None or provenance.judged_index >= index or provenance.halt is not None
+
+
 class Reports:
     """The reports that one node sends and receives.
 
@@ -85,13 +90,13 @@ class Reports:
 
     def have_judged(self, index: LogIndex) -> bool:
         """Whether all other members have reported from beyond this entry, or will not get there."""
+        latest = self.latest
+        has_all = len(latest) == len(self._context.raft.link_peers)
+        return has_all and all(_has_judged(report, index) for report in latest.values())
 
-        def has_judged(report: StateReport | None) -> bool:
-            if report is None or report.provenance is None:
-                return report is not None
-            return report.provenance.judged_index >= index or report.provenance.halt is not None
-
-        return all(has_judged(self._received.get(each.id)) for each in self._context.raft.link_peers)
+    def is_awaited(self, index: LogIndex) -> bool:
+        """Whether a member in service is still on its way to this entry."""
+        return not all(_has_judged(report, index) for report in self.in_service.values())
 
     def can_supply(self, peer: NodeId) -> bool:
         """Whether the member is connected, can catch up, and has not said that it supplies no state."""

@@ -105,8 +105,7 @@ def choose_sources(
     """Whose state may replace that of node `id`, whose own report is among the others."""
     present = {peer: each for peer, each in reports.items() if peer == id or peer in connected}
     if halted := halted_majority(present, configuration):
-        # They contradict the member that has acknowledged the entry. If a change can explain that too, either side may be right.
-        is_outvoted = id not in halted and not any(is_changed(reports[peer]) for peer in halted)
+        is_outvoted = id not in halted and outvotes_leader(halted, reports, configuration)
         return Choice(tuple(halted)) if is_outvoted else Choice(is_disputed=True)
 
     members = {peer: each for peer, each in reports.items() if not each.is_quarantined}
@@ -248,6 +247,13 @@ def halted_majority(reports: _Reports, configuration: Configuration) -> list[Nod
         if halt is not None and halt.outcome and has_quorum(configuration, group.__contains__):
             return group
     return []
+
+
+def outvotes_leader(halted: Collection[NodeId], reports: _Reports, configuration: Configuration) -> bool:
+    """Whether a halted majority is right. Either side may be, if a change explains it, or if it has copied one state."""
+    holders = _holders(set(halted), frozenset(), reports)
+    is_explained = any(is_changed(reports[peer]) for peer in halted)
+    return not is_explained and has_quorum(configuration, holders.__contains__)
 
 
 def better_members(reports: _Reports, index: LogIndex) -> dict[NodeId, StateReport]:
