@@ -63,6 +63,7 @@ class Copier:
         self._failure: Exception | None = None
 
     def after_commit(self) -> None:
+        self._require_wal()
         if not self._is_copying:
             self._refresh()
             if self._must_finish():
@@ -127,6 +128,13 @@ class Copier:
         with self._opened:
             if not self._has_reported:
                 self._wait()
+
+    def _require_wal(self) -> None:
+        """SQLite would continue with files that were deleted, although no new connection could read them."""
+        try:
+            self._flushing.wal_path.stat()
+        except OSError as error:
+            raise failure_of(self._path, error) from error
 
     def _refresh(self) -> None:
         """Wait for a running copy, and notice whether SQLite has reused the WAL."""
