@@ -195,6 +195,7 @@ EVENTS: Final = frozenset(
         "snapshotted",
         "snapshot_lost",
         "trimmed",
+        "compaction_limited",
         "snapshot_fetched",
         "chunk_requested",
         "link_up",
