@@ -37,7 +37,7 @@ def keep_socket_from_children(sock: socket.socket) -> None:
 def _identity(descriptor: int) -> object:
     """What tells this file or connection from all others; None: nothing does."""
     status = os.fstat(descriptor)
-    if status.st_ino or not stat.S_ISSOCK(status.st_mode):
+    if sys.platform == "win32" or status.st_ino or not stat.S_ISSOCK(status.st_mode):
         return status.st_dev, status.st_ino
     # On macOS, all TCP and UDP sockets have the inode 0.
     was_blocking = os.get_blocking(descriptor)
