@@ -47,9 +47,10 @@ is_replaced() {
 }
 
 # with_time_limit COMMAND...
-# macOS has no `timeout`. The timer must not keep the output open, for which the caller would wait.
+# macOS has no `timeout`. The caller waits until the output is closed, so neither the timer nor a child of COMMAND gets it.
 with_time_limit() {
-    "$@" &
+    output=$(mktemp) || return 1
+    "$@" >"$output" 2>&1 &
     limited=$!
     (
         left_s=$exec_s
@@ -57,12 +58,14 @@ with_time_limit() {
             sleep 1
             left_s=$((left_s - 1))
         done
-        kill "$limited"
+        kill -s KILL "$limited"  # After TERM, a wrapper of kubectl could exit with 0, which would allow the stop.
     ) >/dev/null 2>&1 &
     timer=$!
     exit_code=0
     wait "$limited" || exit_code=$?
     kill "$timer" 2>/dev/null || true
+    cat "$output"
+    rm -f "$output"
     return "$exit_code"
 }
 

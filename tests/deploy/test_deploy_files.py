@@ -82,6 +82,8 @@ case "$*" in
             lost) echo "error: unable to upgrade connection" >&2; exit 1 ;;
             old) exit 2 ;;
             hangs) exec sleep 600 ;;
+            hangs-until-stopped) trap 'exit 0' TERM; while true; do sleep 1; done ;;
+            hangs-in-child) (for _ in $(seq 15); do sleep 1; [ ! -e evicted ] || exit; done; echo "$REFUSAL"); exit 1 ;;
         esac ;;
     create*) cat >evicted ;;
 esac
@@ -98,6 +100,8 @@ esac
         ("old old old", True),
         pytest.param("hangs refuses agrees", False, marks=pytest.mark.ci),
         pytest.param("hangs agrees refuses", True, marks=pytest.mark.ci),
+        pytest.param("hangs-until-stopped refuses agrees", False, marks=pytest.mark.ci),
+        pytest.param("hangs-in-child agrees refuses", True, marks=pytest.mark.ci),
     ],
 )
 def test_update_script_takes_a_refusal_as_final(pods, evicts, tmp_path, monkeypatch):
@@ -109,7 +113,7 @@ def test_update_script_takes_a_refusal_as_final(pods, evicts, tmp_path, monkeypa
     variables = {f"POD_{number}": answer for number, answer in enumerate(pods.split())}
     variables |= {"PATH": str(tmp_path), "WAIT_S": "0", "REFUSAL": str(refusal.value)}
     variables["EXEC_S"] = "5" if "hangs" in pods else "60"
-    for program in ("sh", "cat", "date", "printenv", "seq", "sleep"):  # macOS has these too.
+    for program in ("sh", "cat", "date", "mktemp", "printenv", "rm", "seq", "sleep"):  # macOS has these too.
         (tmp_path / program).symlink_to(shutil.which(program))
     ended = subprocess.run(["sh", DEPLOY / "kubernetes-update.sh"], cwd=tmp_path, env=variables, check=False)
     assert (tmp_path / "evicted").exists() == evicts
