@@ -118,6 +118,13 @@ def test_migrations_are_tried(tmp_path):
         check_upgrade(tmp_path, migrating("1 // 0"))
 
 
+@pytest.mark.parametrize(("decorator", "migrated_to"), [("@migration(2)", 2), ("@command(since=2)", None)])
+def test_new_version_alone_is_no_migration(decorator, migrated_to, tmp_path):
+    edit = Edit(method(decorator, "fill(self) -> None: self.calls = 77"))
+    objects = objects_of(edit.releases("dataclass")[1])
+    assert check_upgrade(directory(tmp_path), objects).migrated_to == migrated_to
+
+
 class Alarms(Replicated):
     rung: int
 

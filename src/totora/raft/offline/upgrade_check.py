@@ -82,7 +82,7 @@ class UpgradeReport:
         value that `__post_init__` rejects, or duplicates in a unique index.
     why_not_back: why the previous release may be unable to read what this one stores under a hold; None: it can.
     back_unless: what the program must not do under a hold, because going back would then be impossible.
-    migrated_to: the version up to which the check has run the migrations; None: the version in force has stayed.
+    migrated_to: the version up to which the check has run the migrations; None: it has run none.
     """
 
     index: LogIndex
@@ -158,7 +158,12 @@ def check_upgrade(
         raise ConfigurationError(f"the program starts, but {unchecked}")
     migrated_to = None
     if node._local_machine is not None:
-        if (version := program_of(node._local_machine.time.version)) > max(former_version, 1):
+        version = program_of(node._local_machine.time.version)
+        # Objects can have a new version without a migration. A machine is told of each version.
+        steps = (
+            [version] if checked is None else [each.version for each in node._codec.types.catalog.migrations]
+        )
+        if any(max(former_version, 1) < each <= version for each in steps):
             migrated_to = version
         warnings += (
             node._local_machine.state.values.problems() + node._local_machine.state.unmarked_conversions
