@@ -149,17 +149,23 @@ class Shop:
         ("from . import prices", "prices.price()"),
         ("import store_app.prices", "store_app.prices.price()"),
         ("import store_app.prices as prices", "prices.price()"),
+        ("import store_app.tax.price", "store_app.tax.price.price()"),
+        ("from . import fees", "fees.price()"),
     ],
 )
 def test_use_of_a_lazy_import_changes_no_fingerprint(head, value, tmp_path, monkeypatch):
     """An ordinary import that Python postpones must also count as in a version that does not."""
 
-    def load(rate, *, is_used=False, postponed=("store_app", "store_app.prices")):
+    def load(rate, *, is_used=False, postponed=("store_app", "store_app.prices", "store_app.tax.price")):
         folder = tmp_path / f"{rate}-{is_used}-{len(postponed)}" / "store_app"
         folder.mkdir(parents=True)
         shop = f"{head}\n{HOOK.format(value)}"
         files = {"shop": shop, "rates": f"def rate(): return {rate}", "views": LAZY_IMPORTS[0][0]}
+        price = "from ..rates import rate\ndef price(): return rate()"
+        files |= {"tax/__init__": "", "tax/price": price, "fees/price": price}
+        files["fees/__init__"] = "__lazy_modules__ = ['store_app.fees.price']\nfrom .price import price"
         for name, text in (FILES | files).items():
+            (folder / name).parent.mkdir(exist_ok=True)
             (folder / f"{name}.py").write_text(text)
         monkeypatch.syspath_prepend(folder.parent)
         try:
@@ -169,7 +175,9 @@ def test_use_of_a_lazy_import_changes_no_fingerprint(head, value, tmp_path, monk
             spec.loader.exec_module(module)
             assert not is_used or module.Shop().cost == rate
             code, method = DecodingCode(module.Shop), fingerprint_of_method(module.Shop, "__post_init__")
-            return fingerprint_of([module.Shop]), code.fingerprint, code.checksum, code.settings, method
+            found = fingerprint_of([module.Shop]), code.fingerprint, code.checksum, code.settings, method
+            assert module.Shop().cost == rate, "the program still works"
+            return found
         finally:
             for name in [name for name in sys.modules if name.startswith("store_app")]:
                 del sys.modules[name]

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import sys
 import types
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable
 from contextlib import suppress
 from importlib import import_module
 from typing import Any, Final
@@ -20,9 +20,9 @@ _NOT_FOLLOWED: Final = object()
 _PLACEHOLDER: Final = getattr(types, "LazyImportType", None)
 
 
-def settled_globals(names: Iterable[str], scope: Mapping[str, Any], source: bytes) -> dict[str, object]:
+def settled_globals(names: Iterable[str], scope: dict[str, Any], source: bytes) -> dict[str, object]:
     """Those of these names that the module with this scope and this source has."""
-    with_keyword, postponed = lazy_imports_in(source).names, getattr(sys, "lazy_modules", ())
+    with_keyword = lazy_imports_in(source).names
     found: dict[str, object] = {}
     for name in names:
         with suppress(Exception):  # The program gets the error of an import when it uses the name.
@@ -31,7 +31,13 @@ def settled_globals(names: Iterable[str], scope: Mapping[str, Any], source: byte
             elif name in scope:
                 found[name] = value = scope[name]
                 if type(value) is _PLACEHOLDER:
-                    found[name] = value.resolve()
-            elif "__path__" in scope and (submodule := f"{scope['__name__']}.{name}") in postponed:
+                    # Store it as a use does. Otherwise `from .price import price` would leave the module there.
+                    found[name] = scope[name] = value.resolve()
+            elif "__path__" in scope and _is_postponed(submodule := f"{scope['__name__']}.{name}"):
                 found[name] = import_module(submodule)  # `import a.b` leaves no placeholder in `a`.
     return found
+
+
+def _is_postponed(module: str) -> bool:
+    """For `import a.b.c`, Python does not list `a.b`."""
+    return any(f"{each}.".startswith(f"{module}.") for each in tuple(getattr(sys, "lazy_modules", ())))

@@ -235,7 +235,7 @@ def _source_of(module: str) -> bytes:
 
 
 def globals_named(
-    names: Iterable[str], scope: Mapping[str, object], source_of: Callable[[str], bytes] = _source_of
+    names: Iterable[str], scope: dict[str, Any], source_of: Callable[[str], bytes] = _source_of
 ) -> dict[str, object]:
     """Those of these names that a module has. Whether it has used a lazy import yet makes no difference."""
     if sys.version_info >= (3, 15):
