@@ -140,11 +140,10 @@ class Shop:
 """
 
 
-@pytest.mark.skipif(sys.version_info < (3, 15), reason="earlier versions have no lazy imports")
 @pytest.mark.parametrize(
     ("head", "value"),
     [
-        *LAZY_IMPORTS,
+        *(LAZY_IMPORTS if sys.version_info >= (3, 15) else ()),
         ("from .prices import price", "price()"),
         ("from . import prices", "prices.price()"),
         ("import store_app.prices", "store_app.prices.price()"),
@@ -154,10 +153,10 @@ class Shop:
     ],
 )
 def test_use_of_a_lazy_import_changes_no_fingerprint(head, value, tmp_path, monkeypatch):
-    """An ordinary import that Python postpones must also count as in a version that does not."""
+    """Nor does the fingerprint run an import. From Python 3.15 on, `__lazy_modules__` postpones the ordinary ones."""
 
-    def load(rate, *, is_used=False, postponed=("store_app", "store_app.prices", "store_app.tax.price")):
-        folder = tmp_path / f"{rate}-{is_used}-{len(postponed)}" / "store_app"
+    def load(rate, *, is_used=False):
+        folder = tmp_path / f"{rate}-{is_used}" / "store_app"
         folder.mkdir(parents=True)
         shop = f"{head}\n{HOOK.format(value)}"
         files = {"shop": shop, "rates": f"def rate(): return {rate}", "views": LAZY_IMPORTS[0][0]}
@@ -171,11 +170,13 @@ def test_use_of_a_lazy_import_changes_no_fingerprint(head, value, tmp_path, monk
         try:
             spec = importlib.util.find_spec("store_app.shop")
             module = sys.modules[spec.name] = importlib.util.module_from_spec(spec)
-            module.__lazy_modules__ = postponed
+            module.__lazy_modules__ = "store_app", "store_app.prices", "store_app.tax.price"
             spec.loader.exec_module(module)
             assert not is_used or module.Shop().cost == rate
+            loaded = {name for name in sys.modules if name.startswith("store_app")}
             code, method = DecodingCode(module.Shop), fingerprint_of_method(module.Shop, "__post_init__")
             found = fingerprint_of([module.Shop]), code.fingerprint, code.checksum, code.settings, method
+            assert {name for name in sys.modules if name.startswith("store_app")} == loaded
             assert module.Shop().cost == rate, "the program still works"
             return found
         finally:
@@ -183,7 +184,7 @@ def test_use_of_a_lazy_import_changes_no_fingerprint(head, value, tmp_path, monk
                 del sys.modules[name]
 
     unused, edited = load(20), load(7)
-    assert unused == load(20, is_used=True) == load(20, postponed=())
+    assert unused == load(20, is_used=True)
     assert unused[0] != edited[0]
     assert unused[1] != edited[1]
 

@@ -3,7 +3,6 @@
 - `callers`: finds the frame of the user's code for which a library does something.
 - `imports`: finds the imports in the source of a module.
 - `interception`: intercepts real clocks and random numbers, for tests and development.
-- `lazy_globals`: reads the globals of a module so that the first use of a lazy import changes nothing.
 - `program`: the fingerprint of a state machine and of the code that it refers to.
 - `references`: follows the references in users' code without running it.
 """

@@ -6,7 +6,7 @@ import ast
 import re
 from functools import lru_cache
 from itertools import accumulate
-from typing import Final, NamedTuple
+from typing import Final
 
 # The fingerprints of released programs depend on what these patterns match, even in a docstring.
 _IMPORT: Final = re.compile(r"^[ \t]*(?:from +(\.*)([\w.]*) +)?import +(\([^)]*|.*)", re.MULTILINE)
@@ -15,22 +15,12 @@ _IGNORED: Final = re.compile(r"#.*|\\\r?\n| as \w+")
 _MAY_BE_LAZY: Final = re.compile(rb"\blazy[\s\\]+(?:import|from)\b")
 
 
-class LazyImports(NamedTuple):
-    """The statements of a module that begin with `lazy`, which is new in Python 3.15.
-
-    text: the same as ordinary imports, one in each line.
-    names: the variables that they bind.
-    """
-
-    text: str = ""
-    names: frozenset[str] = frozenset()
-
-
 @lru_cache(maxsize=64)
 def imports_in(source: bytes, package: str) -> frozenset[str]:
     """The full names of what a module of this package imports, also in functions. Not all are modules."""
     found, parents = set[str](), package.split(".")
-    for text in (source.decode(errors="replace"), lazy_imports_in(source).text):
+    lazy = (ast.unparse(each).removeprefix("lazy ") for each in _lazy_statements_in(source))
+    for text in (source.decode(errors="replace"), *lazy):
         for dots, origin, names in _IMPORT.findall(_IGNORED.sub("", text)):
             base = ".".join([*parents[: len(parents) + 1 - len(dots) if dots else 0], origin]).strip(".")
             for name in ("", *re.findall(r"[\w.]+", names)):  # `import a.b` also gives access to `a`.
@@ -40,19 +30,26 @@ def imports_in(source: bytes, package: str) -> frozenset[str]:
 
 
 @lru_cache(maxsize=64)
-def lazy_imports_in(source: bytes) -> LazyImports:
+def lazily_bound(source: bytes, *, postpones: bool) -> frozenset[str]:
+    """The variables of a module that a lazy import may bind. These are new in Python 3.15.
+
+    postpones: Python may also postpone the ordinary imports of this module.
+    """
+    statements = _statements_in(source) if postpones else _lazy_statements_in(source)
+    return frozenset(
+        alias.asname or alias.name.partition(".")[0] for each in statements for alias in each.names
+    )
+
+
+def _lazy_statements_in(source: bytes) -> list[ast.Import | ast.ImportFrom]:
     """A pattern alone would also match a sentence, and so change the fingerprint of a released program."""
-    if not _MAY_BE_LAZY.search(source):
-        return LazyImports()
+    statements = _statements_in(source) if _MAY_BE_LAZY.search(source) else []
+    return [each for each in statements if getattr(each, "is_lazy", False)]
+
+
+def _statements_in(source: bytes) -> list[ast.Import | ast.ImportFrom]:
     try:
         tree = ast.parse(source)
     except (SyntaxError, ValueError):  # This Python cannot run the module.
-        return LazyImports()
-    imports = (node for node in ast.walk(tree) if isinstance(node, ast.Import | ast.ImportFrom))
-    lazy = [node for node in imports if getattr(node, "is_lazy", False)]
-    return LazyImports(
-        text="\n".join(ast.unparse(node).removeprefix("lazy ") for node in lazy),
-        names=frozenset(
-            alias.asname or alias.name.partition(".")[0] for node in lazy for alias in node.names
-        ),
-    )
+        return []
+    return [node for node in ast.walk(tree) if isinstance(node, ast.Import | ast.ImportFrom)]

@@ -22,8 +22,7 @@ from zipimport import zipimporter
 from ...machine.members import declared_members
 from ...schema.models import is_model
 from ...system.platforms import portable_source
-from .imports import imports_in
-from .lazy_globals import settled_globals
+from .imports import imports_in, lazily_bound
 from .references import each_once, loaded_by, module_of, names_in, variables_of, wrapped_by
 
 LIBRARY_ONLY: Final = 1
@@ -32,6 +31,7 @@ LIBRARY_ONLY: Final = 1
 LIBRARIES: Final = sys.stdlib_module_names | {"totora", "msgspec"}
 _INSTALLED: Final = frozenset(("site-packages", "dist-packages"))
 _CONSTANTS: Final = (NoneType, bool, int, float, str, bytes)
+_NOT_FOLLOWED: Final = object()
 
 
 def fingerprint_of(classes: Iterable[type]) -> int:
@@ -67,7 +67,7 @@ def _checksum_of(facts: set[str]) -> int:
 class Walk:
     """Follows the references of classes and functions within the user's code.
 
-    It calls no function of the user and enters no container, so the size of the program limits it.
+    It calls no code of the user and enters no container, so the size of the program limits it.
 
     classes, functions, modules: those of the user.
     variables: the globals, closures and defaults of the functions, and the default factories of the classes.
@@ -235,12 +235,18 @@ def _source_of(module: str) -> bytes:
 
 
 def globals_named(
-    names: Iterable[str], scope: dict[str, Any], source_of: Callable[[str], bytes] = _source_of
+    names: Iterable[str], scope: Mapping[str, object], source_of: Callable[[str], bytes] = _source_of
 ) -> dict[str, object]:
-    """Those of these names that a module has. Whether it has used a lazy import yet makes no difference."""
+    """Those of these names that a module has.
+
+    A name that may be imported lazily is never followed, because its first use must make no difference, and because
+    completing the import would run code of the user. The source of its module counts, as for an import in a function.
+    """
+    lazy: Container[str] = ()
     if sys.version_info >= (3, 15):
-        return settled_globals(names, scope, source_of(str(scope.get("__name__"))))
-    return {name: scope[name] for name in names if name in scope}
+        postpones = "__lazy_modules__" in scope or sys.get_lazy_imports() == "all"
+        lazy = lazily_bound(source_of(str(scope.get("__name__"))), postpones=postpones)
+    return {name: _NOT_FOLLOWED if name in lazy else scope[name] for name in names if name in scope}
 
 
 def describe(value: Any) -> str:
