@@ -1,6 +1,7 @@
 """Raises an exception at a chosen line or after a chosen call, as a signal handler may."""
 
 import asyncio
+import gc
 import inspect
 import sys
 
@@ -55,10 +56,13 @@ class ReturnInjector(Injector):
     def start(self, *, after=0):
         self._left += after
         self._former, self._task = sys.getprofile(), self._current_task()
-        sys.setprofile(self._profile)
+        self._hook = self._profile  # Python 3.11 may free it during its own call, and then use it.
+        gc.disable()  # The finalizers of earlier calls would get the error.
+        sys.setprofile(self._hook)
 
     def stop(self):
         sys.setprofile(self._former)
+        gc.enable()
         if self._returned is not None:
             self._returned.clear()  # The traceback of a signal handler would not keep its variables.
 
