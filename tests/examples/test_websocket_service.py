@@ -35,6 +35,12 @@ def compacted(statuses):
     return {id for id, status in statuses.items() if getattr(status, "first_index", 0) > 201}
 
 
+def have_applied_all(statuses, ids):
+    """Otherwise the next snapshot of a follower could be the one that it has already."""
+    leader = agreed_leader(statuses, ids)
+    return leader and all(statuses[id].applied_index == leader.last_index for id in ids)
+
+
 @pytest.fixture
 def start(tmp_path, monkeypatch):
     monkeypatch.setenv("RAFT_TOKEN", TOKEN)
@@ -74,7 +80,7 @@ def test_cluster_survives_a_kill_sends_a_snapshot_and_admits_no_stranger(start, 
 
             for _ in range(2):  # A node keeps the log after the older of two snapshots.
                 await client.apply(large)
-                await until(client, lambda found: agreed_leader(found, nodes.keys() - {killed}))
+                await until(client, lambda found: have_applied_all(found, nodes.keys() - {killed}))
                 for id in nodes.keys() - {killed}:
                     await client.snapshot(id)
             await until(client, lambda found: compacted(found) == nodes.keys() - {killed})
