@@ -53,7 +53,7 @@ _SALVAGED: Final = (
 
 
 @click.command()
-@click.argument("name", metavar="FILE", type=OutputPath())
+@click.argument("file", type=OutputPath())
 @click.option(
     "--id", "node_id", type=INDEX, metavar="N", help="Copy from this node. Default: any node that answers."
 )
@@ -62,7 +62,7 @@ _SALVAGED: Final = (
 @click.option("--verify", is_flag=True, help="Check FILE and print its content, without a cluster.")
 @cluster_options(30.0, nodes_required=False)
 def backup(
-    options: ClusterOptions, name: str, node_id: NodeId | None, force: bool, history: bool, verify: bool
+    options: ClusterOptions, file: str, node_id: NodeId | None, force: bool, history: bool, verify: bool
 ) -> None:
     """Copy everything that the cluster has committed to FILE, while it runs: the newest snapshot of a node and the log after
     it, or the whole log. Any member will do. The backup contains every entry that was acknowledged before the command started.
@@ -75,16 +75,16 @@ def backup(
     --json: an object with file, node, cluster_id, made_at (seconds since 1970), index and term of the last entry,
     snapshot_index, first_index, entries, batches and size_bytes.
     """
-    file = Path(name)
+    path = Path(file)
     if verify:
         if force or node_id is not None:
             raise click.UsageError("--verify only reads FILE: leave out --force and --id")
-        with _opened(file) as found:
-            _print(file, found.verify(), options.as_json)
+        with _opened(path) as found:
+            _print(path, found.verify(), options.as_json)
         return
     options.require_nodes()
     options.require_listed(node_id)
-    target = destination(name, "replace" if force else "create")
+    target = destination(file, "replace" if force else "create")
     disk, is_new = RealDisk(str(target.parent)), not target.exists()
 
     def begin(details: Details) -> BackupWriter:
@@ -121,7 +121,7 @@ def backup(
                 return account
             raise Failed(await why_failed(options, error)) from error
 
-    _print(file, run(copying, "in order"), options.as_json)
+    _print(path, run(copying, "in order"), options.as_json)
 
 
 class _RestoreCommand(click.Command):
