@@ -187,6 +187,8 @@ def test_use_of_a_lazy_import_changes_no_fingerprint(head, value, tmp_path, monk
     assert unused == load(20, is_used=True)
     assert unused[0] != edited[0]
     assert unused[1] != edited[1]
+    if value == "price()" or sys.version_info >= (3, 15):  # A method is not followed into an ordinary module.
+        assert unused[4] != edited[4]
 
 
 def test_lazy_module_is_not_loaded(tmp_path, monkeypatch):

@@ -48,7 +48,9 @@ def fingerprint_of_method(kind: type, name: str) -> int:
     waiting: list[object] = [each.get(name) for each in members]
     facts: set[str] = set()
     for value in each_once(waiting):
-        if type(value) is not FunctionType:
+        if value is _NOT_FOLLOWED:  # It may be a helper of the method, so an edit of its source must count.
+            facts |= Walk([kind]).facts
+        elif type(value) is not FunctionType:
             facts.add("" if value is None else describe(value))
             waiting += wrapped_by(value)
         elif not is_library(module_of(value)):
