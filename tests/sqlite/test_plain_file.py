@@ -11,7 +11,9 @@ from support.ports import free_addresses
 from support.waiting import HANG_S, eventually_in_thread
 from tests.machinery.nodes import QUICK
 from tests.sqlite.existing import execute, export, machine_of, select, totora
-from totora import Node
+from totora import Node, command
+from totora.raft.offline.upgrade_check import check_upgrade
+from totora.sqlite import SqliteMachine
 
 TABLES = "CREATE TABLE t (a)"
 Shop = machine_of(TABLES)
@@ -71,6 +73,25 @@ def test_tools_say_what_they_do(tmp_path):
         eventually_in_thread("migrated", lambda: node.status().upgrade.version_in_force == 2)
     report = json.loads(totora("check-upgrade", "--data", data, "--json", machine=NewShop).stdout)
     assert report["migrated_to"] is None
+
+
+def test_new_version_without_a_script_is_no_migration(tmp_path):
+    class Before(SqliteMachine):
+        tables = TABLES
+
+        @command
+        def add(self) -> None:
+            self.db.execute("INSERT INTO t VALUES (1)")
+
+    class After(Before):
+        @command(since=2)
+        def clear(self) -> None:
+            self.db.execute("DELETE FROM t")
+
+    After.__name__ = Before.__name__
+    with Node(1, free_addresses(1), machine=(shop := Before()), data_dir=tmp_path, settings=QUICK):
+        shop.add.wait()
+    assert check_upgrade(tmp_path, machine=After()).migrated_to is None
 
 
 @pytest.mark.parametrize(("lost", "expected"), [("command", [1, 2]), ("migration", [10])])

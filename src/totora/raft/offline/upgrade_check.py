@@ -159,10 +159,13 @@ def check_upgrade(
     migrated_to = None
     if node._local_machine is not None:
         version = program_of(node._local_machine.time.version)
-        # Objects can have a new version without a migration. A machine is told of each version.
-        steps = (
-            [version] if checked is None else [each.version for each in node._codec.types.catalog.migrations]
-        )
+        # A new version alone is no migration, unless `use_version` of the user's machine may perform one.
+        if checked is not None:
+            steps = [each.version for each in node._codec.types.catalog.migrations]
+        elif isinstance(stored, LocalStored) and stored.data.scripts:
+            steps = list(stored.data.scripts)
+        else:
+            steps = [version] if hasattr(machine, "use_version") else []
         if any(max(former_version, 1) < each <= version for each in steps):
             migrated_to = version
         warnings += (
