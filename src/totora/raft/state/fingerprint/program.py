@@ -244,7 +244,7 @@ def globals_named(
     A name that may be imported lazily is never followed, because its first use must make no difference, and because
     completing the import would run code of the user. The source of its module counts, as for an import in a function.
     """
-    lazy: Container[str] = ()
+    lazy: Container[str] = frozenset[str]()
     if sys.version_info >= (3, 15):
         postpones = "__lazy_modules__" in scope or sys.get_lazy_imports() == "all"
         lazy = lazily_bound(source_of(str(scope.get("__name__"))), postpones=postpones)
