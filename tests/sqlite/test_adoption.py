@@ -19,6 +19,7 @@ from totora import ConfigurationError, Node, StorageError
 from totora.raft.system.disk import RealDisk
 from totora.sqlite.adoption import rows
 from totora.sqlite.read_only import read_only
+from totora.sqlite.user_version import statements_that_store
 
 LARGEST = 2**63 - 1
 SIMPLE = "CREATE TABLE t (a); INSERT INTO t VALUES (1), (2);"
@@ -417,3 +418,12 @@ def test_few_copies_of_a_large_row_exist_at_once(file):
     finally:
         tracemalloc.stop()
     assert peak_bytes / row_bytes < 4.5
+
+
+@pytest.mark.parametrize("version", [7, -(2**31)])
+def test_stored_user_version_leaves_in_the_header(version, file):
+    execute(file, SIMPLE + ";".join(statements_that_store(version)))
+    out = round_trip(file, machine_of(schema_of(file)))
+    assert select(out, "SELECT name, user_version FROM sqlite_master, pragma_user_version") == [
+        ("t", version)
+    ]

@@ -39,6 +39,7 @@
 - `sql_text`: reads the text of SQL: splits scripts, and finds the statements that an authorizer of SQLite cannot judge.
 - `store`: an open database, with its transactions, its migrations and its connections.
 - `temporary_files`: gives SQLite a place for its temporary files if the host has none.
+- `user_version`: keeps the `PRAGMA user_version` of an application in a table.
 - `virtual_tables`: which virtual tables are allowed, and the ordinary tables in which they keep their data.
 - `watchdog`: interrupts the SQL of a query for which nobody waits any more.
 """

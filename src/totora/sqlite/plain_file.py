@@ -21,6 +21,7 @@ from .files import FILE_NAME
 from .own_tables import Position
 from .read_only import read_only
 from .reading import Reader
+from .user_version import move_to_header
 
 
 class SavedRows(NamedTuple):
@@ -109,6 +110,7 @@ def write_plain_file(rows: SavedRows, file: str, report: Callable[[int], None]) 
             leave_defensive_mode(connection)
             connection.executescript("PRAGMA journal_mode = OFF; PRAGMA synchronous = OFF")
             snapshots.build(connection, None, None, parts())
+            move_to_header(connection)
     except sqlite3.Error as error:
         # These are of the node's file, which `read_only` reports.
         if code_of(error) in (sqlite3.SQLITE_CORRUPT, sqlite3.SQLITE_BUSY):
