@@ -32,7 +32,7 @@ BUGS: Final = (
         "results_of_another_type_count_as_equal",
         "A replay whose results cannot be compared is reported as unverified.",
         "totora 0.8.0",
-        [(Comparer._compare_results, "self._report_unverified(index, wrong)", "pass")],
+        [(Comparer._compare_results, "self._report_unconfirmed(index, wrong)", "pass")],
         tests=["test_replay_with_another_type_of_result_is_not_reported_as_agreeing"],
         unlikely="No workload changes the type of a result.",
     ),

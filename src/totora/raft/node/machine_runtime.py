@@ -99,7 +99,7 @@ class MachineRuntime:
 
     def warning(self) -> str | None:
         """A sentence for the status, if the node has nothing worse to report."""
-        return self.replica.auditor.comparer.unverified
+        return self.replica.auditor.comparer.warning
 
     def describe(self, status: NodeStatus) -> NodeStatus:
         """The status, with the fields that only this kind of state machine has."""

@@ -325,7 +325,7 @@ async def _try_start(node: _Node, *, is_held: bool = False) -> tuple[str, ...]:
 
 
 def _require_applying(node: _Node) -> None:
-    if node._local_machine is not None and (why := node._local_machine.unrepeatable) is not None:
+    if node._local_machine is not None and (why := node._local_machine.halt_reason) is not None:
         raise ConfigurationError(why)
 
 

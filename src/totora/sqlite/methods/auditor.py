@@ -47,7 +47,7 @@ class RecordedAuditor(StoredAuditor):
 
     @property
     def _halt(self) -> Halt | None:
-        is_halted = self._local.unrepeatable is not None and self._local.state.unrestored is None
+        is_halted = self._local.halt_reason is not None and self._local.state.restore_failure is None
         return self.last_halt if is_halted else None
 
     @property
@@ -65,7 +65,7 @@ class RecordedAuditor(StoredAuditor):
         if report.chosen_halt is not None and report.chosen_halt == self._halt and not self.repair.is_running:
             assert isinstance(self._data, RecordedData), "only its records can halt a node"
             self._data.accept_outcomes(report.chosen_index)
-            self._local.unrepeatable = None
+            self._local.halt_reason = None
             self._context.applier.review_release()
             self._context.applier.wake()
         super().received(peer, report)
@@ -123,7 +123,7 @@ class RecordedAuditor(StoredAuditor):
 
     def _own_claim(self) -> Claim:
         raft = self._context.raft
-        if self._local.unrepeatable is None:
+        if self._local.halt_reason is None:
             return super()._own_claim() if self._advice is None else Claim("outvoted", raft.commit_index)
         if raft.leader_id is None or raft.leader_id in raft.state.unusable:
             raise RepairFailed("no leader has applied that entry: start a member that can repeat it")

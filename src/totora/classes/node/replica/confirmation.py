@@ -28,12 +28,12 @@ class Confirmation:
     @property
     def is_given(self) -> bool:
         """Whether a majority has agreed, and no difference of this node is known."""
-        return (self._is_given or not self._context.raft.link_peers) and not self._auditor.is_in_doubt
+        return (self._is_given or not self._context.raft.link_peers) and not self._auditor.may_differ
 
     def ask(self) -> None:
         """Take the next step. Call this from time to time until `is_given`."""
         auditor, now = self._auditor, self._context.clock.now_ns()
-        if auditor.is_in_doubt:
+        if auditor.may_differ:
             self.restart()
         elif auditor.agrees_with_majority(self._index):
             self._is_given = True

@@ -52,7 +52,7 @@ class LocalMachine:
     """Whether its state ends with the process. Otherwise it may be large, so it is seldom read as a whole."""
     migrates_with_code = True
     """Whether its migrations can call the program. Otherwise they are scripts, which `declarations` covers."""
-    unrepeatable: str | None = None
+    halt_reason: str | None = None
     """A sentence about the record of a leader at which this node has stopped applying. None: it goes on."""
 
     def __init__(

@@ -109,11 +109,11 @@ class MachineState:
         self.restore_to_read(pieces)
 
     def install(self, pieces: Iterator[bytes]) -> None:
-        """Like `restore`, for a node that has no other state to use. It may set `unrestored` instead of failing."""
+        """Like `restore`, for a node that has no other state to use. It may set `restore_failure` instead of failing."""
         self.restore(pieces)
 
     @property
-    def unrestored(self) -> str | None:
+    def restore_failure(self) -> str | None:
         """Why the machine lacks the state that was installed last, so that the node only replicates. None: it has it."""
         return None
 

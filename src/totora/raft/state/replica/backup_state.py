@@ -50,8 +50,8 @@ def save_for_backup(
 
     if not _needs_checkpoint(context, has_user_classes=has_user_classes):
         resolve(LOG_ONLY)
-    elif local.unrepeatable is not None:  # The node will not reach its commit index.
-        use_last_checkpoint(context, checkpoints, resolve, local.unrepeatable)
+    elif local.halt_reason is not None:  # The node will not reach its commit index.
+        use_last_checkpoint(context, checkpoints, resolve, local.halt_reason)
     else:
         checkpoints.request(context.raft.commit_index, taken, may_reuse=True, on_progress=on_progress)
 

@@ -49,7 +49,7 @@ class Comparer:
     failed_point_index: the last comparison point at which the state could not be encoded, or not in the leader's way.
     confirmed_index: the last entry at which the state was equal to the leader's.
     duration_ns: the time that the last checksums of the state have taken.
-    unverified: a sentence about a replay whose results cannot be compared, if no state can be either. None: there is none.
+    warning: a sentence about a replay whose results cannot be compared, if no state can be either. None: there is none.
     """
 
     def __init__(
@@ -78,7 +78,7 @@ class Comparer:
         self.last_checksum = 0
         """One number for all `checksums` that were compared last."""
         self.duration_ns = 0
-        self.unverified: str | None = None
+        self.warning: str | None = None
         self._start_index: Final = context.raft.log.last_index
         self._is_computing = False
         self.failed_point_index: LogIndex = 0
@@ -142,19 +142,19 @@ class Comparer:
             if (
                 index <= self._start_index
             ):  # A release with these types has served before, and has reported it then.
-                self.unverified = None
+                self.warning = None
             self._judge_results(index, entry, wrong, mine)
         elif 0 < wrong <= self._progress.replayed_index and not self._local.takes_snapshots:
-            self._report_unverified(index, wrong)
+            self._report_unconfirmed(index, wrong)
 
-    def _report_unverified(self, index: LogIndex, wrong: LogIndex) -> None:
+    def _report_unconfirmed(self, index: LogIndex, wrong: LogIndex) -> None:
         """The new type may explain another result, so that is no difference. But it shows no agreement either."""
-        if self.unverified is None and index > self._context.settings.accept_replay:
-            self.unverified = (
+        if self.warning is None and index > self._context.settings.accept_replay:
+            self.warning = (
                 f"the type of its results has changed, so the commands from entry {wrong:,} on were executed again "
                 "without a comparison: check the state, and restart the node after it has executed a new command"
             )
-            self._context.log("warning", "replay_unverified", index=wrong, why=self.unverified)
+            self._context.log("warning", "replay_unverified", index=wrong, why=self.warning)
 
     def _judge_results(self, index: LogIndex, entry: ChecksumEntry, wrong: LogIndex, mine: bytes) -> None:
         is_complete = len(mine) == len(entry.digests)

@@ -230,7 +230,7 @@ class Auditor:
             "quarantined": self._is_outvoted and is_durable,
             "recording": not is_durable,
             "unusable": self._gate.unusable,
-            "halted": self._local.unrepeatable and not (self._halt and self._halt.outcome),
+            "halted": self._local.halt_reason and not (self._halt and self._halt.outcome),
             "repairing": self.repair.is_running,
             "without checkpoints": not self._has_checkpoints or self._checkpoints.awaits_removal,
         }
@@ -304,7 +304,7 @@ class Auditor:
         return not self.may("answer")
 
     @property
-    def is_in_doubt(self) -> bool:
+    def may_differ(self) -> bool:
         """Whether this state may differ from that of a majority, as far as the node knows."""
         differs = self.difference is not None or bool(self._difference) or self._checkpoints.is_disputed
         return differs or self.is_verifying

@@ -48,9 +48,9 @@ NOT_RESTORED: Final = "cannot be restored: check the settings that __post_init__
 class Need(NamedTuple):
     """What a repair must know about the state that it replaces.
 
-    was_served: callers have seen it. Otherwise only the replay is in doubt, so the node can still go back to an earlier program.
+    was_served: callers have seen it. Otherwise only its replay may be wrong, so the node can still go back to an earlier program.
     needs_copy: it is only replaced if its copy succeeds. False: it is empty, or this program cannot use or save it.
-    kept_index: it is not in doubt up to this entry, so the snapshots up to there stay in use.
+    kept_index: it is original up to this entry, so the snapshots up to there stay in use.
     may_stop: the node must not continue with it, so an error of the restore stops the node.
     refusal: the node then stops with this, if this program cannot read the member's state. None: with that error.
     """
@@ -364,7 +364,7 @@ class Repair:
             return
         context, plan, index = self._context, stage.plan, self._progress.applied_index
         stage.has_begun, plan.copies = True, self.replaced.files_for(index)
-        is_required = plan.need.needs_copy and self._local.state.unrestored is None
+        is_required = plan.need.needs_copy and self._local.state.restore_failure is None
 
         def saved(job: SaveJob) -> None:
             if self._stage is not stage:
@@ -489,7 +489,7 @@ class Repair:
                 self._remove(checkpoint)
             if fallback is None or copies is None:
                 if (
-                    self._local.state.unrestored is not None
+                    self._local.state.restore_failure is not None
                 ):  # The node has had no usable state before either.
                     return str(error)
                 if plan.need.refusal is not None and isinstance(error, ConfigurationError):

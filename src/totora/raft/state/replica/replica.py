@@ -105,7 +105,7 @@ class Replica(Observer):
         while not self._is_stopped and (entries or auditor.awaits_skipped or auditor.is_contradicted):
             if auditor.awaits_members:  # The caller may start them only after this node.
                 return
-            if self._local.unrepeatable is not None:  # The replay cannot end, but the others need its vote.
+            if self._local.halt_reason is not None:  # The replay cannot end, but the others need its vote.
                 return
             await self.context.wait(lambda _: None, BUSY_TICK_NS)
 
@@ -257,7 +257,7 @@ class Replica(Observer):
 
         if raft.log.summary.last_user_index > raft.commit_index and raft.leader_id in context.engine.linked:
             await exchange_commit_index()
-        if not self._is_stopped and self._local.unrepeatable is None:
+        if not self._is_stopped and self._local.halt_reason is None:
             await context.wait(
                 lambda done: self._applier.at(raft.commit_index, partial(pause, done)), DRAIN_NS
             )

@@ -1,4 +1,4 @@
-"""`Reports`: what the members know about their states. They are only sent while one is in doubt, and before a version rises."""
+"""`Reports`: what the members know about their states. They are only sent while one may be wrong, and before a version rises."""
 
 from __future__ import annotations
 

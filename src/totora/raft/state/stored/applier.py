@@ -104,7 +104,7 @@ class StoredApplier(Applier):
             self.committed(self._cluster_commit_index)
 
     def start(self, applied_index: LogIndex, observer: ApplyObserver | None = None) -> None:
-        self.local.unrepeatable = self.local.state.unrestored
+        self.local.halt_reason = self.local.state.restore_failure
         super().start(applied_index, observer)
 
     def suspend(self) -> None:
@@ -112,7 +112,7 @@ class StoredApplier(Applier):
         self._decoded.clear()
 
     def restored(self, index: LogIndex) -> None:
-        self.local.unrepeatable = self.local.state.unrestored
+        self.local.halt_reason = self.local.state.restore_failure
         super().restored(index)
 
     def stop(self, cause: BaseException | None) -> None:
@@ -133,7 +133,7 @@ class StoredApplier(Applier):
     # -- runs
 
     def _begin_batch(self, steps: int) -> int:
-        if self.local.unrepeatable is not None:
+        if self.local.halt_reason is not None:
             return 0
         batch = self.source.upcoming[0]
         if batch.kind != Kind.ENTRIES:
@@ -205,7 +205,7 @@ class StoredApplier(Applier):
         if self.progress.stage is not stage:  # A snapshot replaces the state.
             return
         self.progress.stage = BETWEEN_BATCHES
-        self.local.unrepeatable = (
+        self.local.halt_reason = (
             f"this node cannot repeat entry {index:,}: {error}. {error.remedy}, or run `totora repair` for it"
         )
         self.review_release()

@@ -313,7 +313,7 @@ class StoredAuditor(Auditor):
         self.repair.review()
         if self._progress.is_restoring or self.repair.is_running:
             return
-        was_doubted = not history.has_vote
+        was_flagged = not history.has_vote
         if self._is_judged and self._is_holding:
             self._end_hold()
         elif history.unchecked_index:
@@ -323,7 +323,7 @@ class StoredAuditor(Auditor):
         elif history.unconfirmed_index and not self._is_judged:
             self._review_unconfirmed()
         # A release that is refused before it executes anything must not replace the record of the previous one.
-        if self._new_index or self._progress.replayed_index or self._gate.is_held or was_doubted:
+        if self._new_index or self._progress.replayed_index or self._gate.is_held or was_flagged:
             self._update()
 
     def _review_unchecked(self) -> None:

@@ -68,7 +68,7 @@ class History:
     @property
     def has_vote(self) -> bool:
         """Unchecked commands do not count, because the comparison of their results flags them before it becomes a vote."""
-        return not self._doubted_index
+        return not self._flagged_index
 
     def is_own(self, index: LogIndex) -> bool:
         """Whether this program was in use when the command was new."""
@@ -79,14 +79,14 @@ class History:
         return self._unchecked[0].start if self._unchecked else 0
 
     @property
-    def _doubted_index(self) -> LogIndex:
+    def _flagged_index(self) -> LogIndex:
         """The first command that is unconfirmed, whether calls are held or not."""
         return _earliest(self.unconfirmed_index, self.held_index)
 
     @property
     def replayed_index(self) -> LogIndex:
         """The first command that is not known to be original."""
-        return _earliest(self._doubted_index, self.unchecked_index)
+        return _earliest(self._flagged_index, self.unchecked_index)
 
     @property
     def record(self) -> HistoryRecord:
@@ -95,7 +95,7 @@ class History:
         return HistoryRecord(
             self._program,
             self.own_index,
-            _earliest(self._doubted_index, unchecked_index),
+            _earliest(self._flagged_index, unchecked_index),
             may_serve=not (self.held_index or unchecked_index),
             contradiction=self.contradiction,
             confirmed_index=self._confirmed_index,

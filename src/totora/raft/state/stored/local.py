@@ -41,7 +41,7 @@ class LocalStored(LocalMachine):
         return tuple(version for version in self.data.scripts if version > 1)
 
     def review_usability(self) -> str | None:
-        return self.unrepeatable
+        return self.halt_reason
 
     def failed_migration(self) -> str | None:
         is_later = program_of(self.signature.version) > program_of(self.time.version)

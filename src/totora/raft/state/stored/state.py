@@ -148,7 +148,7 @@ class StoredState(MachineState):
             self._data.is_outdated = True
 
     @property
-    def unrestored(self) -> str | None:
+    def restore_failure(self) -> str | None:
         return self._refusal if self._data.is_outdated else None
 
     def _restore_time(self, part: bytes) -> None:
@@ -204,8 +204,8 @@ class StoredState(MachineState):
 
     def _prepare(self, index: LogIndex, version: int) -> LogIndex:
         """Returns the stored index. Raises SnapshotFailed while the node passes entries that the data includes."""
-        if self.unrestored is not None:
-            raise SnapshotFailed(self.unrestored)
+        if self.restore_failure is not None:
+            raise SnapshotFailed(self.restore_failure)
         self._data.use_version(version)
         stored_index = self._data.applied_index()
         if stored_index > index:
