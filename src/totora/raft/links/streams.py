@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Callable
 from typing import Final, Protocol
 
@@ -11,6 +12,7 @@ from ...types import Address, NodeId
 from ..core.messages import Message, Propose
 from ..core.rules import Rule
 from ..schema.interface import Interface
+from ..system.own_stream import OwnStream
 from ..wire import codec
 from ..wire.client import Receiving
 from ..wire.frames import FRAME_BYTES_MAX, HANDSHAKE_BYTES_MAX, FrameReader
@@ -139,6 +141,18 @@ class StreamEnd:
         stream.write(parts)
         if stream.buffered_bytes > BUFFERED_BYTES_MAX:
             self.abort()
+
+    @property
+    def sends_later(self) -> bool:
+        """Whether data stays in this process after `flush`, until the event loop has run again."""
+        return isinstance(self.stream, OwnStream)
+
+    def sent(self) -> asyncio.Future[None]:
+        """Like `flush`, if the stream `sends_later`. It is done when the data has left, or the stream has ended."""
+        stream = self.stream
+        assert isinstance(stream, OwnStream), "other streams send during `flush`"
+        self.flush()
+        return stream.sent()
 
     def close(self) -> None:
         """Send everything that was written, then close."""

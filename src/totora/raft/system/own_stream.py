@@ -77,6 +77,8 @@ class OwnStream:
         self._may_send: Final = asyncio.Event()
         self._owes_record = False
         self.buffered_bytes = self._sent_bytes = self._confirmed_bytes = 0
+        self._awaited: Final[deque[tuple[int, asyncio.Future[None]]]] = deque()
+        """The futures of `sent`, each with the value of `_sent_bytes` that it waits for."""
 
         self._header: Final = bytearray()
         self._data = bytearray()
@@ -99,6 +101,15 @@ class OwnStream:
 
     def abort(self) -> None:
         self._end(None)
+
+    def sent(self) -> asyncio.Future[None]:
+        """Call it after `write`. It is done when `Connection.send` has returned for that data, or the stream has ended."""
+        future: asyncio.Future[None] = self._loop.create_future()
+        if self.buffered_bytes:
+            self._awaited.append((self._sent_bytes + self.buffered_bytes, future))
+        else:
+            future.set_result(None)
+        return future
 
     # -- life
 
@@ -135,6 +146,8 @@ class OwnStream:
             self._close_timer.cancel()
         self._unsent.clear()
         self.buffered_bytes = 0
+        while self._awaited:
+            self._awaited.popleft()[1].set_result(None)
 
     def _call(self, callback: Callable[[T], None], argument: T) -> None:
         """An error in a handler is a bug, so it must not pass for an error of the connection."""
@@ -163,6 +176,8 @@ class OwnStream:
             room_bytes = WINDOW_BYTES_MAX - (self._sent_bytes - self._confirmed_bytes)
             if self._owes_record or (self._unsent and room_bytes):
                 await awaitable(self._connection.send(self._next_record(room_bytes)), "send")
+                while self._awaited and self._awaited[0][0] <= self._sent_bytes:
+                    self._awaited.popleft()[1].set_result(None)
             else:
                 self._may_send.clear()
                 await self._may_send.wait()

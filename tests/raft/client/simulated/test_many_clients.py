@@ -106,7 +106,7 @@ def test_commands_of_a_group_share_its_time_and_get_their_own_results() -> None:
 
 
 def test_deadline_of_an_ended_call_sets_no_timer() -> None:
-    calls = Calls(print)
+    calls = Calls(print, print)
     calls.await_results(1, 1, 5, lambda _: None)
     calls.applied(1, [None])
     calls.await_results(2, 1, 60, lambda _: None)

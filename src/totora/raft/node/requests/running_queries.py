@@ -3,11 +3,12 @@
 A client waits for such a query until its timeout, and repeats it after the loss of this node only if it is routine.
 
 Invariant: a query of the user is reported before it begins, unless its code is provably short. Afterwards would be too late
-for one that ends or blocks the process.
+for one that ends or blocks the process. A connection of the program cannot send at once, so the query waits until it has.
 """
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Callable
 from typing import Final, Literal, NamedTuple, TypeAlias
 
@@ -63,6 +64,9 @@ class EarlierQuery(NamedTuple):
     def started(self, *, in_group: bool = False) -> None:
         pass
 
+    def awaits_report(self, resume: Callable[[], None], *, in_group: bool) -> bool:
+        return False
+
     def queued(self) -> None:
         pass
 
@@ -85,6 +89,7 @@ class ClientQuery:
         "_in_group",
         "_is_safe",
         "_needs_report",
+        "_report_sent",
         "_reported",
         "_scheduler",
         "client",
@@ -108,6 +113,7 @@ class ClientQuery:
         # Even short code may ask for more memory than there is.
         self._needs_report = not self._is_safe and (message.is_repeated or not is_short)
         self._reported: _State = "waiting"
+        self._report_sent: asyncio.Future[None] | None = None
         self._in_group = False
 
     @property
@@ -123,6 +129,13 @@ class ClientQuery:
             self._report("running", blocks_node=not in_group)
             if not in_group:
                 self.client.flush()
+
+    def awaits_report(self, resume: Callable[[], None], *, in_group: bool) -> bool:
+        if self.client.sends_later and self._needs_report and self not in self._all.running:
+            self.started(in_group=in_group)
+            self._report_sent = self.client.sent()
+            self._report_sent.add_done_callback(lambda _: resume())
+        return self._report_sent is not None and not self._report_sent.done()
 
     def queued(self) -> None:
         self._all.running.pop(self, None)

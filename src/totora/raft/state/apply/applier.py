@@ -141,7 +141,7 @@ class Applier:
 
         # The callers.
         self.progress = progress = Progress()
-        self.calls = calls = Calls(lambda name: self.warn("wake_missed", object=name))
+        self.calls = calls = Calls(lambda name: self.warn("wake_missed", object=name), self.wake)
         self.long_calls: Final = LongCalls(local, self._clock, lambda: progress.applied_index)
         host = Host(
             self._clock,

@@ -131,20 +131,21 @@ _DECODER: Final = msgspec.msgpack.Decoder(list[tuple[LogIndex, Results]])
 class Calls:
     """The pending commands and queries of one state machine.
 
-    wake_missed: called with the name of an object that did not wake a query which has an answer.
+    wake_missed: called with the name of an object that did not wake a query which has an answer. wake: runs a slice soon.
     count: their number. parked: queries that later commands may answer. ready: queries for `ask_next`.
     deferred: ready queries that wait for a thread.
     is_held: no call gets an answer until `release`.
     """
 
-    def __init__(self, wake_missed: Callable[[str], None]) -> None:
-        self._wake_missed = wake_missed
+    def __init__(self, wake_missed: Callable[[str], None], wake: Callable[[], None]) -> None:
+        self._wake_missed, self._wake = wake_missed, wake
         self.count = 0
         self._ranges: list[_Range] = []
         self._queries: list[Query] = []
         self.parked = Parked(self._make_ready)
         self.ready: deque[Query] = deque()
         self.deferred: list[Query] = []
+        self._unreported: list[Query] = []
         self._number = 0
         self._earliest_ns = FAR_NS
         """Of the calls that are not parked."""
@@ -187,9 +188,13 @@ class Calls:
 
     def ask(self, query: Query) -> None:
         """Ask the state machine now. If it has no answer yet, park the query."""
-        unwoken = self.parked.unsubscribe(query.number) if query.is_late else None
         if query.caller is not None:
+            if self.awaits_report(query, in_group=False):
+                self.count += 1
+                return
+            query.end_attempt()
             query.caller.started()
+        unwoken = self.parked.unsubscribe(query.number) if query.is_late else None
         try:
             answer = query.ask()
         except Unfinished:
@@ -203,6 +208,21 @@ class Calls:
         if unwoken is not None and not unwoken.reports_progress:
             self._wake_missed(unwoken.waiters.name)
         query.respond(answer)
+
+    def awaits_report(self, query: Query, *, in_group: bool) -> bool:
+        """Whether a query that is about to begin must wait for `Caller.awaits_report`. Then it becomes ready again later."""
+        if query.caller is None or not query.caller.awaits_report(self._reported, in_group=in_group):
+            return False
+        query.begin_attempt()
+        self._next(query.deadline_ns)
+        self._unreported.append(query)
+        return True
+
+    def _reported(self) -> None:
+        if self._unreported:
+            self.ready.extend(self._unreported)
+            self._unreported.clear()
+            self._wake()
 
     def ask_first(self, query: Query, after: int = 0) -> None:
         """Put a query back at the front of `ready`, or after so many others."""
@@ -285,7 +305,13 @@ class Calls:
                 call.respond(Unavailable("the state machine was busy, and did not finish the query in time"))
             else:
                 call.respond(Unavailable(f"{behind}, and the query has to see {call.index}"))
-        waiting: list[_Range | Query] = [*self._ranges, *self._queries, *self.ready, *self.deferred]
+        waiting: list[_Range | Query] = [
+            *self._ranges,
+            *self._queries,
+            *self.ready,
+            *self.deferred,
+            *self._unreported,
+        ]
         self._earliest_ns = next_scan_ns([call.deadline_ns for call in waiting], now)
 
     def stop(self, cause: BaseException | None) -> None:
@@ -311,6 +337,7 @@ class Calls:
         """
         self.parked.wake_all()
         self.undefer()
+        self._reported()
         while self.ready:
             query = self.ready.popleft()
             query.index = max(query.index, former_index)
@@ -346,5 +373,6 @@ class Calls:
         heapify(self._ranges)
         heapify(self._queries)
         self.ready, self.deferred = deque(split(self.ready)), split(self.deferred)
+        self._unreported = split(self._unreported)
         self.count -= sum((call.count or 1) if isinstance(call, _Range) else 1 for call in taken)
         return taken

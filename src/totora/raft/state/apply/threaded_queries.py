@@ -245,8 +245,9 @@ class ThreadedQueries:
                 calls.count -= 1
                 self._drop(query)
             elif self._has_room(_threaded(query).method):
-                calls.count -= 1
-                queries.append(query)
+                if not calls.awaits_report(query, in_group=True):
+                    calls.count -= 1
+                    queries.append(query)
             else:
                 calls.deferred.append(query)
                 if query.caller is not None:

@@ -77,7 +77,10 @@ class StoredQueries(QueryScheduler):
 
     def answer(self) -> None:
         calls = self._calls
-        group = [calls.ready.popleft() for _ in range(min(len(calls.ready), GROUP_MAX))]
+        taken = [calls.ready.popleft() for _ in range(min(len(calls.ready), GROUP_MAX))]
+        group = [query for query in taken if not calls.awaits_report(query, in_group=True)]
+        if not group:
+            return
         calls.deferred += group
         for query in group:
             query.begin_attempt()

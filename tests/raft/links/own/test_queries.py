@@ -1,0 +1,104 @@
+"""A client learns that its query begins before the query can block or end the node, as it does over TCP."""
+
+import asyncio
+import time
+
+import pytest
+
+from support.waiting import run
+from tests.raft.links.own import connections
+from tests.raft.links.own.connections import NAMES, Switch
+from totora import Client, Node, NotYet, SqliteMachine
+from totora.raft.wire import codec
+
+ALONE = {1: NAMES[1]}
+
+
+class InMemory:
+    """probe: gets each query."""
+
+    probe = None
+
+    def apply(self, command: int) -> int:
+        return command
+
+    def query(self, query: float) -> int:
+        return InMemory.probe(query)
+
+
+class InOneThread(InMemory, SqliteMachine):
+    query_threads = 0
+
+
+class InThreads(InMemory, SqliteMachine):
+    query_threads = 2
+
+
+def play(machine, directory, scenario):
+    """The node has its own event loop, which a query may block."""
+    switch = Switch()
+
+    async def main():
+        async with Client(ALONE, machine=machine, **switch.options) as client:
+            await client.apply(1)
+            await scenario(client, switch)
+
+    with Node(1, ALONE, machine=machine(), data_dir=directory, **switch.options) as switch.nodes[NAMES[1]]:
+        run(main())
+
+
+@pytest.mark.parametrize("machine", [InMemory, InOneThread, InThreads])
+def test_each_attempt_begins_after_its_report_was_sent(machine, tmp_path, monkeypatch):
+    written, sent, seen = [], [], []
+    encode = codec.encode
+
+    def recording(message):
+        parts = encode(message)
+        if getattr(message, "is_running", False):
+            written.append(b"".join(parts))
+        return parts
+
+    async def send_slowly(pipe, data):
+        await asyncio.sleep(0.02)
+        sent.append(data)
+        pipe.outgoing.put_nowait(data)
+
+    def probe(query):
+        seen.append((len(written), sum(data.count(written[-1]) for data in sent)))
+        if len(seen) == 1:
+            raise NotYet
+        return 7
+
+    async def scenario(client, switch):
+        for end in switch.ends:
+            end.fault = "is slow"
+        answer = asyncio.ensure_future(client.query(0))
+        while not answer.done():
+            await client.apply(1)
+        assert await answer == 7
+        for end in switch.ends:
+            end.fault = None
+
+    monkeypatch.setattr(codec, "encode", recording)
+    monkeypatch.setitem(connections.FAULTS, "is slow", send_slowly)
+    monkeypatch.setattr(InMemory, "probe", probe)
+    play(machine, tmp_path, scenario)
+    assert seen == [(1, 1), (2, 2)]
+
+
+@pytest.mark.ci
+def test_queries_that_block_their_node_run_once(tmp_path, monkeypatch):
+    begun = []
+
+    def probe(duration_s):
+        begun.append(duration_s)
+        time.sleep(duration_s)
+        return 7
+
+    async def scenario(client, switch):
+        assert await asyncio.gather(client.query(2.5), client.query(0.1)) == [7, 7]
+        assert len(switch.tasks) == 1
+
+    monkeypatch.setattr(InMemory, "probe", probe)
+    play(InMemory, tmp_path, scenario)
+    assert begun == [2.5, 0.1]
