@@ -105,8 +105,8 @@ def test_record_of_format_1_keeps_its_effect_whatever_is_refused_now(nodes):
 
 
 def test_later_format_is_not_applied(nodes):
-    with pytest.raises(UnrepeatableRecord, match="format 2"):
-        nodes[0].execute(Run([Commands(1, [msgspec.msgpack.encode(["(recorded)", 2])])], RULES))
+    with pytest.raises(UnrepeatableRecord, match="format 3"):
+        nodes[0].execute(Run([Commands(1, [msgspec.msgpack.encode(["(recorded)", 3])])], RULES))
     assert nodes[0].applied_index() == 0
 
 

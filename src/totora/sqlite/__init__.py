@@ -6,8 +6,10 @@
 - `builds`: what differs between versions and builds of SQLite.
 - `checked`: what the connections for the user's SQL have in common, and the one for queries.
 - `commands`: executes the statements of commands, and undoes each command that fails.
+- `connections`: connections like those of `sqlite3`, whose transactions stay open at the leader.
 - `copier`: copies the WAL into the file in another thread, so that no commit has to copy all of it.
 - `database`: `Database` and `Cursor`: the part of the interface of `sqlite3` that commands and queries can use.
+- `default`: the service of a program that uses only connections.
 - `definitions`: checks that a restore can create each table with the same meaning.
 - `earlier_cursor`: the cursor of commands that every node executes, before `Rule.SQLITE_CURSORS`.
 - `failures`: tells the errors that a statement has on every replica from the failures of one replica's storage.
@@ -44,7 +46,8 @@
 - `watchdog`: interrupts the SQL of a query for which nobody waits any more.
 """
 
+from .connections.database import SqlDatabase
 from .database import Cursor, Database
 from .machine import SqliteMachine
 
-__all__ = ["Cursor", "Database", "SqliteMachine"]
+__all__ = ["Cursor", "Database", "SqlDatabase", "SqliteMachine"]

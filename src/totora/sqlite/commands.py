@@ -38,7 +38,7 @@ _SAVEPOINT: Final = f"{OWN}SAVEPOINT {COMMAND_SAVEPOINT}"
 _RELEASE: Final = f"{OWN}RELEASE {COMMAND_SAVEPOINT}"
 _UNDO: Final = f"{OWN}ROLLBACK TO {COMMAND_SAVEPOINT}"
 
-_CHANGES_SCHEMA: Final = frozenset(("create", "alter", "drop"))
+CHANGES_SCHEMA: Final = frozenset(("create", "alter", "drop"))
 _USES_ROWS: Final = frozenset(("select", "values", "with", "insert", "replace", "update", "delete"))
 
 
@@ -73,9 +73,7 @@ class CommandConnection(CheckedConnection):
         set_pragmas_of(rules, self._connection)
 
     def call(self, method: Callable[..., T], *arguments: object) -> T:
-        self._has_changed_schema = False
-        self._late_refusal = None
-        self._execute_own(_SAVEPOINT)
+        self._begin_command()
         self._begin_call()
         try:
             result = method(*arguments)
@@ -85,9 +83,17 @@ class CommandConnection(CheckedConnection):
             self._undo()
             raise
         self._end_call()
+        self._end_command()
+        return result
+
+    def _begin_command(self) -> None:
+        self._has_changed_schema = False
+        self._late_refusal = None
+        self._execute_own(_SAVEPOINT)
+
+    def _end_command(self) -> None:
         self._restore_triggers()
         self._execute_own(_RELEASE)
-        return result
 
     def execute(self, sql: str, parameters: Any) -> sqlite3.Cursor:
         self._require_no_late_refusal()
@@ -239,7 +245,7 @@ class CommandConnection(CheckedConnection):
         if self._hidden_names.isdisjoint(statement.names):
             return None
         names = self._hidden_names & statement.names
-        if statement.first_word in _CHANGES_SCHEMA:
+        if statement.first_word in CHANGES_SCHEMA:
             return refusal_of_hidden(names)
         self._compile(sql, parameters)
         try:
@@ -307,7 +313,7 @@ class CommandConnection(CheckedConnection):
     def _follow_schema_after(self, statement: Statement) -> None:
         """Only if this statement may have changed it, because the cost grows with the number of tables."""
         is_undoing_schema = statement.first_word == "rollback" and self._has_changed_schema
-        if statement.first_word in _CHANGES_SCHEMA or is_undoing_schema:
+        if statement.first_word in CHANGES_SCHEMA or is_undoing_schema:
             self._has_changed_schema = True
             with self._own_statements():
                 self._follow_schema()

@@ -120,6 +120,8 @@ SAMPLES: Final[tuple[WireMessage, ...]] = (
     m.HealthReport(5, 300_000_000, wants_answer=True),
     m.ClockReport(1_800_000_000_000_000_000),
     m.InterfaceReport(b"interface"),
+    m.RunStatement(88, 5_000_000_000, b"step"),
+    m.StatementAnswered(88, b"reply", "why"),
     m.RequestClock(5_000_000_000),
     m.ClockAnswer(5_000_000_000, 1_800_000_000_000_000_000),
     c.ReadRanges(97, 5_000_000_000, (1, 10, 12, 12), 1_000_000_000, True),

@@ -125,6 +125,12 @@ class Backend(Protocol):
         """The version of the state machine, a `VersionAnswer`."""
         ...
 
+    def run_statement(
+        self, body: bytes, timeout_s: float | None, respond: Callable[[bytes | RaftError], None]
+    ) -> None:
+        """The leader's answer to a `RunStatement`. It may get the body several times."""
+        ...
+
     # -- the members
 
     def transfer(self, target: NodeId | None, timeout_s: float | None) -> asyncio.Future[NodeId]:

@@ -34,7 +34,7 @@ from ..api.futures import new_call_future, new_future, settle
 from ..api.ranges import RANGES_MAX, RangeGroup, ResolveRanges
 from ..core.batch import Batch
 from ..core.configuration import Change
-from ..core.messages import Propose, ProposeAccepted, ProposeRejected
+from ..core.messages import Propose, ProposeAccepted, ProposeRejected, RunStatement, StatementAnswered
 from ..core.rules import Rule
 from ..session.groups import Appended, RequestGroup, Resolve, ResolvePart
 from ..session.proposals import Proposals
@@ -312,7 +312,7 @@ class ClientLink:
 
     def _ask(
         self,
-        message: Callable[[int, int], ClientMessage],
+        message: Callable[[int, int], ClientMessage | RunStatement],
         deadline_ns: int,
         respond: Callable[[Any], None],
         *,
@@ -335,6 +335,25 @@ class ClientLink:
 
     def ask_version(self, timeout_s: float | None, respond: Callable[[object], None]) -> None:
         self.ask_machine(None, timeout_s, respond, LINEARIZABLE)
+
+    def run_statement(
+        self, body: bytes, timeout_s: float | None, respond: Callable[[bytes | RaftError], None]
+    ) -> None:
+        """A node of an earlier release would close the stream. It is asked for its version instead, to end the request."""
+
+        def message(id: int, left_ns: int) -> RunStatement | AskMachine:
+            is_known = self._connection.knows(Rule.SQL_CONNECTIONS)
+            return RunStatement(id, left_ns, body) if is_known else AskMachine(id, left_ns, b"")
+
+        def answered(answer: object) -> None:
+            if not isinstance(answer, bytes | RaftError):
+                answer = Unavailable(
+                    "a node before release 0.9.0 cannot serve connections: upgrade the nodes"
+                )
+            respond(answer)
+
+        self._begin(at_any_node=True)
+        self._ask(message, self.deadline_ns(timeout_s), answered)
 
     async def read_index(self, timeout_s: float | None) -> LogIndex:
         self._begin()
@@ -656,6 +675,9 @@ class ClientLink:
                 answer = decode_answer(message.answer, self._packages or frozenset())
                 self._queries.remember(message.request_id, self.clock.now_ns())
                 self._queries.answered(node, message.request_id, answer)
+                self._connection.served()
+            case StatementAnswered():
+                self._queries.answered(node, message.request_id, message.body)
                 self._connection.served()
             case QueryState():
                 self._state_reported(message)

@@ -12,6 +12,7 @@ from msgspec.structs import replace
 from ...errors import NotYet, OutcomeUnknown, ProtocolError, RaftError, Unavailable
 from ...types import FAR_NS
 from ..api.ranges import RangeGroup
+from ..core.messages import RunStatement
 from ..machine.deadlines import Deadlines
 from ..wire.client import AskMachine, ClientMessage, QueryState
 from .progress import Kind
@@ -56,7 +57,7 @@ class PendingRequest(Struct):
     only_at: the only process that may get this query again, and the error if the client reaches another one.
     """
 
-    message: Callable[[int, int], ClientMessage]
+    message: Callable[[int, int], ClientMessage | RunStatement]
     respond: Callable[[int, Any], None]
     ranges: RangeGroup | None = None
     changes: bool = False
@@ -102,7 +103,7 @@ class RequestQueue:
         self.requests[request_id] = self._unsent[request_id] = request
         self._by_deadline.put(request_id, deadline_ns)
 
-    def outgoing(self, now: int) -> Iterator[ClientMessage]:
+    def outgoing(self, now: int) -> Iterator[ClientMessage | RunStatement]:
         """The messages to send now."""
         if self._parked and self._repeated not in self.requests:
             self._repeated, request = self._parked.popitem()

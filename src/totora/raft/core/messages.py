@@ -504,6 +504,25 @@ class InterfaceReport(msgspec.Struct, frozen=True, array_like=True, tag=85):
     interface: bytes = b""
 
 
+class RunStatement(msgspec.Struct, frozen=True, array_like=True, tag=86):
+    """A step of an open SQL transaction, from a client or a follower, for the leader. It is no part of Raft, and may be repeated.
+
+    body: only `totora.sqlite.connections` reads it.
+    """
+
+    request_id: int
+    remaining_ns: int
+    body: bytes
+
+
+class StatementAnswered(msgspec.Struct, frozen=True, array_like=True, tag=87):
+    """refusal: why the step has not reached a leader that takes it. The body is empty then."""
+
+    request_id: int
+    body: bytes
+    refusal: str = ""
+
+
 RemoteProcedureCall: TypeAlias = (
     RequestVote
     | RequestPreVote
@@ -537,5 +556,6 @@ Rejected: TypeAlias = (
 )
 RemoteProcedureResponse: TypeAlias = Accepted | Rejected
 ClockMessage: TypeAlias = ClockReport | RequestClock | ClockAnswer
-Report: TypeAlias = StateReport | HealthReport | InterfaceReport
+StatementMessage: TypeAlias = RunStatement | StatementAnswered
+Report: TypeAlias = StateReport | HealthReport | InterfaceReport | StatementMessage
 Message: TypeAlias = RemoteProcedureCall | RemoteProcedureResponse | Report | ClockMessage

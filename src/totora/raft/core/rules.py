@@ -164,6 +164,8 @@ class Rule(IntEnum):
     """Each member of the `db` of a `SqliteMachine` and of its cursors behaves as in `sqlite3`, or says that it is refused."""
     SQLITE_CHANGED_KEYS = 11
     """A migration of a `SqliteMachine` checks only the foreign keys that it can have broken."""
+    SQL_CONNECTIONS = 11
+    """Nodes know `RunStatement`, and a SQLite record can run without foreign keys."""
 
 
 RULES: Final[int] = max(Rule).value

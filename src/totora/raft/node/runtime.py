@@ -45,6 +45,8 @@ from ..core.messages import (
     ProposeRejected,
     Report,
     RequestChunk,
+    RunStatement,
+    StatementAnswered,
 )
 from ..core.summary import Snapshot
 from ..links.interface import Client, PeerLinks
@@ -453,6 +455,7 @@ class Runtime:
         self._directory.stop()
         self.delays.stop()
         self._watchers.stop(NodeStopped(cause))
+        self.requests.statements.stop(NodeStopped(cause))
         if self.machine is not None:
             self.machine.applier.stop(cause)
         self.supervisor.stop()
@@ -717,6 +720,8 @@ class Runtime:
         elif isinstance(report, InterfaceReport):
             if self._releases is not None:
                 self._releases.received(peer, report)
+        elif isinstance(report, RunStatement | StatementAnswered):
+            self._clock.call_soon(partial(self.guard, self.requests.statements.received, peer, report))
         elif self.machine is not None:
             self._clock.call_soon(partial(self.guard, self.machine.replica.received, peer, report))
 

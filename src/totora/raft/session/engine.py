@@ -236,7 +236,7 @@ class Engine:
                 self.snapshots.accepted(message.request_id, message.data)
             case m.ChunkRejected():
                 self.snapshots.rejected(message.request_id)
-            case m.StateReport() | m.InterfaceReport():
+            case m.StateReport() | m.InterfaceReport() | m.RunStatement() | m.StatementAnswered():
                 self._handler.reported(sender, message)
             case m.ClockReport():
                 self.clocks.reported(sender, message.wall_ns)

@@ -14,6 +14,9 @@ from .object_entries import KeyedCall
 FORMAT: Final = 1
 """It also fixes how a seed becomes random numbers, and which idempotency keys a new one removes."""
 
+FORMAT_WITHOUT_KEYS: Final = 2
+"""The same, for statements that run with foreign keys off (`Rule.SQL_CONNECTIONS`). Such a record is alone in its batch."""
+
 _TAG: Final = "(recorded)"
 
 
@@ -75,6 +78,8 @@ class Recorded(_Head, frozen=True, tag=_TAG):
 
 _DECODE_HEAD: Final = msgspec.msgpack.Decoder(_Head).decode
 _DECODE: Final = msgspec.msgpack.Decoder(Recorded).decode
+_HEAD_WITHOUT_KEYS: Final = msgspec.msgpack.encode(_Head(FORMAT_WITHOUT_KEYS))[1:]
+"""It follows the byte with the number of fields."""
 _NO_ROOM: Final = Raised(0, "", "its request had no room for its record: send fewer calls in one request")
 
 
@@ -82,9 +87,14 @@ def decode_recorded(payload: bytes | memoryview) -> Recorded:
     """Raises ValueError. An empty entry stands for a call for which not even an error had room."""
     if not payload:
         return Recorded(FORMAT, "", b"", raised=_NO_ROOM)
-    if (number := _DECODE_HEAD(payload).format) != FORMAT:
+    if (number := _DECODE_HEAD(payload).format) not in (FORMAT, FORMAT_WITHOUT_KEYS):
         raise ValueError(f"its record has format {number}, which needs a later totora")
     return _DECODE(payload)
+
+
+def has_foreign_keys(payload: object) -> bool:
+    """Whether the statements of this entry run with foreign keys on."""
+    return not (isinstance(payload, bytes) and payload.startswith(_HEAD_WITHOUT_KEYS, 1))
 
 
 def with_texts(steps: Iterable[Step]) -> Iterator[tuple[str, Step]]:

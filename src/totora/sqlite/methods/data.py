@@ -7,6 +7,7 @@ import threading
 from collections import deque
 from collections.abc import Callable, Iterator
 from functools import partial
+from itertools import takewhile
 from typing import Any, Final, NamedTuple, TypeAlias
 
 import msgspec
@@ -34,7 +35,7 @@ from ...raft.state.supervision.deadlines import Deadlines
 from ...raft.state.supervision.work import Spent, Work
 from ...raft.system.call_threads import this_thread
 from ...raft.wire.object_entries import KEYS, KeyedCall, name_of_call
-from ...raft.wire.recorded import FORMAT, Recorded, Stamp
+from ...raft.wire.recorded import FORMAT, Recorded, Stamp, has_foreign_keys
 from ...raft.wire.results import encode_results
 from ...types import LogIndex
 from ..builds import is_older
@@ -64,6 +65,7 @@ class Group:
 
     limit_bytes: of the body of a batch. free_bytes: it takes further calls only while this is positive.
     spent: has an item for each call with an entry. interrupted: the commands that have reached their time limit.
+    opening: its only call, if that waits for the statements of a client. It has no entry yet.
     """
 
     def __init__(self, works: deque[Work], limit_bytes: int) -> None:
@@ -72,11 +74,23 @@ class Group:
         self.free_bytes = min(GROUP_BYTES, limit_bytes // 2)
         self.spent: Final[list[Spent]] = []
         self.interrupted: Final[list[str]] = []
+        self.opening: Opening | None = None
+
+
+class Opening(NamedTuple):
+    """A call that opens a transaction. blank: its entry without an outcome. room_bytes: for that entry."""
+
+    work: Work
+    call: Call
+    name: str
+    blank: Recorded
+    room_bytes: int
 
 
 class _Turn(NamedTuple):
     """A call that is next. may_wait: the group may end before it. room_bytes: for its entry."""
 
+    group: Group
     work: Work
     position: int
     may_wait: bool
@@ -89,6 +103,7 @@ class Conditions(NamedTuple):
     read: decodes a call. timeout_ns: of a command. age_ns: of the log.
     now_ns: the clock of callers' deadlines. awake_ns: that of time limits. begin, run, end: those of `CallWatch`.
     is_unwanted: whether the group will not be appended. Any thread may call it.
+    opens: gets the name and the encoding of a call. Whether it must stay open for the statements of a client.
     """
 
     read: Callable[[bytes], object]
@@ -100,6 +115,7 @@ class Conditions(NamedTuple):
     end: Callable[[], None]
     is_unwanted: Callable[[], bool]
     run: Callable[[Callable[[], None]], None] = lambda job: job()
+    opens: Callable[[str, bytes, Work], bool] = lambda *_: False
 
     def new_limit(self) -> Callable[[], bool]:
         """Returns a test of whether a command that begins now must end."""
@@ -135,6 +151,10 @@ class RecordedData(StoredData):
         return store
 
     def execute(self, run: Run) -> list[Executed]:
+        has_keys = has_foreign_keys(run.batches[0].commands[0])
+        alike = takewhile(lambda batch: has_foreign_keys(batch.commands[0]) == has_keys, run.batches)
+        run = run._replace(batches=list(alike))
+        self._store.use_foreign_keys(has_keys)
         if not self._store.confirm([payload for batch in run.batches for payload in batch.commands]):
             return super().execute(run)
         executed = super().execute(run._replace(now_ns=lambda: 0))
@@ -208,7 +228,9 @@ class RecordedData(StoredData):
             blank = Recorded(FORMAT, self._sqlite_version, work.calls[position])
             spent = Spent(work, "", 0)
             try:
-                made = self._run_call(blank, _Turn(work, position, may_wait, room_bytes), spent, conditions)
+                made = self._run_call(
+                    blank, _Turn(group, work, position, may_wait, room_bytes), spent, conditions
+                )
             except NoRoom as full:
                 # It may fit into a batch of its own.
                 made = None if may_wait and not is_first else _too_large(blank, full.args[0], room_bytes)
@@ -240,7 +262,13 @@ class RecordedData(StoredData):
                 return _fitted(entry, turn.room_bytes)
             if not self._may_begin(turn, method.name, conditions):
                 return None
-            conditions.begin((proposal.session, proposal.sequence + turn.position), method.name)
+            number = proposal.session, proposal.sequence + turn.position
+            if keyed is None and conditions.opens(method.name, call, turn.work):
+                # It is alone in its group. So it reads only committed rows, and delays no finished call.
+                if not turn.group.spent:
+                    turn.group.opening = Opening(turn.work, number, method.name, blank, turn.room_bytes)
+                return None
+            conditions.begin(number, method.name)
             spent.command = method.name
             self.running = "command at the leader", method.name
             return self._run_method(entry, method, call, conditions, turn.room_bytes)

@@ -174,7 +174,9 @@ class Declared:
             with_key=self._with_key,
             interface=Interface(dict(sorted(described.items())), {}),
             is_stored=True,
-            methods_side="totora.sqlite.methods.runtime:NODE_SIDE",
+            methods_side=getattr(
+                self._kind, "__totora_node_side__", "totora.sqlite.methods.runtime:NODE_SIDE"
+            ),
         )
 
     def _result_of(self, call: object) -> Any:

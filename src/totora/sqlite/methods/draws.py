@@ -37,6 +37,7 @@ class Draws(Functions):
 
     may_draw: False: nothing would tell the other nodes these values.
     is_checked: False: a leader has accepted the statement, so nothing is refused.
+    pinned: the values to use in place of new ones, so that a repeated transaction has the same answers.
     has_replaced_now: whether a date function has read the clock in the current statement.
     """
 
@@ -44,6 +45,7 @@ class Draws(Functions):
     seed = b""
     may_draw = False
     is_checked = True
+    pinned: Stamp | None = None
     has_replaced_now = False
     _is_timeless = False
     _count = 0
@@ -89,7 +91,7 @@ class Draws(Functions):
     def _now(self) -> str:
         if not self.may_draw:
             self._refuse(_ON_EACH_HOST)
-        self.now_ms = self.now_ms or _now_ms()
+        self.now_ms = self.now_ms or (_now_ms() if self.pinned is None else self.pinned.now_ms)
         return (
             (_EPOCH + timedelta(milliseconds=self.now_ms))
             .isoformat(" ", "milliseconds")
@@ -99,6 +101,6 @@ class Draws(Functions):
     def _random_bytes(self, size: int) -> bytes:
         if not self.may_draw:
             self._refuse(_ON_EACH_HOST)
-        self.seed = self.seed or os.urandom(SEED_BYTES)
+        self.seed = self.seed or (os.urandom(SEED_BYTES) if self.pinned is None else self.pinned.seed)
         self._count += 1
         return shake_128(self.seed + self._count.to_bytes(8)).digest(size)

@@ -11,9 +11,9 @@ Calls that arrive while a group runs join it, so that they share its round trip,
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from functools import partial
-from typing import Final, NamedTuple
+from typing import Final, NamedTuple, Protocol
 
 from msgspec.structs import replace
 
@@ -50,6 +50,24 @@ class _Origin(NamedTuple):
     restore_count: int
 
 
+class Transactions(Protocol):
+    """Serves the calls that stay open for the statements of a client."""
+
+    def opens(self, name: str, call: bytes, work: Work, /) -> bool:
+        """See `Conditions`."""
+        ...
+
+    def open(
+        self, group: Group, conditions: Conditions, is_current: Callable[[], bool], done: Callable[[], None]
+    ) -> None:
+        """Give `group.opening` its entry, and then call `done`. is_current: whether that entry could still be appended."""
+        ...
+
+    def abandon(self) -> None:
+        """This node no longer leads."""
+        ...
+
+
 class Proposer(Observer):
     """The `Executing` of a node."""
 
@@ -79,6 +97,7 @@ class Proposer(Observer):
         self._began_ns = 0
         self._next_report_ns = 0
         self.usage: Final = Usage(self._state.id)
+        self.transactions: Transactions | None = None
 
     # -- questions
 
@@ -147,6 +166,8 @@ class Proposer(Observer):
 
     def abandon(self) -> None:
         group, self._group = self._group, None
+        if self.transactions is not None:
+            self.transactions.abandon()
         if group is not None:
             self._put_back(group.works)
         self._refuse(self._waiting.take_all(with_parts=False), "not_leader")
@@ -248,11 +269,18 @@ class Proposer(Observer):
     def _submit(self, group: Group, origin: _Origin) -> None:
         self._group = group
         job = partial(self._data.run_group, group, self._conditions(group))
-        self._jobs.submit(job, partial(self._end, group, origin))
+        self._jobs.submit(job, partial(self._open_or_end, group, origin))
+
+    def _open_or_end(self, group: Group, origin: _Origin, is_complete: bool) -> None:
+        end = partial(self._end, group, origin, is_complete)
+        if self._group is group and group.opening is not None and self.transactions is not None:
+            self.transactions.open(group, self._conditions(group), lambda: origin == self._origin(), end)
+        else:
+            end()
 
     def _conditions(self, group: Group) -> Conditions:
         context = self._context
-        return Conditions(
+        conditions = Conditions(
             read=context.local.reader().read,
             timeout_ns=context.settings.command_timeout_ns,
             age_ns=context.engine.log_age_ns(context.clock.now_ns()) or 0,
@@ -263,6 +291,7 @@ class Proposer(Observer):
             end=self._watch.end,
             is_unwanted=lambda: self._group is not group,
         )
+        return conditions if self.transactions is None else conditions._replace(opens=self.transactions.opens)
 
     def _end(self, group: Group, origin: _Origin, is_complete: bool) -> None:
         if self._group is not group:
@@ -292,8 +321,9 @@ class Proposer(Observer):
 
     def _charge(self, group: Group) -> None:
         now = self._clock.now_ns()
+        charge = self._order.charge if group.opening is None else self._order.charge_all
         for spent in group.spent:
-            self._order.charge(spent.work.client, spent.duration_ns, now)
+            charge(spent.work.client, spent.duration_ns, now)
             self.usage.add(spent, now)
         for name in group.interrupted:
             limit_s = self._context.settings.command_timeout_s

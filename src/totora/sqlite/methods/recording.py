@@ -8,7 +8,8 @@ from __future__ import annotations
 
 import sqlite3
 import weakref
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Generator, Sequence
+from contextlib import contextmanager
 from itertools import islice
 from pathlib import Path
 from typing import Any, Final, NamedTuple, NoReturn, TypeVar
@@ -56,7 +57,7 @@ class Corruption(NamedTuple):
     names: frozenset[str]
 
 
-class _Record:
+class Record:
     def __init__(self, limit_bytes: int) -> None:
         self.steps: Final[list[Step]] = []
         self._numbers: Final[dict[str | int, int]] = {}
@@ -87,7 +88,7 @@ class RecordingConnection(CommandConnection):
         super().__init__(connection, path)
         self._watchdog: Final = Watchdog(connection)
         self._sqlite_version: Final = sqlite3.sqlite_version
-        self._record: _Record | None = None
+        self._record: Record | None = None
         self._loss: str | None = None
         """The text for TransactionLost."""
         self.corruption: Corruption | None = None
@@ -131,29 +132,33 @@ class RecordingConnection(CommandConnection):
 
         The next leader would probably get any other error too, so that raises TransactionLost.
         """
-        self._is_attempt = True
         self._may_have_changed_settings = False
-        try:
-            if self._last_rowid():  # An ignored insert would return the row of another call.
-                with self._own_statements():
-                    OwnTables(self._connection).set_last_rowid(0)
+        with self._attempting():
+            self.use_last_rowid(0)  # An ignored insert would return the row of another call.
             return self.call(command, self)
-        finally:
-            self._is_attempt = False
 
     def record(
         self, method: Callable[[], T], is_over: Callable[[], bool], limit_bytes: int
     ) -> tuple[T, list[Step]]:
         """Call this within `attempt`. Another thread calls `is_over`. Raises TransactionLost, NoRoom and the method's errors."""
+        record = Record(limit_bytes)
+        return self._add_to(record, method, is_over), record.steps
+
+    def _add_to(self, record: Record, method: Callable[[], T], is_over: Callable[[], bool]) -> T:
         self._watchdog.begin_query(is_over)
-        record = self._record = _Record(limit_bytes)
+        self._record = record
         try:
-            return method(), record.steps
+            return method()
         finally:
             self._record = None
             if self._watchdog.end_query():
                 self._loss = _TOO_LONG
             self._require_transaction()
+
+    def use_last_rowid(self, rowid: int) -> None:
+        if self._last_rowid() != rowid:
+            with self._own_statements():
+                OwnTables(self._connection).set_last_rowid(rowid)
 
     def give_up(self) -> NoReturn:
         """Within `record`: the method was abandoned."""
@@ -182,7 +187,7 @@ class RecordingConnection(CommandConnection):
         seed = self._stamp.seed + self._statement_count.to_bytes(8)
         self._draws.begin(self._stamp.now_ms, seed, is_timeless=_is_timeless(statement, sql))
 
-    def _write(self, record: _Record, statement: Statement, sql: str, parameters: Any) -> sqlite3.Cursor:
+    def _write(self, record: Record, statement: Statement, sql: str, parameters: Any) -> sqlite3.Cursor:
         record.require_room()
         self._finish_statements()  # They must not use the random numbers of this one.
         draws, last_rowid = self._draws, self._last_rowid()
@@ -206,7 +211,7 @@ class RecordingConnection(CommandConnection):
             self._forget_undone_settings(record)
         return cursor
 
-    def _forget_undone_settings(self, record: _Record) -> None:
+    def _forget_undone_settings(self, record: Record) -> None:
         """A part of the command was undone. Followers repeat that, so they must forget its settings too."""
         if self._may_have_changed_settings and self.failure is None:
             self._reopen_virtual_tables()
@@ -219,7 +224,7 @@ class RecordingConnection(CommandConnection):
         if kept is not None and kept.error is not None:
             raise kept.error
 
-    def _return_to(self, record: _Record) -> None:
+    def _return_to(self, record: Record) -> None:
         """Remove whatever a failed statement has left. It is not recorded, because another SQLite may accept it."""
         with self._own_statements():
             self._execute_own(f"{OWN}ROLLBACK TO {COMMAND_SAVEPOINT}")
@@ -236,6 +241,52 @@ class RecordingConnection(CommandConnection):
     def _require_transaction(self) -> None:
         if self._loss is not None or self._watchdog.has_interrupted:
             raise TransactionLost(self._loss or _TOO_LONG)
+
+    # -- at the leader, for a command that stays open between jobs
+
+    def open_command(self, record: Record) -> None:
+        """Begin it, or bring back its steps after a rollback. Only a rollback of the whole transaction undoes it."""
+        with self._attempting():
+            self._begin_command()
+            if record.steps:
+                self._return_to(record)
+            else:
+                self._may_have_changed_settings = False
+
+    def continue_command(self, record: Record, method: Callable[[], T], is_over: Callable[[], bool]) -> T:
+        """Like `record`. After an error, the command must be undone."""
+        with self._attempting():
+            self._begin_call()
+            try:
+                result = self._add_to(record, method, is_over)
+                self._require_no_late_refusal()
+            finally:
+                self._draws.pinned = None
+                self._end_call()
+        record.require_room()
+        return result
+
+    def close_command(self) -> None:
+        with self._attempting():
+            self._end_command()
+
+    def execute_pinned(self, sql: str, parameters: Any, stamp: Stamp) -> sqlite3.Cursor:
+        """Like `execute`, with this time and seed. A read is not recorded, so it may use all that a query may."""
+        self._draws.pinned = stamp
+        if not only_reads(statement := statement_of(sql)):
+            return self.execute(sql, parameters)
+        self._require_transaction()
+        self._last_names = statement.names
+        self._draws.begin()
+        return self._execute(sql, parameters, None)
+
+    @contextmanager
+    def _attempting(self) -> Generator[None]:
+        self._is_attempt = True
+        try:
+            yield
+        finally:
+            self._is_attempt = False
 
     # -- on any node
 
@@ -388,6 +439,10 @@ def _may_write(statement: Statement) -> bool:
     if statement.first_word == "with":
         return statement.may_change and not statement.names.isdisjoint(("into", "update", "delete"))
     return statement.first_word not in ("select", "values")
+
+
+def only_reads(statement: Statement) -> bool:
+    return statement.first_word == "explain" or not _may_write(statement)
 
 
 def _describe(rowcount: int | None) -> str:

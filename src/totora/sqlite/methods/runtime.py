@@ -181,9 +181,11 @@ class RecordedRuntime(StoredRuntime):
         self._releases.ask()
 
 
-class _NodeSide:
+class RecordedSide:
     local_kind: Final = LocalRecorded
-    runtime_kind: Final = RecordedRuntime
+
+    def __init__(self, runtime_kind: type[RecordedRuntime]) -> None:
+        self.runtime_kind: Final = runtime_kind
 
     def check(self, machine: object, objects: object | None, settings: Settings) -> None:
         if settings.skip_entries:
@@ -195,4 +197,4 @@ class _NodeSide:
             raise ConfigurationError('only the leader executes SQLite methods: remove execute_on="all"')
 
 
-NODE_SIDE: Final = _NodeSide()
+NODE_SIDE: Final = RecordedSide(RecordedRuntime)

@@ -16,7 +16,7 @@ import msgspec
 
 from ...errors import ConfigurationError, LocalFailure
 from ...raft.state.stored.failures import UnrepeatableRecord
-from ...raft.wire.recorded import Recorded, Stamp, decode_recorded
+from ...raft.wire.recorded import FORMAT, Recorded, Stamp, decode_recorded
 from ...raft.wire.results import RecordedFailure
 from ..damage import find_damage
 from ..database import Database
@@ -48,6 +48,7 @@ class RecordedStore(Store):
         self._is_ahead = False
         """Whether a transaction is open that has exactly the effect of `_group`."""
         self._is_confirmed = False
+        self._has_foreign_keys = True
         super().__init__(file, scripts, database, pool)
 
     def _new_commands(self, connection: sqlite3.Connection, path: Path) -> RecordingConnection:
@@ -75,13 +76,22 @@ class RecordedStore(Store):
         self._discard()
         self._group = []
 
-    def begin_call(self) -> None:
-        """Let the data have the effect of the earlier calls of the group."""
-        if not self._is_ahead:
-            self._begin()
-            self._is_ahead = True
-            for payload in self._group:
-                self._repeat(decode_recorded(payload))
+    def use_foreign_keys(self, are_on: bool) -> None:
+        """For the next calls and records. SQLite ignores this setting within a transaction."""
+        if are_on != self._has_foreign_keys:
+            self._discard()
+            self._execute(f"PRAGMA foreign_keys = {are_on:d}")
+            self._has_foreign_keys = are_on
+
+    def begin_call(self) -> bool:
+        """Let the data have the effect of the earlier calls of the group. Returns whether that has begun a transaction."""
+        if self._is_ahead:
+            return False
+        self._begin()
+        self._is_ahead = True
+        for payload in self._group:
+            self._repeat(decode_recorded(payload))
+        return True
 
     def run(
         self, command: Callable[[RecordingConnection], T], new_limit: Callable[[], Callable[[], bool]]
@@ -90,9 +100,17 @@ class RecordedStore(Store):
 
         new_limit: returns a test of whether the time is over for a check that begins now.
         """
+        self.use_foreign_keys(True)
+        self.begin_call()
+        return self.use_writer(lambda recording: recording.attempt(command), new_limit)
+
+    def use_writer(
+        self, use: Callable[[RecordingConnection], T], new_limit: Callable[[], Callable[[], bool]]
+    ) -> T:
+        """After TransactionLost, the store has a new connection."""
         recording = self._recording
         try:
-            return recording.attempt(command)
+            return use(recording)
         except TransactionLost:
             if recording.failure is None:
                 try:
@@ -112,6 +130,7 @@ class RecordedStore(Store):
         """
         rules = self._commands.rules
         self._is_ahead = False
+        self._has_foreign_keys = True
         with stopping_at_errors(self.file.path):
             self._connect_writer()
             self._commands.use_rules(rules)
@@ -162,6 +181,7 @@ class RecordedStore(Store):
 
     def _repeat(self, entry: Recorded, *, accepts: bool = False) -> None:
         if entry.steps:
+            assert (entry.format == FORMAT) == self._has_foreign_keys, "call `use_foreign_keys` first"
             self._commands.call(self._recording.repeat, entry.steps, entry.engine, accepts)
         self._keep_key(entry)
 
@@ -202,6 +222,7 @@ class RecordedStore(Store):
         if version <= self.version:
             return
         self._discard()
+        self.use_foreign_keys(True)  # A migration ends with that setting.
         with stopping_at_errors(self.file.path):
             self.own_tables.set_last_rowid(self.own_tables.position().last_rowid)  # As in the trial.
         self._recording.use_stamp(self.stamp)

@@ -8,4 +8,5 @@
 - `running_queries`: tells clients which of their queries this node is executing.
 - `salvage`: serves backups at a node whose data directory was deleted.
 - `serving`: requests that clients send to a node.
+- `statements`: takes the steps of open SQL transactions to the leader.
 """

@@ -40,7 +40,7 @@ from ...api.members import membership_of
 from ...api.ranges import RangeGroup, ResolveRanges
 from ...core.batch import Batch
 from ...core.configuration import Change
-from ...core.messages import Propose, ProposeAccepted, ProposeRejected
+from ...core.messages import Propose, ProposeAccepted, ProposeRejected, StatementAnswered
 from ...core.summary import RUNS_MAX, Snapshot
 from ...core.version_numbers import program_of
 from ...core.versions import is_comparison_due
@@ -71,6 +71,7 @@ from ..optional_parts import Admitting
 from .comparisons import Comparisons
 from .flushing import Flusher
 from .running_queries import RunningQueries
+from .statements import Statements
 
 POLL_S_MAX: Final = 10.0
 """Maximum time that a node keeps a client waiting for a commit: the client may have gone away."""
@@ -148,6 +149,7 @@ class Requests:
         self.refused_replies = 0
         """The number of requests of clients that `reply` has answered with Overloaded."""
         self.running_queries: Final = RunningQueries(clock)
+        self.statements: Final = Statements(node, links.send)
 
     # -- of this process
 
@@ -241,6 +243,17 @@ class Requests:
                     self.await_more()
 
         self._confirm_read(deadline_ns, confirmed, level)
+
+    def run_statement(
+        self,
+        body: bytes,
+        timeout_s: float | None,
+        respond: Callable[[bytes | RaftError], None],
+        is_gone: Callable[[], bool] = lambda: False,
+    ) -> None:
+        """is_gone: whether the connection of its client has ended."""
+        self._lifecycle.check_open()
+        self.statements.send(body, self.deadline_ns(timeout_s), respond, is_gone)
 
     @property
     def rules(self) -> int:
@@ -697,7 +710,7 @@ class Requests:
     def outside(self) -> str | None:
         return self._engine.outside()
 
-    def reply(self, client: Client, message: ClientMessage) -> None:
+    def reply(self, client: Client, message: ClientMessage | StatementAnswered) -> None:
         if type(message) is RequestFailed and message.error == "overloaded":
             self.refused_replies += message.count
         self._links.send_client(client, message)

@@ -15,7 +15,7 @@ from ....errors import ProtocolError, QueryFailed, RaftError, Unavailable
 from ....types import LogIndex
 from ...api.ranges import RANGES_MAX
 from ...core.batch import Batch
-from ...core.messages import Message, Propose
+from ...core.messages import Message, Propose, RunStatement, StatementAnswered
 from ...links.interface import Client
 from ...session.requests import LINEARIZABLE, Level
 from ...wire.client import (
@@ -64,6 +64,8 @@ def serve(node: Requests, client: Client, message: Message | ClientMessage) -> N
             node.propose_for(client, message)
         case AskMachine() if node.outside() is None:  # The other frequent request.
             _serve_query(node, client, message)
+        case RunStatement():
+            _serve_statement(node, client, message)
         case SubscribeResults():
             node.subscribe(client, message.interface)
         case RequestStatus(request_id):
@@ -153,7 +155,7 @@ def _request(
     node: Requests,
     client: Client,
     message: _Timed,
-    reply: Callable[[int, R], ClientMessage],
+    reply: Callable[[int, R], ClientMessage | StatementAnswered],
     make: Callable[[float, Callable[[R | RaftError], None]], None],
 ) -> None:
     """Make a request to the node, and send its outcome to the client.
@@ -168,7 +170,7 @@ def _request(
 
 
 def _replying(
-    node: Requests, client: Client, request_id: int, reply: Callable[[R], ClientMessage]
+    node: Requests, client: Client, request_id: int, reply: Callable[[R], ClientMessage | StatementAnswered]
 ) -> Callable[[R | RaftError], None]:
     """A callback that sends a result or an error to the client."""
 
@@ -201,6 +203,11 @@ def _serve_ranges(node: Requests, client: Client, message: ReadRanges) -> None:
     )
     level = Level(message.max_age_ns, message.leased)
     node.read_ranges(message.bounds, message.remaining_ns / 1e9, answered, level)
+
+
+def _serve_statement(node: Requests, client: Client, message: RunStatement) -> None:
+    run = partial(node.run_statement, message.body, is_gone=lambda: client.closed)
+    _request(node, client, message, StatementAnswered, run)
 
 
 def _serve_query(node: Requests, client: Client, message: AskMachine) -> None:

@@ -105,7 +105,8 @@ class CallOrder:
     That would discard a command whose caller has timed out, and whose retry waits for its result.
 
     group_max: the largest number of proposals in a group.
-    line: a heap of the clients that wait for a turn, by `due_ns` and then by arrival. Other modules only ask if it is empty.
+    line: a heap of the clients that wait for a turn, by `due_ns` and then by the arrival of their first proposals.
+        Other modules only ask if it is empty.
     size: the number of proposals.
     """
 
@@ -113,7 +114,7 @@ class CallOrder:
         self._raft: Final = raft
         self._group_max: Final = group_max
         self._clients: Final[dict[int, _Client]] = {}
-        self.line: Final[list[tuple[int, int, _Client]]] = []
+        self.line: Final[list[tuple[int, int, int, _Client]]] = []
         self._chosen: Final[list[_Client]] = []
         self._paused: Final[dict[int, _Client]] = {}
         self._numbers: Final = count()
@@ -132,14 +133,16 @@ class CallOrder:
             client = self._clients[work.client] = _Client(
                 work.client, self._share_ns, work.proposal.arrived_ns
             )
+            client.works.append(work)
             self._line_up(client)
-        client.works.append(work)
+        else:
+            client.works.append(work)
         self.size += 1
         if self._paused:
             self.resume(client.id)
 
     def _line_up(self, client: _Client) -> None:
-        heappush(self.line, (client.due_ns, next(self._numbers), client))
+        heappush(self.line, (client.due_ns, client.works[0].proposal.arrived_ns, next(self._numbers), client))
 
     # -- groups
 
@@ -253,6 +256,11 @@ class CallOrder:
         # A proposal that has arrived during a call shows that the client has outlived that part of the call.
         client.silent_ns = min(client.silent_ns + duration_ns, now - client.heard_ns)
         self._share_ns += duration_ns // len(self._clients)
+
+    def charge_all(self, id: int, duration_ns: int, now: int) -> None:
+        """The leader has kept a transaction of this client open. That changes nobody's place, so writers keep their order."""
+        self.charge(id, 0, now)
+        self._share_ns += duration_ns
 
     def is_turn_over(self, group: Sequence[Work], *, is_short: bool) -> bool:
         """Whether the client of the first proposal should begin no further call in this group."""

@@ -1,0 +1,137 @@
+"""`Statements`: takes the steps of open SQL transactions to the leader, and brings its answers back.
+
+The leader recognizes a step that it has had before. So a step is simply sent again until it has an answer.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+from typing import Final, TypeAlias
+
+from msgspec import Struct
+
+from ....errors import RaftError, Unavailable
+from ....ports import Timer
+from ....types import NodeId
+from ...core.messages import RunStatement, StatementAnswered, StatementMessage
+from ...core.roles import Leader
+from ...core.rules import Rule
+from ...state.replica.node_context import NodeContext
+
+LOOK_NS: Final = 50_000_000
+"""At this interval, a step without an answer looks for a new leader."""
+
+RESEND_NS: Final = 1_000_000_000
+"""The leader answers sooner, so a message was lost if it has not."""
+
+_NO_SQL: Final = "the leader does not accept SQL: its class must be a totora.sqlite.SqlDatabase"
+_EARLIER_RULES: Final = "connections need release 0.9.0 in force on all members: finish the upgrade"
+
+Respond: TypeAlias = Callable[[bytes | RaftError], None]
+TakeStep: TypeAlias = Callable[[bytes, Respond, Callable[[], bool]], None]
+"""Gets a step at the leader, the function for its one answer, and a test of whether its client is gone."""
+
+
+class _Step(Struct):
+    """why: it has no answer yet. sent_to, sent_ns: of its last message that may still be answered."""
+
+    body: bytes
+    deadline_ns: int
+    respond: Respond
+    is_gone: Callable[[], bool]
+    why: str = "no leader is known"
+    sent_to: NodeId | None = None
+    sent_ns: int = 0
+    timer: Timer | None = None
+
+
+class Statements:
+    """take: None: the state machine of this node has no transactions."""
+
+    def __init__(self, node: NodeContext, send: Callable[[NodeId, StatementMessage], bool]) -> None:
+        self._raft: Final = node.engine.raft
+        self._clock: Final = node.ports.clock
+        self._guard: Final = node.guard
+        self._send: Final = send
+        self._steps: Final[dict[int, _Step]] = {}
+        self._last_id = self._clock.wall_ns()
+        """An answer for an earlier process of this node must match no step."""
+        self.take: TakeStep | None = None
+
+    def send(self, body: bytes, deadline_ns: int, respond: Respond, is_gone: Callable[[], bool]) -> None:
+        """A step of this process, or of one of its clients."""
+        self._last_id += 1
+        self._steps[self._last_id] = _Step(body, deadline_ns, respond, is_gone)
+        self._route(self._last_id)
+
+    def stop(self, error: RaftError) -> None:
+        for id in list(self._steps):
+            self._end(id, error)
+
+    def _route(self, id: int) -> None:
+        step, leader, now = self._steps[id], self._raft.leader_id, self._clock.now_ns()
+        if (take := self._taker()) is not None:
+            del self._steps[id]
+            take(step.body, step.respond, step.is_gone)
+            return
+        if now >= step.deadline_ns:
+            self._end(id, Unavailable(step.why))
+            return
+        if isinstance(self._raft.role, Leader):
+            step.why = self._refusal()
+        elif leader is not None and (leader != step.sent_to or now >= step.sent_ns + RESEND_NS):
+            self._forward(id, step, leader)
+        step.timer = self._clock.call_at(now + LOOK_NS, partial(self._guard, self._route, id))
+
+    def _forward(self, id: int, step: _Step, leader: NodeId) -> None:
+        now = self._clock.now_ns()
+        if self._raft.state.rules.get(leader, Rule.SQL_CONNECTIONS) < Rule.SQL_CONNECTIONS:
+            step.why = _EARLIER_RULES
+        elif leader not in self._raft.state.rules:
+            step.why = f"node {leader}, the leader, is not connected"
+        elif self._send(leader, RunStatement(id, step.deadline_ns - now, step.body)):
+            step.sent_to, step.sent_ns = leader, now
+            step.why = f"node {leader}, the leader, has not answered"
+        else:
+            step.why = (
+                f"a statement of {len(step.body):,} bytes could not be sent to node {leader}, the leader"
+            )
+
+    def _taker(self) -> TakeStep | None:
+        """None: this node takes no step now."""
+        has_rules = self._raft.log.summary.rules >= Rule.SQL_CONNECTIONS
+        return self.take if has_rules and isinstance(self._raft.role, Leader) else None
+
+    def _refusal(self) -> str:
+        if not isinstance(self._raft.role, Leader):
+            return "the leader has changed"
+        return _NO_SQL if self.take is None else _EARLIER_RULES
+
+    def _end(self, id: int, outcome: bytes | RaftError) -> None:
+        step = self._steps.pop(id)
+        if step.timer is not None:
+            step.timer.cancel()
+        step.respond(outcome)
+
+    def received(self, peer: NodeId, message: StatementMessage) -> None:
+        id = message.request_id
+        if isinstance(message, RunStatement):
+            if (take := self._taker()) is None:
+                self._answer(peer, id, Unavailable(self._refusal()))
+            else:
+                take(message.body, partial(self._answer, peer, id), lambda: False)
+        elif (step := self._steps.get(id)) is not None:
+            if message.refusal:
+                step.why, step.sent_to = message.refusal, None
+            else:
+                self._end(id, message.body)
+
+    def _answer(self, peer: NodeId, id: int, outcome: bytes | RaftError) -> None:
+        if isinstance(outcome, RaftError):
+            refusal = outcome.why if isinstance(outcome, Unavailable) else str(outcome)
+        elif self._send(peer, StatementAnswered(id, outcome)):
+            return
+        else:  # A datagram may be too small for it.
+            refusal = f"the leader could not send an answer of {len(outcome):,} bytes to this node"
+        self._send(peer, StatementAnswered(id, b"", refusal))

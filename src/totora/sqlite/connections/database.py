@@ -1,0 +1,47 @@
+"""`SqlDatabase`: a `SqliteMachine` that accepts the SQL of its clients."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any, ClassVar
+
+from ...raft.methods.method import command, query
+from ..machine import SqliteMachine
+from .statements import Sql, answer_of
+
+if TYPE_CHECKING:
+    from .connection import Connection
+
+
+class SqlDatabase(SqliteMachine):
+    """A database whose clients use `connect` in place of `sqlite3.connect`. Each of them may read and change every row.
+
+    A subclass may have methods. If it has `tables` or `migrations`, clients cannot change the schema, and foreign keys are
+    always on. Otherwise the clients own the schema, and foreign keys are off until a connection turns them on.
+    """
+
+    __totora_node_side__: ClassVar[str] = "totora.sqlite.connections.runtime:NODE_SIDE"
+
+    @property
+    def owns_schema(self) -> bool:
+        """Whether the class has `tables` or `migrations`."""
+        return bool(self.tables.strip() or self.migrations)
+
+    def connect(self, **options: Any) -> Connection:
+        """A connection like that of `sqlite3`, through the node, client or service that has this object."""
+        from .connection import Connection  # It imports this module.
+
+        return Connection(self, **options)
+
+    @query
+    def read_sql(self, sql: Sql) -> bytes:
+        """Only for connections: a read outside of a transaction. Returns an encoded `Answer`."""
+        connection = self.db._current()
+        return answer_of(sql, connection, connection.execute)
+
+    @command
+    def transact_sql(self, id: bytes, has_foreign_keys: bool) -> bool:
+        """Only for connections: a transaction, whose statements travel beside the log. Returns whether it has committed.
+
+        This body runs only for a transaction that has ended before its turn. `turns` serves the others.
+        """
+        return False

@@ -1,0 +1,55 @@
+"""`Step` and `Reply`: the bodies of `RunStatement` and `StatementAnswered`. A step has the same effect if it arrives twice."""
+
+from __future__ import annotations
+
+from typing import Final, Literal, TypeAlias
+
+import msgspec
+
+from ...raft.wire.recorded import Stamp
+from .statements import Failure, Sql
+
+POLL_NS: Final = 400_000_000
+"""The leader replies within this time. A client that must wait then asks again, which shows that it is alive."""
+
+Token: TypeAlias = tuple[int, int]
+"""A term and a number, which name one turn. The command of a transaction may get another turn, for example at a new leader."""
+
+
+class Step(msgspec.Struct, array_like=True, frozen=True):
+    """id: that in the command of the transaction. token: of the turn that has answered its earlier steps, if any.
+
+    number: counts its steps from 1. action: "ask": the leader has acknowledged this step, and owes its answer.
+    stamp: the time and the seed of the statement's first execution, if this is a repetition.
+    wait_ns: for the answer, at most `POLL_NS`.
+    """
+
+    id: bytes
+    token: Token | None
+    number: int
+    action: Literal["execute", "ask", "commit", "rollback"]
+    sql: Sql | None = None
+    stamp: Stamp | None = None
+    wait_ns: int = POLL_NS
+
+
+class Reply(msgspec.Struct, array_like=True, frozen=True):
+    """Without an answer, a loss or a failure, it only acknowledges the step.
+
+    token: None: the transaction waits for its turn. is_behind: other calls wait too, or have the turn.
+    answer: an encoded `Answer`. stamp: the one with which it was made.
+    loss: why the turn has ended without a commit. The transaction may be repeated.
+    failure: the same, but a repetition would fail too.
+    """
+
+    token: Token | None = None
+    is_behind: bool = False
+    answer: bytes = b""
+    stamp: Stamp | None = None
+    loss: str = ""
+    failure: Failure | None = None
+
+
+encode: Final = msgspec.msgpack.Encoder().encode
+decode_step: Final = msgspec.msgpack.Decoder(Step).decode
+decode_reply: Final = msgspec.msgpack.Decoder(Reply).decode

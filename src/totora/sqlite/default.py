@@ -1,0 +1,8 @@
+"""The database of a program that uses only connections: `totora run totora.sqlite.default:service`."""
+
+from ..raft.service.service import Service
+from .connections.database import SqlDatabase
+
+database = SqlDatabase()
+service = Service(machine=database)
+connect = database.connect

@@ -1,0 +1,1 @@
+"""Connections like those of `sqlite3`."""
