@@ -7,7 +7,7 @@ from typing import Final
 from tests.mutants.bug import Bug
 from totora.raft.state.apply.batches import encode_outcomes
 from totora.raft.state.replica.comparing import Comparer
-from totora.raft.state.replica.divergence import Auditor
+from totora.raft.state.replica.replay_judge import ReplayJudge
 
 __all__ = ["BUGS"]
 
@@ -40,7 +40,7 @@ BUGS: Final = (
         "new_format_is_a_difference",
         "Other snapshot bytes raise an alarm exactly if the state differs too.",
         "docs/design/divergence.md",
-        [(Auditor._concluded_trial, "if differs:", "if True:")],
+        [(ReplayJudge._concluded_trial, "if differs:", "if True:")],
         tests=["test_new_format_raises_an_alarm_only_with_another_state"],
         unlikely="No workload changes the format of its snapshots.",
     ),
@@ -48,7 +48,7 @@ BUGS: Final = (
         "new_format_hides_a_difference",
         "Other snapshot bytes raise an alarm exactly if the state differs too.",
         "docs/design/divergence.md",
-        [(Auditor._concluded_trial, "if differs:", "if False:")],
+        [(ReplayJudge._concluded_trial, "if differs:", "if False:")],
         tests=["test_new_format_raises_an_alarm_only_with_another_state"],
         unlikely="No workload changes the format of its snapshots.",
     ),

@@ -108,7 +108,7 @@ BUGS: Final = (
         "A node whose replay is contradicted takes the state of a member.",
         (
             Auditor._contradict,
-            "self._await_state(index, Mismatch(difference, is_fatal, deadline_ns, trial=trial))",
+            "self._await_state(index, mismatch)",
             "self._history.forget()",
         ),
         [KEPT, SPREADS, REFUSED],

@@ -112,12 +112,12 @@ def _with_state(status: NodeStatus, replica: Replica) -> NodeStatus:
         applied_index=replica.context.progress.applied_index,
         snapshot_index=replica.checkpoints.index,
         unusable=replica.context.gate.unusable,
-        why=auditor.diverged
+        why=auditor.announced_difference
         or replica.context.gate.unusable
         or status.why
         or saver.loss
         or next(iter(saver.changes), None),
-        diverged=auditor.diverged,
+        diverged=auditor.announced_difference,
         quarantined=auditor.quarantine is not None,
         verifying=auditor.is_verifying,
         unacknowledged=tuple(each.difference for each in auditor.audit.found),

@@ -10,8 +10,8 @@ from typing import Final
 from ...errors import RaftError, RepairFailed
 from ...raft.core.batch import Batch
 from ...raft.core.messages import Halt, StateReport
-from ...raft.state.replica.divergence import Mismatch
 from ...raft.state.replica.repair import Need
+from ...raft.state.replica.replay_judge import Contradicted
 from ...raft.state.replica.verdict import Claim, halt_of, halted_majority, outvotes_leader
 from ...raft.state.stored.auditor import StoredAuditor
 from ...types import NodeId, RepairStatus
@@ -28,6 +28,8 @@ PAUSE_MAX_NS: Final = 64 * PAUSE_MIN_NS
 class RecordedAuditor(StoredAuditor):
     """last_halt: where the applier has stopped last. is_foreign: another build has made the latest records."""
 
+    _is_mismatch_expected = True
+    """Another build is no mistake that an operator must acknowledge, and its upgrade must be able to go on."""
     last_halt: Halt | None = None
     is_foreign = False
     _halt_repairs = _pause_ns = _copy_ns = 0
@@ -76,7 +78,7 @@ class RecordedAuditor(StoredAuditor):
         self._advice = self._advise()
 
     def _advise(self) -> str | None:
-        raft, reports = self._context.raft, self._reports.in_service
+        raft, reports = self._context.raft, self.reports.in_service
         if not any(map(halt_of, reports.values())):
             return None
         reports[raft.id] = self.report()
@@ -109,17 +111,10 @@ class RecordedAuditor(StoredAuditor):
         is_following = self._context.raft.role_name != "leader"
         return self.is_foreign and is_following and self._context.clock.now_ns() < self._copy_ns
 
-    @property
-    def _awaits_copy(self) -> bool:
-        return self._mismatch is not None
-
-    def _review_mismatch(self, mismatch: Mismatch) -> None:
+    def _review_mismatch(self, mismatch: Contradicted) -> None:
         if self._is_pausing:  # No copy is coming, so calls need not wait.
             mismatch.deadline_ns = 0
         super()._review_mismatch(mismatch)
-
-    def _remember_mismatch(self, mismatch: Mismatch) -> None:
-        """Another build is no mistake that an operator must acknowledge, and its upgrade must be able to go on."""
 
     def _own_claim(self) -> Claim:
         raft = self._context.raft
@@ -138,7 +133,7 @@ class RecordedAuditor(StoredAuditor):
 
     def repaired(self, outcome: RepairStatus | RaftError, *, is_requested: bool) -> None:
         if isinstance(outcome, RepairStatus) and not is_requested:
-            self._halt_repairs += self._mismatch is None
+            self._halt_repairs += not self.replay.has_mismatch
             self._pause_ns = min(max(2 * self._pause_ns, PAUSE_MIN_NS), PAUSE_MAX_NS)
             self._copy_ns = self._context.clock.now_ns() + self._pause_ns
         super().repaired(outcome, is_requested=is_requested)

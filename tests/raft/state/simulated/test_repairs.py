@@ -285,7 +285,7 @@ def hasty_auditor(host):
     """The auditor of an edited program, which takes the first state that is offered."""
     auditor = probe.replica(host.running).auditor
     auditor._provenance._logged_by = "another"
-    auditor._reports.have_judged = lambda index: True
+    auditor.reports.have_judged = lambda index: True
     return auditor
 
 

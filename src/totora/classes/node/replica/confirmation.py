@@ -35,7 +35,7 @@ class Confirmation:
         auditor, now = self._auditor, self._context.clock.now_ns()
         if auditor.may_differ:
             self.restart()
-        elif auditor.agrees_with_majority(self._index):
+        elif auditor.majority.agrees_with_majority(self._index):
             self._is_given = True
         elif now >= self._until_ns:
             if self._until_ns:  # In an idle cluster, the last entry may be the point that was skipped.

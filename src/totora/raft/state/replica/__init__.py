@@ -8,14 +8,16 @@
 - `checksum_writer`: appends the checksum entries of this node to the log while it leads.
 - `comparing`: compares the results and the state of this node with the checksum entries in the log.
 - `context`: what the parts that save, compare and repair the state of a node have in common.
-- `divergence`: judges the state of this node by its comparisons and the reports of the members.
+- `divergence`: turns comparisons and reports into what this node may do, and whether it needs another state.
 - `full_comparison`: lets a leader find out that every member has its results and its state, before a version rises.
+- `majority_judge`: how the state of this node stands among those of the running members.
 - `node_context`: what the parts of a running node have in common, with or without a state machine.
 - `opening`: opens the data directory and the log of a node, or a log in memory.
 - `provenance`: knows whether the state of this node is a copy, and whether a change may explain a difference.
 - `repair`: owns all repairs of a node.
 - `replaced`: the files with the states that repairs have replaced.
 - `replay`: reaches the state of a checkpoint by executing the log, because the file may not contain all data.
+- `replay_judge`: whether a replay of this node has the acknowledged outcome.
 - `replica`: runs the checkpoints, the checksum entries and the auditor of a node, from its start to its stop.
 - `reports`: what the members know about their states.
 - `restoring`: chooses the checkpoint or the snapshot from which a node starts, and restores it.
@@ -35,9 +37,15 @@ These words describe a state that may be wrong. `rights` says what a node may do
 - *contradicted*: a replay that differs from a checksum entry.
 - *disputed*: members differ, and no majority agrees.
 - *outvoted*: a majority has another state. The node is *quarantined* as soon as a restart would know that.
-- *halted*: the node cannot repeat a record of a leader, or restore its snapshot. Its status calls it unusable.
+- *halted*: the node cannot repeat a record of a leader, or restore its snapshot. It is then *unusable*, which is the status
+  of any node whose release cannot use its state.
 
-Only `repair` replaces a state that the log does not outdate, and only `verdict.choose_sources` or an operator picks its source.
+A node's state is replaced when the leader sends a snapshot because the node lags, when an operator asks, or when its replay is
+contradicted or stays unconfirmed (`Auditor.need`). Unless the operator names the source, a contradicted or outvoted state gives
+way only to one that two members hold, or to one original if a change of the program or of SQLite explains the difference; an
+unconfirmed one gives way to the most original member (`verdict.choose_sources`). Only `repair` carries that out, and it first
+saves the former state in a file (`replaced`).
+
 A version rises only after all members have confirmed a new comparison. Only an operator removes the record of a
 difference.
 """

@@ -38,3 +38,11 @@ class Context:
             await over.wait()
         finally:
             timer.cancel()
+
+    @property
+    def allows_checkpoints(self) -> bool:
+        return self.local.takes_snapshots and self.saver.loss is None
+
+    def after_timeouts(self, count: int) -> int:
+        """The time after this many election timeouts."""
+        return self.clock.now_ns() + count * self.settings.election_max_ns

@@ -1,45 +1,34 @@
-"""`Auditor`: judges the state of this node by its comparisons and the reports of the members (docs/design/divergence.md).
+"""`Auditor`: turns comparisons and reports into what this node may do, and whether it needs another state.
 
-It says what the node may do (`rights`), and why it needs another state (`need`). It replaces nothing; `repair` does that.
-
-another program may have replayed commands -> calls wait until the state is compared
-a replay contradicts a checksum entry -> it needs another state -> there is none: a changed program stops, others report it
-only strict checksums differ after a replay -> it needs another state -> there is none: continue,
-    but a changed program stops if the state allows no checkpoints, because then nothing else protects it
-other differences -> the members exchange reports (`verdict`) -> a minority is quarantined until it is repaired
-a state that allows no checkpoints cannot be repaired: its quarantine ends if all its checksums are the leader's after a restart
-no majority agrees -> each member keeps its state, also across restarts, until an operator chooses one
-each difference is remembered until an operator repairs the node or acknowledges it, also if the node has repaired itself
+Two questions are judged independently, each by a class with its own stages: whether a replay has the acknowledged outcome
+(`replay_judge`), and how the node stands among the running members (`majority_judge`). The auditor passes each event to the one
+that it concerns, and combines their answers. It replaces nothing; `repair` does that (docs/design/divergence.md).
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable
-from dataclasses import dataclass
-from functools import partial
 from typing import Final
 
 from msgspec.structs import replace
 
-from ....errors import ConfigurationError, RaftError, RepairFailed, ReplayMismatch
+from ....errors import ConfigurationError, RaftError, RepairFailed
 from ....types import LogIndex, NodeId, RepairStatus
-from ...core.messages import Halt, Message, Provenance, StateReport, StateView
-from ...core.quorum import has_quorum
-from ...core.rules import Rule
-from ...session.differences import CHOOSE_A_STATE, NO_MAJORITY, describe_unacknowledged
+from ...core.messages import Halt, Message, Provenance, StateReport
+from ...session.differences import CHOOSE_A_STATE, describe_unacknowledged
 from ...storage.audit import Found
-from ...storage.checkpoints import JOINED
 from ..apply.checksum_entries import ChecksumEntry
-from ..fingerprint.program import LIBRARY_ONLY
 from .accepted import AcceptedReplay
 from .audit_keeper import AuditKeeper
 from .checkpoints import Checkpoints
 from .comparing import Comparer, Finding
 from .context import Context
+from .majority_judge import MajorityJudge
 from .opening import Opened
 from .provenance import ProvenanceKeeper
-from .repair import NOT_RESTORED, Need, Repair, Rounds
+from .repair import Need, Repair, Rounds
 from .replaced import ReplacedStates
+from .replay_judge import Contradicted, Mismatch, OnTrial, ReplayJudge, Start, Stuck
 from .reports import Reports
 from .rights import Right, may
 from .snapshot_trial import SnapshotTrial
@@ -48,54 +37,19 @@ from .verdict import Claim, confirms_copy, decide
 _DISPUTED: Final = "the members have differed, and no comparison has shown since that they agree"
 
 
-@dataclass(slots=True)
-class _Check:
-    """Calls wait until the replay up to `index` is confirmed, at most until `deadline_ns`.
-
-    checksums_index: a checksum entry that agrees with it, but was itself written after a replay.
-    need: only strict checksums differ, so the state of a member is preferred.
-    """
-
-    index: LogIndex
-    deadline_ns: int
-    checksums_index: LogIndex = 0
-    need: Need | None = None
-
-
-@dataclass(slots=True)
-class Mismatch:
-    """A replay had another outcome. Calls wait for the state of a member until `deadline_ns`.
-
-    is_reported: that time is over, so the node serves and reports the difference.
-    has_witness: the source of its repair has the same state, so the checksum entry was wrong.
-    error: the state can never be used, so the node stops with this if it gets no other.
-    trial: only the bytes of a custom snapshot differ, so there is no alarm unless this shows another state.
-    """
-
-    difference: str
-    is_fatal: bool
-    deadline_ns: int
-    error: ConfigurationError | None = None
-    is_reported: bool = False
-    is_remembered: bool = False
-    trial: SnapshotTrial | None = None
-    has_witness: bool = False
-
-
 class Auditor:
     """The judgement of one node about its state.
 
     A state that is known to be wrong reaches nobody (`rights`), or it would spread to callers, backups and new members.
-    The state of a changed program is not saved while it is in doubt, so that the previous program can
-    still start. A program that has gone back is first compared with the checkpoint of the later one (`awaits_skipped`).
-    Until then no repair begins that could return to the own state, because that would cancel the comparison.
-
-    Only a majority can quarantine a node, and replays alone make none. All members apply the same
-    function to the same reports (`verdict`). If each node trusted the leader's checksum entry instead, one wrong leader would put
-    all correct nodes out of service.
 
     audit: makes its judgement durable.
+    last_comparison: the last comparison point at which the states were compared, and the entry with the leader's checksums.
+    before_catalog_index: the last checksum entry from before this start that the copy for the first catalog may follow.
     """
+
+    _remedy = ""
+    _is_mismatch_expected = False
+    """See `ReplayJudge`."""
 
     def __init__(
         self,
@@ -107,68 +61,37 @@ class Auditor:
         self._context = context
         self._gate, self._local, self._progress = context.gate, context.local, context.progress
         self._checkpoints = checkpoints
-        self.audit = AuditKeeper(context, checkpoints, opened, self._announce)
-        self._recording_index: LogIndex | None = None
-        """The entry at which the node was outvoted, until the first attempt to record that has ended."""
-        origin = opened.origin
-        last_program = None if origin.label is None else origin.label.program
-        self._has_gone_back = origin.skipped is not None
-        """A later program has saved a state since this one ran, so this one counts as changed."""
-        self._is_unchanged = context.program in (last_program, LIBRARY_ONLY) and not self._has_gone_back
-        is_changed = last_program is not None and not self._is_unchanged
-        self.last_comparison: tuple[LogIndex, LogIndex] = 0, 0
-        """The last comparison point at which the states were compared, and the entry with the leader's checksums."""
-        self.awaits_skipped = self._has_gone_back
-        """Whether the replay is still to be compared with the checkpoint of that program."""
-        self.comparer = self._new_comparer(is_changed=is_changed)
-        self._reports = Reports(context, checkpoints, send, lambda: self.may("send"))
+        start = Start.of(context.program, opened.origin)
+        self.audit = audit = AuditKeeper(context, checkpoints, opened, self._audit_written)
+        self.comparer = comparer = self._new_comparer(is_changed=start.is_changed)
+        self.reports = reports = Reports(context, checkpoints, send, lambda: self.may("send"))
         replaced = ReplacedStates(checkpoints.files, opened.audit.names)
-        self.repair: Repair = Repair(context, checkpoints, self.audit, self._reports, self, replaced)
-        is_inherited = self._has_gone_back or checkpoints.mismatch is not None or self._first_index > 0
+        self.repair: Repair = Repair(context, checkpoints, audit, reports, self, replaced)
+        self.replay = ReplayJudge(
+            context,
+            start,
+            checkpoints,
+            audit,
+            comparer,
+            reports,
+            self.repair,
+            self._gate_calls,
+            remedy=self._remedy,
+            is_mismatch_expected=self._is_mismatch_expected,
+        )
+        self.majority = MajorityJudge(context, checkpoints, audit, comparer, reports, self._gate_calls)
         self._provenance = ProvenanceKeeper(
             context,
-            self.audit,
-            self.comparer,
-            is_inherited=is_inherited,
-            may_be_edited=self._local.is_in_memory and not self._is_unchanged,
+            audit,
+            comparer,
+            is_inherited=start.has_gone_back or self.replay.has_mismatch or self._first_index > 0,
+            may_be_edited=self._local.is_in_memory and not start.is_unchanged,
         )
-        if checkpoints.mismatch is not None:
-            # The views of that time are lost, so a new comparison must choose its source.
-            self._reports.disputed_index = context.raft.log.last_index
-        self._check: _Check | None = None
-        self._awaits_trial = False
-        """A repair has ended, and calls wait for the outcome of its `SnapshotTrial`."""
-        self._mismatch = (
-            None
-            if checkpoints.mismatch is None
-            else Mismatch(checkpoints.mismatch, False, 0, is_reported=True, is_remembered=True)
-        )
-        self._difference = ""
-        """How this node differs from a checksum entry, until the members have judged that."""
-        self._dispute = ""
-        """How the members differ, if no majority agrees."""
-        self._legacy_difference = ""
-        """How this node differs from a leader whose release knows no majorities."""
-        self._acceptance = AcceptedReplay(context, self.audit, opened.start_index)
+        self._acceptance = AcceptedReplay(context, audit, opened.start_index)
         self._accepted_index = self._acceptance.option_index
         """Differences up to this entry are accepted. It is older than this start, whatever the setting says."""
-        self._recheck_index: LogIndex = self._progress.restored_index + 1 if checkpoints.is_disputed else 0
-        """The states must be compared after this entry, although no call waits for that."""
-        self._outvoted_recheck_index: LogIndex = context.raft.log.last_index + 1 if self._is_outvoted else 0
-        """The node has started in quarantine, and is still to be compared at a point from this entry on. 0: it is not."""
-        self._recheck_index = max(self._recheck_index, self._outvoted_recheck_index)
-        self._others_differ = False
-        """Whether the members that have outvoted this node offer no state that a repair may take."""
-        self._leader_has_loss = False
-        """Whether the leader's state allowed no checkpoints at the last comparison."""
-        self._state_view: StateView | None = None
-        """Of the last comparison of the states."""
-        self._has_own_checksums = False
-        """This program ran before the one that it may contradict. It must be possible to go back to it."""
+        self.last_comparison: tuple[LogIndex, LogIndex] = 0, 0
         self.before_catalog_index: LogIndex = 0
-        """The last checksum entry that is older than this start, and that the copy for the first catalog may follow."""
-        self.wrote_last_checksums = False
-        """Whether the last checksum entry in the log at the start is of this program."""
         self._gate_calls()
 
     def _new_comparer(self, *, is_changed: bool) -> Comparer:
@@ -204,11 +127,6 @@ class Auditor:
         """The record of a leader that this node cannot repeat."""
         return None
 
-    @property
-    def _awaits_copy(self) -> bool:
-        """Whether the difference is an expected one that a copy will end, so that the node is not quarantined."""
-        return False
-
     def prepare_backup(self) -> bool:
         """Returns whether a backup may have the present state. Otherwise call it again, because a comparison comes first."""
         return True
@@ -219,84 +137,28 @@ class Auditor:
         return may(right, self._conditions())
 
     def _conditions(self) -> dict[str, object]:
-        is_durable = self.audit.is_durable
+        replay, is_outvoted, is_durable = self.replay, self.majority.is_outvoted, self.audit.is_durable
         return {
-            "unchecked": self._check or self._awaits_trial,
-            "unchecked edit": (self._check and self.comparer.is_changed) or self._awaits_trial,
-            "gone back": self.awaits_skipped,
-            "contradicted": self.is_contradicted,
-            "reported": self._mismatch and self._mismatch.is_reported,
-            "outvoted": self._is_outvoted,
-            "quarantined": self._is_outvoted and is_durable,
+            "unchecked": replay.is_unchecked or replay.awaits_trial,
+            "unchecked edit": (replay.is_unchecked and self.comparer.is_changed) or replay.awaits_trial,
+            "gone back": replay.awaits_skipped,
+            "contradicted": replay.is_contradicted,
+            "reported": replay.is_reported,
+            "outvoted": is_outvoted,
+            "quarantined": is_outvoted and is_durable,
             "recording": not is_durable,
             "unusable": self._gate.unusable,
             "halted": self._local.halt_reason and not (self._halt and self._halt.outcome),
             "repairing": self.repair.is_running,
-            "without checkpoints": not self._has_checkpoints or self._checkpoints.awaits_removal,
+            "without checkpoints": not self._context.allows_checkpoints or self._checkpoints.awaits_removal,
         }
 
-    @property
-    def _is_outvoted(self) -> bool:
-        return self._checkpoints.quarantine is not None
+    def _gate_calls(self) -> None:
+        self._gate.restrict(refusal=self.quarantine, is_held=self.is_verifying)
 
-    @property
-    def quarantine(self) -> str | None:
-        """Why the node answers no calls. None: it does, or they wait because a restart would still forget the quarantine."""
-        return self._explain_quarantine() if self._is_outvoted and self.audit.is_durable else None
-
-    def _explain_quarantine(self) -> str:
-        id = self._context.raft.id
-        remedy = f"run `totora repair --id {id}`"
-        if len(self._context.raft.configuration.members) == 1:  # As after a recovery.
-            remedy = "move its *.checkpoint files and AUDIT elsewhere while it is stopped, because it is the only member"
-        elif not (self._local.is_in_memory or self._local.takes_snapshots):
-            remedy = "restart it without the data of its machine, which the log builds again"
-        elif self._leader_has_loss or not self._has_checkpoints or self._checkpoints.awaits_removal:
-            remedy = "restart it; if the difference remains, replace it by a new node"
-        elif self._others_differ:
-            remedy = "choose a state, because the other members differ too"
-        return f"node {id} differs from a majority: {self._checkpoints.quarantine}: remove the cause, and {remedy}"
-
-    @property
-    def diverged(self) -> str | None:
-        """A sentence about the known difference, for the operator. None: there is none, or it is still being recorded."""
-        return self.difference if self._recording_index is None else None
-
-    @property
-    def difference(self) -> str | None:
-        """A sentence about the known difference. None: there is none."""
-        if self._is_outvoted:
-            return self._explain_quarantine()
-        if self._mismatch is not None and self._mismatch.trial is None:
-            choice = (
-                f"; it keeps its state, because {NO_MAJORITY} on another" * self.repair.rounds.is_disputed
-            )
-            return f"the replay of the log differs from what was acknowledged: {self._mismatch.difference}{choice}"
-        if self._dispute:
-            return f"the members differ, and {NO_MAJORITY}: {self._dispute}"
-        return (
-            f"this node differs from a leader: {self._legacy_difference}" if self._legacy_difference else None
-        )
-
-    @property
-    def code_disagrees(self) -> bool:
-        """Whether this program is the likely cause of a present difference, or of one that no operator has seen."""
-        is_recorded = any(each.program == self._context.program for each in self.audit.found)
-        return is_recorded or (bool(self._dispute) and self._has_newest_program)
-
-    def acknowledge(self, resolve: Callable[[tuple[str, ...] | RaftError], None]) -> None:
-        """Forget the recorded differences, unless that would make the node ready while its program still causes one."""
-        is_present = self._dispute or self._mismatch or self._checkpoints.is_disputed
-        if is_present and self.code_disagrees and not self._is_outvoted:
-            found = self.difference or _DISPUTED
-            resolve(ConfigurationError(f"the difference still exists ({found}): {CHOOSE_A_STATE}"))
-        else:
-            self.audit.acknowledge(resolve)
-
-    @property
-    def is_contradicted(self) -> bool:
-        """Whether the node waits for the state of a member, because its replay had another outcome."""
-        return self._mismatch is not None and not self._mismatch.is_reported
+    def _audit_written(self) -> None:
+        self.majority.recorded()
+        self._gate_calls()
 
     @property
     def is_verifying(self) -> bool:
@@ -304,135 +166,105 @@ class Auditor:
         return not self.may("answer")
 
     @property
-    def may_differ(self) -> bool:
-        """Whether this state may differ from that of a majority, as far as the node knows."""
-        differs = self.difference is not None or bool(self._difference) or self._checkpoints.is_disputed
-        return differs or self.is_verifying
-
-    @property
     def is_busy(self) -> bool:
         """Whether somebody waits for `tick`."""
         return self.is_verifying or self.repair.is_pending
 
+    # -- what it knows
+
+    @property
+    def quarantine(self) -> str | None:
+        """Why the node answers no calls. None: it does, or they wait because a restart would still forget the quarantine."""
+        return self.majority.difference if self.majority.is_outvoted and self.audit.is_durable else None
+
+    @property
+    def difference(self) -> str | None:
+        """A sentence about the known difference. None: there is none."""
+        if self.majority.is_outvoted:
+            return self.majority.difference
+        return self.replay.difference or self.majority.difference
+
+    @property
+    def announced_difference(self) -> str | None:
+        """`difference`, for the status. A quarantine appears there only after an attempt to record it."""
+        return None if self.majority.is_recording else self.difference
+
+    @property
+    def may_differ(self) -> bool:
+        """Whether this state may differ from that of a majority, as far as the node knows."""
+        return self._has_open_difference or self.is_verifying
+
+    @property
+    def _has_open_difference(self) -> bool:
+        return bool(self.difference or self.majority.pending_difference or self._checkpoints.is_disputed)
+
+    @property
+    def code_disagrees(self) -> bool:
+        """Whether this program is the likely cause of a present difference, or of one that no operator has seen."""
+        is_recorded = any(each.program == self._context.program for each in self.audit.found)
+        return is_recorded or (bool(self.majority.dispute) and self.majority.has_newest_program)
+
+    def acknowledge(self, resolve: Callable[[tuple[str, ...] | RaftError], None]) -> None:
+        """Forget the recorded differences, unless that would make the node ready while its program still causes one."""
+        is_present = self.majority.dispute or self.replay.has_mismatch or self._checkpoints.is_disputed
+        if is_present and self.code_disagrees and not self.majority.is_outvoted:
+            found = self.difference or _DISPUTED
+            resolve(ConfigurationError(f"the difference still exists ({found}): {CHOOSE_A_STATE}"))
+        else:
+            self.audit.acknowledge(resolve)
+
     @property
     def unconfirmed_index(self) -> LogIndex:
         """The entry after which this node needs a comparison point. 0: it needs none."""
-        if self._check is not None:
-            return self._check.index
-        if self._mismatch is not None and self.repair.restore_has_failed:
-            return self._progress.restored_index + 1
-        is_due = self._local.takes_snapshots and self._recheck_index > self.comparer.point_index
-        return self._recheck_index if is_due else 0
-
-    @property
-    def _has_checkpoints(self) -> bool:
-        return self._local.takes_snapshots and self._context.saver.loss is None
-
-    @property
-    def _has_members(self) -> bool:
-        """Whether there are members whose state this node could take."""
-        return self._local.takes_snapshots and bool(self._context.raft.link_peers)
-
-    @property
-    def _has_replayed_before(self) -> bool:
-        """Whether this program has run on this log without the checkpoint of another member, so it is unchanged."""
-        may_have_taken = self._has_checkpoints and bool(self._context.raft.link_peers)
-        return self.wrote_last_checksums and not (may_have_taken or self._has_gone_back)
-
-    def _gate_calls(self) -> None:
-        self._gate.restrict(refusal=self.quarantine, is_held=self.is_verifying)
-
-    def _after(self, election_timeouts: int) -> int:
-        return self._context.clock.now_ns() + election_timeouts * self._context.settings.election_max_ns
+        recheck_index = self.majority.recheck_index
+        is_due = self._local.takes_snapshots and recheck_index > self.comparer.point_index
+        return self.replay.awaited_index or (recheck_index if is_due else 0)
 
     # -- replays
-
-    def replaying(self) -> None:
-        """The applier begins a batch of commands that are older than this start."""
-        if self._mismatch is not None:
-            # A node that joins may not know the present members yet.
-            self._mismatch.deadline_ns = max(self._mismatch.deadline_ns, self._after(1))
-        elif self._checkpoints.is_disputed:
-            # The state differed from the checksums before, so they cannot judge a replay. The node keeps its state and its vote.
-            self._progress.replayed_index = 0
-        elif not self._is_unchanged and self._local.takes_snapshots and not self._is_outvoted:
-            self._hold_calls(None if self._check is None else self._check.need)
-
-    def _hold_calls(self, need: Need | None) -> None:
-        self._check = _Check(self._progress.replayed_index, self._after(1), need=need)
-        self._gate_calls()
 
     def reached_new_entry(self, index: LogIndex) -> None:
         """This entry is younger than this start, so no replay includes it."""
         self._accepted_index = min(self._accepted_index, index - 1)
 
     def review_check(self) -> None:
-        """Let the calls continue if the replay is confirmed, or if no confirmation can be expected."""
+        """Begin a repair that is due, and let the calls continue if the replay needs no more evidence."""
         self.repair.review()
-        check, context, reports = self._check, self._context, self._reports
-        if check is None:
-            return
-        if self.repair.is_pending or self.awaits_skipped:
-            check.deadline_ns = self._after(1)
-            return
-        raft = context.raft
-        if raft.leader_id is None or (context.saver.is_busy and self.comparer.is_changed):
-            check.deadline_ns = self._after(1)
-        if raft.leader_id is None or self._local.time.term < raft.current_term:
-            return  # The log may have more checksum entries.
-        is_impossible = not raft.link_peers or raft.log.summary.rules < Rule.MARKS
-        is_shared = check.checksums_index > 0 and all(
-            reports.view_of(peer, check.checksums_index) for peer in reports.peers
-        )
-        is_replaced = not self._progress.replayed_index
-        if is_impossible or is_shared or is_replaced or context.clock.now_ns() >= check.deadline_ns:
-            if check.need and not is_replaced:
-                cause = "the edited program may have given old commands another effect, and no member supplied a state"
-                context.log("warning", "repair_failed", cause=cause)
-            self._check = None
-            self._gate_calls()
+        self.replay.review_check()
 
     def contradicted(self, index: LogIndex, difference: str, *, is_fatal: bool) -> None:
         """The replay up to `index` had another outcome than the original execution."""
-        if self._mismatch is not None and self._mismatch.trial is not None:
-            self._end_trial(self._mismatch, index, difference)
-        self._contradict(index, difference, is_fatal=is_fatal)
+        if isinstance(self.replay.stage, OnTrial):
+            self.replay.end_trial(self.replay.stage, index, difference)
+        self._contradict(index, Contradicted(difference, is_fatal, self._deadline(is_fatal=is_fatal)))
 
-    def _contradict(
-        self, index: LogIndex, difference: str, *, is_fatal: bool, trial: SnapshotTrial | None = None
-    ) -> None:
-        if self._mismatch is not None or self._is_outvoted:
+    def _deadline(self, *, is_fatal: bool) -> int:
+        """Until when calls wait for the state of a member."""
+        timeouts = 2 if is_fatal else 1
+        return self._context.after_timeouts(timeouts if self._has_members else 0)
+
+    @property
+    def _has_members(self) -> bool:
+        """Whether there are members whose state this node could take."""
+        return self._local.takes_snapshots and bool(self._context.raft.link_peers)
+
+    def _contradict(self, index: LogIndex, mismatch: Contradicted) -> None:
+        if self.replay.has_mismatch or self.majority.is_outvoted:
             return
         if index <= self._accepted_index:
-            self._check, self._recheck_index = None, max(self._recheck_index, index)
-            self._context.log("warning", "replay_accepted", index=index, why=difference)
+            self.replay.trust()
+            self.compare_after(index)
+            self._context.log("warning", "replay_accepted", index=index, why=mismatch.difference)
             self._gate_calls()
         else:
-            timeouts = 2 if is_fatal else 1
-            deadline_ns = self._after(timeouts if self._has_members else 0)
-            self._await_state(index, Mismatch(difference, is_fatal, deadline_ns, trial=trial))
-
-    def _end_trial(self, mismatch: Mismatch, index: LogIndex, difference: str) -> None:
-        """Raise the alarm, because more than the bytes differ, or no member supplies a state to compare with."""
-        mismatch.trial, mismatch.difference = None, difference
-        self._context.log("error", "diverged", index=index, why=self.diverged)
-        if self.repair.is_running:
-            self._remember_mismatch(mismatch)
-
-    def _concluded_trial(self, mismatch: Mismatch, index: LogIndex, differs: bool) -> None:
-        self._awaits_trial, mismatch.trial = False, None
-        if differs:
-            why = f"the replay of the log differed from what was acknowledged: {mismatch.difference}"
-            self._context.log("error", "diverged", index=index, why=why)
-            self._remember_mismatch(mismatch)
-        self._gate_calls()
+            self._await_state(index, mismatch)
 
     def compared_skipped(self, index: LogIndex, difference: str | None) -> None:
         """The replay was compared with the checkpoint of a later program. difference: None: they agree."""
-        self.awaits_skipped = False
+        replay = self.replay
+        replay.awaits_skipped = False
         if difference is not None:
-            if self._mismatch is not None and not self._mismatch.is_fatal and index > self._accepted_index:
-                self._mismatch = None  # That one would only be reported.
+            if replay.has_mismatch and not replay.is_fatal and index > self._accepted_index:
+                replay.trust()  # That mismatch would only be reported.
             self.contradicted(index, difference, is_fatal=True)
         self._gate_calls()
 
@@ -440,57 +272,25 @@ class Auditor:
         """A replay cannot pass this entry. Raises the error if there is no member that may have passed it."""
         if not self._has_members:
             raise error
-        if self._mismatch is None or self._mismatch.error is None:
-            self._await_state(index, Mismatch(str(error), True, self._after(2), error))
+        if not isinstance(self.replay.stage, Stuck):
+            self._await_state(index, Stuck(str(error), True, self._deadline(is_fatal=True), error))
 
-    def _await_state(self, index: LogIndex, mismatch: Mismatch) -> None:
-        self._check, self._mismatch = None, mismatch
-        if mismatch.error is None:
+    def _await_state(self, index: LogIndex, mismatch: Contradicted) -> None:
+        self.replay.stage = mismatch
+        if not isinstance(mismatch, Stuck):
             self._provenance.contradicted(is_changed=self._is_changed)
             self.audit.write()
-        self._reports.disputed_index = index
-        self._reports.forget()
+        self.reports.disputed_index = index
+        self.reports.forget()
         self.repair.rounds = Rounds()
-        if mismatch.trial is None:
-            self._context.log("error", "diverged", index=index, why=self.diverged)
+        if not isinstance(mismatch, OnTrial):
+            self._context.log("error", "diverged", index=index, why=self.announced_difference)
         self._review_mismatch(mismatch)
         self._gate_calls()
 
-    def _review_mismatch(self, mismatch: Mismatch) -> None:
-        """End the wait of the calls if no member has supplied a state."""
-        if mismatch.is_reported or self.repair.is_pending:
-            return
-        if self.awaits_skipped and not mismatch.is_fatal:
-            mismatch.deadline_ns = self._after(1)
-        elif self._context.clock.now_ns() >= mismatch.deadline_ns:
-            if mismatch.trial is not None:
-                self._end_trial(mismatch, self._reports.disputed_index, mismatch.difference)
-            if mismatch.error is not None:
-                self._context.fail(mismatch.error)
-            elif mismatch.is_fatal and not self._has_replayed_before:
-                self._context.fail(self._refusal(mismatch))
-            else:
-                mismatch.is_reported, self._checkpoints.mismatch = True, mismatch.difference
-                self._remember_mismatch(mismatch)
-                self.audit.write()
-                self._gate_calls()
-
-    def _remember_mismatch(self, mismatch: Mismatch) -> None:
-        """Called when the node goes on. A refusal needs no record, because the operator sees it, and a restart repeats it."""
-        if (
-            mismatch.error is None and mismatch.trial is None and not mismatch.is_remembered
-        ):  # An entry that cannot be executed is no difference.
-            mismatch.is_remembered = True
-            program, has_peers = self._context.program, bool(self._context.raft.link_peers)
-            # The only node stays ready, because no other one could serve instead.
-            is_blamed = has_peers and program != LIBRARY_ONLY and not mismatch.has_witness
-            self.audit.remember(
-                Found(mismatch.difference, program if is_blamed else None, mismatch.has_witness)
-            )
-
-    def _refusal(self, mismatch: Mismatch) -> ReplayMismatch:
-        choice = f", and {NO_MAJORITY} on a state that it could take" * self.repair.rounds.is_disputed
-        return ReplayMismatch(mismatch.difference + choice, self._context.raft.log.last_index)
+    def _review_mismatch(self, mismatch: Contradicted) -> None:
+        """A subclass may move the deadline first."""
+        self.replay.review_mismatch()
 
     # -- comparisons
 
@@ -499,113 +299,85 @@ class Auditor:
         self._provenance.comparing(entry)
         self.comparer.compare(index, entry)
 
-    def _compared_states(self, finding: Finding) -> None:
-        """End the quarantine of a state that no repair can replace, if the restart has corrected it.
-
-        A restart alone proves nothing, because it may begin with a snapshot of the wrong state. Nor do the checksum entries from
-        before it, which this node may have written itself. Nor do the ordinary checksums, which omit the inexact
-        attributes. The strict ones cover all that a snapshot can bring back.
-        """
-        self._leader_has_loss = bool(finding.entry.has_loss)
-        if 0 < self._outvoted_recheck_index <= finding.entry.point_index:
-            self._outvoted_recheck_index = 0
-            has_loss = self._leader_has_loss or self.comparer.has_loss
-            if finding.is_identical and (has_loss or self._checkpoints.awaits_removal):
-                self._checkpoints.quarantine = None
-                self._reset()
-        if finding.difference is None and self.difference is None:
-            self._provenance.agreed(finding)
-        self._state_view = finding.view
-        self.last_comparison = finding.entry.point_index, finding.view.index
+    def compare_after(self, index: LogIndex) -> None:
+        self.majority.compare_after(index)
 
     def _found(self, finding: Finding) -> None:
         entry, view, difference = finding.entry, finding.view, finding.difference
         if finding.is_partial and difference is not None:
             self.audit.remember(Found(difference, is_dispute=True))
-            return
-        if not entry.program:
-            if difference is not None and not self._legacy_difference:
-                self._legacy_difference = difference
-                self.audit.remember(Found(difference, is_dispute=True))
-                self._context.log("error", "diverged", index=view.index, why=self.diverged)
-            return
-        is_before_catalog = 0 < entry.point_index <= self.before_catalog_index
-        if (
-            difference is not None
-            and is_before_catalog
-            and self.comparer.is_foreign(entry)
-            and not view.is_replayed
-        ):
-            # This program may have other initial values, which the copy replaces. So a later comparison decides.
+        elif not entry.program:
+            if difference is not None:
+                self.majority.differs_from_legacy_leader(view.index, difference)
+        elif difference is not None and self._precedes_catalog(finding):
             self.compare_after(view.index)
             self.ask_members()
-            return
-        if (judged := self._acceptance.judge(finding)) is not None:
-            if judged != "accepted":
-                why = f"the entries up to {view.index:,} no longer have the effect that `--accept-replay` has accepted"
-                self.contradicted(view.index, why, is_fatal=judged == "edited")
-            return
-        if entry.point_index:
+        elif (judged := self._acceptance.judge(finding)) is None:
+            self._note_view(finding)
+            self._judge(finding)
+            if self.reports.latest:
+                self._decide()
+        elif judged != "accepted":
+            why = f"the entries up to {view.index:,} no longer have the effect that `--accept-replay` has accepted"
+            self.contradicted(view.index, why, is_fatal=judged == "edited")
+
+    def _precedes_catalog(self, finding: Finding) -> bool:
+        """Then this program may have other initial values, which the copy for the catalog replaces."""
+        is_before = 0 < finding.entry.point_index <= self.before_catalog_index
+        return is_before and self.comparer.is_foreign(finding.entry) and not finding.view.is_replayed
+
+    def _note_view(self, finding: Finding) -> None:
+        """Keep what the other members need to know about a comparison."""
+        view, point_index = finding.view, finding.entry.point_index
+        if point_index:
             self._compared_states(finding)
-            view = self._of_states(view, entry.point_index)
+            if self._local.state.is_canonical:
+                view = replace(view, point_index=point_index)
+            elif self._local.is_in_memory:  # Otherwise nothing was compared.
+                view = replace(view, point_index=point_index, snapshot_checksum=self.comparer.last_checksum)
         if self._accepted_index < view.index <= self._context.raft.commit_index:
-            self._reports.add_view(view if self.may("count") else replace(view, is_replayed=True))
-        is_fatal = self._is_refusable(entry)
-        if finding.lost_difference is not None and is_fatal and not self._has_replayed_before:
+            self.reports.add_view(view if self.may("count") else replace(view, is_replayed=True))
+
+    def _compared_states(self, finding: Finding) -> None:
+        if self.majority.end_quarantine_after_restart(finding):
+            self._reset()
+        if finding.difference is None and self.difference is None:
+            self._provenance.agreed(finding)
+        self.majority.state_view = finding.view
+        self.last_comparison = finding.entry.point_index, finding.view.index
+
+    def _judge(self, finding: Finding) -> None:
+        """The log judges a replay. The members judge the difference of a node that has executed new commands."""
+        entry, view, difference, local = finding.entry, finding.view, finding.difference, self._local
+        is_fatal = self.replay.is_refusable(entry)
+        self.replay.note_writer(entry)
+        if finding.lost_difference is not None and is_fatal and not self.replay.has_replayed_before:
             self.contradicted(view.index, finding.lost_difference, is_fatal=True)
         elif difference is None:
-            self._confirmed(finding)
-        elif (
-            view.is_replayed
-            and entry.point_index
-            and self._local.is_in_memory
-            and not self._local.state.is_canonical
-        ):
-            self._contradict(view.index, difference, is_fatal=is_fatal, trial=SnapshotTrial(self._context))
+            self._agreed(finding)
+        elif view.is_replayed and entry.point_index and local.is_in_memory and not local.state.is_canonical:
+            deadline_ns = self._deadline(is_fatal=is_fatal)
+            self._contradict(
+                view.index, OnTrial(difference, is_fatal, deadline_ns, SnapshotTrial(self._context))
+            )
         elif view.is_replayed:
             self.contradicted(view.index, difference, is_fatal=is_fatal)
-        elif not self._difference and self.diverged is None:
-            self._difference, self._reports.disputed_index = difference, view.index
+        elif not self.majority.pending_difference and self.announced_difference is None:
+            self.majority.pending_difference, self.reports.disputed_index = difference, view.index
             self.ask_members()
-        if self._reports.latest:
-            self._decide()
 
-    def _of_states(self, view: StateView, point_index: LogIndex) -> StateView:
-        """Add what the other members need to know about a comparison of the states."""
-        if self._local.state.is_canonical:
-            return replace(view, point_index=point_index)
-        if self._local.is_in_memory:
-            return replace(view, point_index=point_index, snapshot_checksum=self.comparer.last_checksum)
-        return view  # Nothing was compared.
+    def _agreed(self, finding: Finding) -> None:
+        self.replay.agreed(finding)
 
-    def _is_refusable(self, entry: ChecksumEntry) -> bool:
-        """Whether a replay that contradicts this entry keeps the node from starting. An unchanged program always starts."""
-        if self.comparer.is_foreign(entry):
-            return not (self._is_unchanged or self._has_own_checksums)
-        if not self._has_gone_back:  # Otherwise the checkpoint of the later program decides.
-            self._has_own_checksums = True
-        return False
-
-    def _confirmed(self, finding: Finding) -> None:
-        if finding.may_differ and self._mismatch is None and not self._is_outvoted:
-            claim = Claim("unconfirmed", finding.view.index)
-            need = Need(claim, was_served=False, kept_index=self._progress.restored_index)
-            self._hold_calls((self._check and self._check.need) or need)
-        if self._check is None or self._check.need or finding.entry.point_index < self._check.index:
-            return
-        if finding.entry.is_replayed:
-            self._check.checksums_index = finding.view.index
-        else:
-            self._check = None
-            self._gate_calls()
+    # -- reports
 
     def report(self) -> StateReport:
-        views = self._reports.views
+        views = self.reports.views
         id, found = self._context.raft.id, self.audit.found
         return StateReport(
             views=tuple(views[index] for index in sorted(views)),
-            difference=self._difference,
-            is_quarantined=self._is_outvoted,
+            difference=self.majority.pending_difference,
+            is_quarantined=self.majority.is_outvoted,
             is_trusted=self.may("vouch"),
             can_supply=self.may("supply"),
             unconfirmed_index=self.unconfirmed_index,
@@ -626,181 +398,78 @@ class Auditor:
 
     @property
     def _is_changed(self) -> bool:
-        if self._mismatch is not None and self._mismatch.trial is not None:
+        if isinstance(self.replay.stage, OnTrial):
             return True  # Only a changed program has a trial, and its bytes may differ in each process.
-        return self._provenance.is_changed(is_replay=self.comparer.is_replayed or self._mismatch is not None)
-
-    def forget_answers(self) -> None:
-        """Begin a poll. The reports that the members have sent so far may be outdated."""
-        self._reports.polled.clear()
+        return self._provenance.is_changed(is_replay=self.comparer.is_replayed or self.replay.has_mismatch)
 
     def ask_members(self, *, was_repaired: bool = False) -> None:
         report = replace(self.report(), wanted_index=self.repair.wanted_index, was_repaired=was_repaired)
         if self.repair.chosen_halt is not None:
             report = replace(report, chosen_halt=self.repair.chosen_halt, chosen_index=report.wanted_index)
-        self._reports.ask_all(report, self.repair.source)
-
-    def compare_after(self, index: LogIndex) -> None:
-        """Have the leader write a comparison point after this entry."""
-        self._recheck_index = max(self._recheck_index, index)
-
-    def agrees_with_majority(self, index: LogIndex) -> bool:
-        """Whether the reports show that a majority had this node's state at its last comparison point, not before `index`.
-
-        The other members must have compared theirs too, so that each difference is reported before row ranges replace it.
-        """
-        raft, view = self._context.raft, self._state_view
-        if view is None or view.checksum or self.comparer.confirmed_index < index:
-            return False
-        views = {id: self._reports.view_of(id, view.index) for id in self._reports.latest} | {raft.id: view}
-        agreeing = {id for id, each in views.items() if each is not None and not each.checksum}
-        is_complete = all(views.get(member.id) for member in raft.configuration.members)
-        return is_complete and has_quorum(raft.configuration, agreeing.__contains__)
-
-    def polled(self) -> dict[NodeId, StateReport | None]:
-        """The reports of this node and the connected members since `forget_answers`. None: it has not answered."""
-        reports = self._reports
-        return {self._context.raft.id: self.report(), **{id: reports.polled.get(id) for id in reports.peers}}
+        self.reports.ask_all(report, self.repair.source)
 
     def received(self, peer: NodeId, report: StateReport) -> None:
         if report.was_repaired:
             self.audit.forget(only_disputes=True)
-        self._reports.received(peer, report, self.report())
-        if report.checkpoint is not None and self._may_fetch(report.checkpoint.last_included_index):
+        self.reports.received(peer, report, self.report())
+        if report.checkpoint is not None and self.replay.may_fetch(report.checkpoint.last_included_index):
             self.repair.offered(peer, report.checkpoint)
         self._decide()
         self.review_check()
 
-    def _may_fetch(self, index: LogIndex) -> bool:
-        trial = None if self._mismatch is None else self._mismatch.trial
-        return trial is None or (self.repair.wanted_index > 0 and trial.prepare(index))
-
     def _decide(self) -> None:
-        raft, reports = self._context.raft, self._reports
-        if self._is_outvoted or self.is_contradicted:
+        raft, replay, majority = self._context.raft, self.replay, self.majority
+        if majority.is_outvoted or replay.is_contradicted:
             return
-        all_reports = {raft.id: self.report(), **reports.latest}
-        if (index := self._copy_view_index) and confirms_copy(
-            raft.id, index, all_reports, raft.configuration
-        ):
+        reports = {raft.id: self.report(), **self.reports.latest}
+        if (index := self._copy_view_index) and confirms_copy(raft.id, index, reports, raft.configuration):
             self._provenance.confirmed()
-        verdict = decide(raft.id, all_reports, raft.configuration)
-        if verdict is None:
-            if self._checkpoints.is_disputed:
-                self._review_dispute()
-            self._dispute = ""
-            if all(self._has_passed(member.id) for member in raft.link_peers):
-                self._difference = ""
+        if (verdict := decide(raft.id, reports, raft.configuration)) is None:
+            majority.cleared()
             return
-        differences = (report.difference for report in all_reports.values() if report.difference)
-        difference = (
-            self._mismatch.difference if self._mismatch else next(differences, f"see entry {verdict.index:,}")
-        )
-        if reports.views[verdict.index].is_replayed and self._mismatch is None and verdict.kind != "disputed":
+        differences = (report.difference for report in reports.values() if report.difference)
+        difference = next(differences, f"see entry {verdict.index:,}")
+        if isinstance(replay.stage, Mismatch):
+            difference = replay.stage.difference
+        if verdict.kind == "disputed":
+            majority.disputed(verdict.index, difference)
+        elif self.reports.views[verdict.index].is_replayed and not replay.has_mismatch:
             self.contradicted(verdict.index, difference, is_fatal=False)
-        elif verdict.kind == "outvoted" and not self._awaits_copy:
-            self._checkpoints.quarantine, self._check = difference, None
-            self._recording_index = verdict.index
-            self.audit.remember(Found(difference))
-            self.audit.write()
-            if self.audit.is_durable:
-                self._announce()
-            self._gate_calls()
-            self._checkpoints.tick()
-        elif verdict.kind == "disputed" and not self._dispute:
-            self._dispute, reports.disputed_index = difference, verdict.index
-            self._context.clock.call_at(self._after(1), lambda: self._context.guard(self._log_dispute))
+        elif verdict.kind == "outvoted" and not (replay.has_mismatch and self._is_mismatch_expected):
+            if replay.is_unchecked:  # Calls are refused from now on, so they need not wait.
+                replay.trust()
+            majority.outvoted(verdict.index, difference)
 
     @property
     def _copy_view_index(self) -> LogIndex:
         """The entry from which comparisons can confirm that the state, which is a copy, is right. 0: there is none yet."""
         if self.audit.copied_from is None or self._local.has_catalog:
             return 0
-        views = [view for view in self._reports.views.values() if view.index > self._provenance.copied_index]
+        views = [view for view in self.reports.views.values() if view.index > self._provenance.copied_index]
         if self.comparer.compares_regularly:  # Otherwise the results must do.
             views = [view for view in views if view.point_index]
         return max((view.index for view in views), default=0)
 
-    def _announce(self) -> None:
-        """An attempt to write the audit file has ended. After a failure the operator is told, but calls still wait."""
-        index, self._recording_index = self._recording_index, None
-        if index is not None and self._is_outvoted:
-            self._context.log("error", "diverged", index=index, why=self.diverged)
-        self._gate_calls()
-
-    def _review_dispute(self) -> None:
-        """No views differ. That alone settles nothing, because a restart drops the views of a member."""
-        raft, view = self._context.raft, self._state_view
-        if self._dispute:
-            self._state_view, self._recheck_index = None, self._progress.applied_index
-        elif view is not None and has_quorum(
-            raft.configuration, lambda id: id == raft.id or self._reports.has_view(id, view)
-        ):
-            self._checkpoints.is_disputed = False
-
-    def _has_passed(self, peer: NodeId) -> bool:
-        """Whether a member has compared the disputed checksum entry, or will not any more."""
-        report = self._reports.latest.get(peer)
-        return report is not None and any(view.index >= self._reports.disputed_index for view in report.views)
-
-    @property
-    def _has_newest_program(self) -> bool:
-        """Whether the members run different programs, and that of this node came last, as in a rolling upgrade."""
-        program = self._context.program
-        came_at = {program: self._checkpoints.changed_index}
-        for each in self._reports.in_service.values():
-            came_at[each.program] = min(each.changed_index, came_at.get(each.program, each.changed_index))
-        own = came_at.pop(program)
-        return bool(came_at) and 0 < own < JOINED and own >= max(came_at.values())
-
-    def _log_dispute(self) -> None:
-        """Called after a while, because the deciding report usually follows at once."""
-        if self._dispute and not self._is_outvoted:
-            self._checkpoints.is_disputed |= self._local.takes_snapshots and not self.comparer.is_replayed
-            program = self._context.program if self._has_newest_program else None
-            self.audit.remember(Found(self._dispute, program, is_dispute=True))
-            self.audit.write()
-            self._context.log("error", "diverged", index=self._reports.disputed_index, why=self.diverged)
-
     def tick(self) -> None:
         self.audit.write()
         self.review_check()
-        self._others_differ = self._is_outvoted and self.repair.choice(Claim("outvoted")).is_disputed
-        if self._mismatch is not None:
-            self._review_mismatch(self._mismatch)
-        differs = self._difference or self._checkpoints.is_disputed or self._halt or self.difference
+        is_outvoted = self.majority.is_outvoted
+        self.majority.others_differ = is_outvoted and self.repair.choice(Claim("outvoted")).is_disputed
+        if isinstance(self.replay.stage, Contradicted):
+            self._review_mismatch(self.replay.stage)
+        differs = self._has_open_difference or self._halt
         if self.is_busy or differs or self.unconfirmed_index or self._copy_view_index:
             self.ask_members()
 
     # -- repairs
 
+    @property
+    def awaits_skipped(self) -> bool:
+        return self.replay.awaits_skipped
+
     def need(self) -> Need | None:
         """Why the node should take the state of a member by itself. None: it should not."""
-        if self._mismatch is not None:
-            return self._need_for(self._mismatch)
-        # Each member is asked once, because the state may well be right.
-        if self._check is None or self.awaits_skipped or self.repair.rounds.failed:
-            return None
-        return self._check.need
-
-    def _need_for(self, mismatch: Mismatch) -> Need | None:
-        if self.repair.restore_has_failed or (self.awaits_skipped and not mismatch.is_fatal):
-            return None
-        # No declaration lets a program read the state of a later one, although the error of the restore suggests that.
-        is_later_state = self._has_gone_back and mismatch.error is None
-        # Then the node itself knows that its state is wrong. The audit file has only the sentence.
-        is_unusable = mismatch.error is not None or NOT_RESTORED in mismatch.difference
-        return Need(
-            Claim(
-                "unconfirmed" if is_unusable else "contradicted",
-                self._reports.disputed_index,
-                self._first_index,
-            ),
-            was_served=mismatch.is_reported,
-            needs_copy=mismatch.is_reported or not (mismatch.error or self._checkpoints.awaits_removal),
-            may_stop=mismatch.is_fatal and not mismatch.is_reported,
-            refusal=self._refusal(mismatch) if is_later_state else None,
-        )
+        return self.replay.need(self._first_index)
 
     def request_repair(
         self, source: NodeId | None, resolve: Callable[[RepairStatus | RaftError], None]
@@ -810,13 +479,13 @@ class Auditor:
             raise RepairFailed(
                 "its machine has no snapshots: restart the node without the data of its machine"
             )
-        if not self._has_checkpoints:
+        if not self._context.allows_checkpoints:
             raise RepairFailed(
                 "its state allows no checkpoints: restart the node, which executes the log again"
             )
         claim = Claim("outvoted", self._context.raft.commit_index)
         self.repair.request(
-            source, claim if source is not None or self._is_outvoted else self._own_claim(), resolve
+            source, claim if source is not None or self.majority.is_outvoted else self._own_claim(), resolve
         )
 
     def _own_claim(self) -> Claim:
@@ -830,38 +499,27 @@ class Auditor:
             self.audit.write()
 
     def repairing(self, *, has_witness: bool) -> None:
-        """An automatic repair begins."""
-        if self._mismatch is not None:
-            self._mismatch.has_witness = has_witness
-            self._remember_mismatch(self._mismatch)
+        self.replay.repairing(has_witness=has_witness)
 
     def repaired(self, outcome: RepairStatus | RaftError, *, is_requested: bool) -> None:
         """A repair has ended."""
         if isinstance(outcome, RaftError):
             self._context.log("warning", "repair_failed", cause=str(outcome))
-            if (mismatch := self._mismatch) is not None and mismatch.error is not None:
-                mismatch.error = ConfigurationError(
-                    f"{outcome}: start this node again when a member runs. It needs the state of a member, "
-                    f"because {mismatch.difference}"
-                )
-        else:
-            if (mismatch := self._mismatch) is not None and mismatch.trial is not None and not is_requested:
-                self._awaits_trial = True
-                mismatch.trial.conclude(
-                    partial(self._concluded_trial, mismatch, self._reports.disputed_index)
-                )
-            has_witness = self._mismatch is not None and self._mismatch.has_witness
-            self._provenance.copied(outcome.source, outcome.index, is_unexplained=has_witness)
-            self._reset()
-            if is_requested:
-                self.audit.forget(only_disputes=False)
-                self.ask_members(was_repaired=True)
+            self.replay.repair_failed(outcome)
+            return
+        if not is_requested:
+            self.replay.conclude_trial()
+        has_witness = isinstance(self.replay.stage, Mismatch) and self.replay.stage.has_witness
+        self._provenance.copied(outcome.source, outcome.index, is_unexplained=has_witness)
+        self._reset()
+        if is_requested:
+            self.audit.forget(only_disputes=False)
+            self.ask_members(was_repaired=True)
 
     def _reset(self) -> None:
-        self._check = self._mismatch = self._recording_index = self._state_view = None
-        self._recheck_index = self._outvoted_recheck_index = 0
-        self._difference = self._dispute = self._legacy_difference = ""
-        self._reports.views.clear()
+        self.replay.trust()
+        self.majority.reset()
+        self.reports.views.clear()
         self.comparer.reset()
         self._gate_calls()
         self.ask_members()

@@ -54,7 +54,7 @@ class FullComparison:
         self.missing = self._members
         self.due_ns = 0
         self._begin()
-        self._auditor.forget_answers()
+        self._auditor.reports.polled.clear()
 
     def _begin(self) -> None:
         self._index: LogIndex = self._context.raft.log.last_index
@@ -87,7 +87,8 @@ class FullComparison:
         now = self._context.clock.now_ns()
         if now < self.due_ns:
             return
-        polled = self._auditor.polled()
+        answers, peers = self._auditor.reports.polled, self._auditor.reports.peers
+        polled = {self._context.raft.id: self._auditor.report(), **{id: answers.get(id) for id in peers}}
         reports = {id: polled.get(id) for id in self._members}
         is_complete = None not in reports.values()
         if (difference := _first_difference(reports)) or (is_complete and self.difference):
@@ -98,7 +99,7 @@ class FullComparison:
         self.missing = [id for id, report in reports.items() if not self._confirms(id, report)]
         self.derived_difference = _derived_difference(reports)
         if is_complete:  # Earlier answers may be outdated, so the last ones must all confirm.
-            self._auditor.forget_answers()
+            self._auditor.reports.polled.clear()
         if self.missing:
             self._auditor.ask_members()
         self.due_ns = now + (STEP_NS if self.difference is None else TICK_NS)

@@ -66,7 +66,8 @@ class Need(NamedTuple):
 class Judge(Protocol):
     """What the repairs need of the `Auditor`."""
 
-    awaits_skipped: bool
+    @property
+    def awaits_skipped(self) -> bool: ...
 
     def need(self) -> Need | None: ...
 

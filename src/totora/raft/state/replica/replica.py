@@ -79,7 +79,9 @@ class Replica(Observer):
             context.log("error", "diverged", index=applied_index, why=auditor.quarantine)
 
         entries = _checksum_entries_in(later)
-        auditor.wrote_last_checksums = bool(entries) and entries[max(entries)].program == context.program
+        auditor.replay.wrote_last_checksums = (
+            bool(entries) and entries[max(entries)].program == context.program
+        )
         skipped = self._opened.origin.skipped
         if skipped is not None:
             SkippedCheckpoint(context, self.checkpoints.files, skipped, self._compared_skipped)
@@ -102,7 +104,7 @@ class Replica(Observer):
             entries.clear()
 
         self._applier.at(self._opened.recovered.commit_index, compare_rest)
-        while not self._is_stopped and (entries or auditor.awaits_skipped or auditor.is_contradicted):
+        while not self._is_stopped and (entries or auditor.awaits_skipped or auditor.replay.is_contradicted):
             if auditor.awaits_members:  # The caller may start them only after this node.
                 return
             if self._local.halt_reason is not None:  # The replay cannot end, but the others need its vote.
@@ -119,7 +121,7 @@ class Replica(Observer):
         return self.context.engine.is_old(batch)
 
     def replaying(self) -> None:
-        self.auditor.replaying()
+        self.auditor.replay.replaying()
         self.expedite()
 
     def cannot_execute(self, batch: Batch, error: ConfigurationError) -> None:

@@ -51,7 +51,7 @@ class Reports:
         self.views: dict[LogIndex, StateView] = {}
         self.disputed_index: LogIndex = 0
         self.polled: dict[NodeId, StateReport] = {}
-        """The reports that have arrived since `Auditor.forget_answers`."""
+        """The reports that have arrived since a `FullComparison` has cleared them."""
 
     def add_view(self, view: StateView) -> None:
         self.views[view.index] = view

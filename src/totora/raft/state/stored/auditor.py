@@ -7,24 +7,25 @@ A node takes only the state of a member whose original data reaches further, so 
 from __future__ import annotations
 
 from collections.abc import Callable
+from dataclasses import dataclass
 from functools import partial
 from typing import Final
 
 from msgspec.structs import replace
 
 from ....errors import RaftError, ReplayMismatch
-from ....types import FAR_NS, LogIndex, NodeId, RepairStatus
+from ....types import FAR_NS, NUMBER_MAX, LogIndex, NodeId, RepairStatus
 from ...core.batch import Batch
 from ...core.messages import DataReport, Message, StateReport
-from ...session.differences import NO_MAJORITY
 from ...storage.audit import Contradiction, Found
 from ..replica.checkpoints import INTERVAL_NS, Checkpoints
 from ..replica.checksum_writer import QUIET_NS
 from ..replica.comparing import Finding
 from ..replica.context import Context
-from ..replica.divergence import Auditor, Mismatch
+from ..replica.divergence import Auditor
 from ..replica.opening import Opened
 from ..replica.repair import Need
+from ..replica.replay_judge import Contradicted
 from ..replica.restoring import index_of
 from ..replica.verdict import Claim, better_members, is_flagged
 from .comparing import PAUSE_FACTOR, StoredComparer
@@ -43,8 +44,42 @@ ABSENT_TIMEOUTS: Final = 2
 """Calls wait for this many election timeouts for a member that is not connected, and may have the original data."""
 
 
+class _Open:
+    """Nothing is decided or awaited."""
+
+
+@dataclass(frozen=True, slots=True)
+class _Blocked:
+    """An empty node waits for the reports of the members before the command at `index`."""
+
+    index: LogIndex
+
+
+class _MustReplay:
+    """No member could spare an empty node its replay."""
+
+
+@dataclass(frozen=True, slots=True)
+class _Requested:
+    """The leader may log its results of the replayed commands until this time."""
+
+    until_ns: int
+
+
+@dataclass(frozen=True, slots=True)
+class _Logged:
+    """The leader has logged them before this entry."""
+
+    index: LogIndex
+
+
 class StoredAuditor(Auditor):
     """The judgement of one node about the data of its stored machine."""
+
+    _remedy = (
+        ". Start a member that has the original data. Without one, remove the data of this state machine "
+        "before you change the program, because it has the new effect now"
+    )
 
     def __init__(
         self,
@@ -65,16 +100,12 @@ class StoredAuditor(Auditor):
         state.replayed_index = lambda: self._history.record.replayed_index
         self._unconfirmed_warning: str | None = None
         """A sentence about a replay since the start that nothing could be compared with."""
-        self._new_index: LogIndex = 0
-        """The first entry that is younger than this start. 0: the applier has not reached it."""
-        self._blocked_index: LogIndex = 0
-        """The command before which an empty node waits for the reports of the members."""
-        self._must_replay = False
-        """No member could spare an empty node its replay."""
-        self._logged_index: LogIndex = 0
-        """The leader has logged its results of the replayed commands before this entry. 0: that is not known."""
-        self._results_ns = self._absent_ns = self._evidence_ns = FAR_NS
-        self._asked_ns: int | None = None
+        self._new_index: LogIndex = NUMBER_MAX
+        """The entries from here on are known to be younger than this start."""
+        self._admission: _Open | _Blocked | _MustReplay = _Open()
+        self._results: _Open | _Requested | _Logged = _Open()
+        self._absent_ns = self._evidence_ns = FAR_NS
+        self._asked_ns = -FAR_NS
         """When the node last asked for a comparison of its unconfirmed data."""
         super().__init__(context, checkpoints, opened, send)
 
@@ -88,18 +119,18 @@ class StoredAuditor(Auditor):
         found, self._history.contradiction = self._history.contradiction, None
         if found is not None:
             self.contradicted(found.index, found.difference, is_fatal=True)
-        return self.is_contradicted
+        return self.replay.is_contradicted
 
     # -- what the node may do
 
     @property
     def _is_holding(self) -> bool:
-        return self._blocked_index > 0 or not self._history.may_serve
+        return self.awaits_members or not self._history.may_serve
 
     @property
     def _is_judged(self) -> bool:
         """Whether the state is known to differ, so that the checksums say nothing about a replay."""
-        return self._mismatch is not None or self._is_outvoted or self._checkpoints.is_disputed
+        return self.replay.has_mismatch or self.majority.is_outvoted or self._checkpoints.is_disputed
 
     def _conditions(self) -> dict[str, object]:
         return super()._conditions() | {
@@ -110,7 +141,11 @@ class StoredAuditor(Auditor):
 
     @property
     def awaits_members(self) -> bool:
-        return self._blocked_index > 0
+        return isinstance(self._admission, _Blocked)
+
+    def _or_blocked(self, index: LogIndex) -> LogIndex:
+        """This index of the history. If it has none, the command before which an empty node waits."""
+        return self._admission.index if isinstance(self._admission, _Blocked) and not index else index
 
     @property
     def warning(self) -> str | None:
@@ -134,7 +169,7 @@ class StoredAuditor(Auditor):
 
     def prepare_backup(self) -> bool:
         """A restore would make a replay the original. But a member that is absent must not prevent all backups."""
-        if self._history.has_vote or self._is_outvoted or self._checkpoints.is_disputed:
+        if self._history.has_vote or self.majority.is_outvoted or self._checkpoints.is_disputed:
             return True
         if not self._local.takes_snapshots:  # The backup has only the log.
             return True
@@ -150,15 +185,15 @@ class StoredAuditor(Auditor):
         if self._gate.is_held != self.is_verifying:
             self._gate_calls()
 
-    def _announce(self) -> None:
-        super()._announce()
+    def _audit_written(self) -> None:
+        super()._audit_written()
         self._context.applier.wake()  # It may wait for the audit file.
 
     # -- the applier
 
     def reached(self, batch: Batch) -> None:
         """The applier has come to this batch."""
-        if self._new_index or self._context.engine.is_old(batch):
+        if self._has_new_entry or self._context.engine.is_old(batch):
             return
         self._new_index = batch.first_index
         if self._history.own_index is None:
@@ -167,7 +202,11 @@ class StoredAuditor(Auditor):
 
     def is_new(self, batch: Batch) -> bool:
         """Whether this batch is known to be no part of a replay."""
-        return 0 < self._new_index <= batch.first_index
+        return self._new_index <= batch.first_index
+
+    @property
+    def _has_new_entry(self) -> bool:
+        return self._new_index < NUMBER_MAX
 
     def admit(self, batch: Batch) -> bool:
         """Whether the machine may get these commands now. Otherwise the applier is woken later."""
@@ -177,9 +216,10 @@ class StoredAuditor(Auditor):
         history = self._history
         first_index = max(batch.first_index, self._data.passed_index + 1)
         is_own = history.is_own(first_index)
+        must_replay = isinstance(self._admission, _MustReplay)
         # New code may never end on old commands, or stop the node. So an empty node does not even try them.
-        if history.is_empty and self._has_members and not (is_own or self._must_replay):
-            self._blocked_index = first_index
+        if history.is_empty and self._has_members and not (is_own or must_replay):
+            self._admission = _Blocked(first_index)
             self._update()
             return False
         if batch.last_index > self._progress.replayed_index:
@@ -192,17 +232,18 @@ class StoredAuditor(Auditor):
         if history.is_empty and self._has_members and self._comparer.can_compare_beside_commands:
             history.mark_unconfirmed(commands.start)  # The fingerprint of a program does not show every edit.
         self._progress.replayed_index = commands[-1]
-        self._logged_index, self._results_ns = 0, FAR_NS
+        self._results = _Open()
         self._update()
 
     def restored(self) -> None:
         history, progress = self._history, self._progress
         if not progress.restore_count:  # It is the start.
             return
-        self._blocked_index = 0
+        if self.awaits_members:
+            self._admission = _Open()
         if self.repair.is_running:  # A repair that has failed returns to the node's own data.
             history.hold_unchecked(self._context.raft.commit_index)
-        elif self._mismatch is None:
+        elif not self.replay.has_mismatch:
             history.forget()
         history.inherit(self._state.saved_replayed_index, progress.restored_index)
         if history.own_index is not None:
@@ -233,7 +274,7 @@ class StoredAuditor(Auditor):
     @property
     def _first_index(self) -> LogIndex:
         """The first command whose original effect this node lacks."""
-        return self._history.replayed_index or self._blocked_index
+        return self._or_blocked(self._history.replayed_index)
 
     @property
     def _last_foreign_index(self) -> LogIndex:
@@ -243,7 +284,7 @@ class StoredAuditor(Auditor):
 
     def _better_members(self) -> dict[NodeId, StateReport]:
         """The connected members that have the original effect of that command, and whose own replay is not contradicted."""
-        return better_members(self._reports.in_service, self._first_index)
+        return better_members(self.reports.in_service, self._first_index)
 
     @property
     def _sees_original(self) -> bool:
@@ -252,26 +293,26 @@ class StoredAuditor(Auditor):
 
     def _is_own_at_member(self, index: LogIndex) -> bool:
         """Whether a member with original data has executed the commands from this one on with the program of this node."""
-        reports = self._reports.in_service.values()
+        reports = self.reports.in_service.values()
         data = (each.data for each in reports if each.data and each.program == self._context.program)
         return any(each.own_index is not None and each.own_index < index for each in data)
 
     @property
     def _knows_members(self) -> bool:
         """Whether the log has the present members, and those that are connected have reported."""
-        raft, reports = self._context.raft, self._reports
+        raft, reports = self._context.raft, self.reports
         is_current = raft.leader_id is not None and raft.log.term_at(raft.commit_index) == raft.current_term
         is_member = any(member.id == raft.id for member in raft.configuration.members)
         return is_current and is_member and reports.latest.keys() >= set(reports.peers)
 
     @property
     def _lacks_member(self) -> bool:
-        return len(self._reports.peers) < len(self._context.raft.link_peers)
+        return len(self.reports.peers) < len(self._context.raft.link_peers)
 
     @property
     def _reaches_furthest(self) -> bool:
         """Whether no member has more original data. A report from before the first flagged command does not show that."""
-        reports = self._reports.in_service.values()
+        reports = self.reports.in_service.values()
         have_passed = all(report.applied_index >= self._first_index for report in reports)
         return have_passed and not (self._lacks_member or self._better_members())
 
@@ -291,14 +332,15 @@ class StoredAuditor(Auditor):
     def need(self) -> Need | None:
         history = self._history
         if self._is_judged:
-            return super().need()
+            # A restart must repeat the refusal, so that is recorded first.
+            return super().need() if self.audit.has_history or not self.replay.is_fatal else None
         if not (self._first_index and self._knows_members) or history.unchecked_index:
             return None
         claim, kept_index = Claim("unconfirmed", first_index=self._first_index), self._first_index - 1
         if self._is_holding:
             is_needed = self._expects_state and not self._is_held_in_vain
             return (
-                Need(claim, was_served=False, needs_copy=not self._blocked_index, kept_index=kept_index)
+                Need(claim, was_served=False, needs_copy=not self.awaits_members, kept_index=kept_index)
                 if is_needed
                 else None
             )
@@ -323,12 +365,12 @@ class StoredAuditor(Auditor):
         elif history.unconfirmed_index and not self._is_judged:
             self._review_unconfirmed()
         # A release that is refused before it executes anything must not replace the record of the previous one.
-        if self._new_index or self._progress.replayed_index or self._gate.is_held or was_flagged:
+        if self._has_new_entry or self._progress.replayed_index or self._gate.is_held or was_flagged:
             self._update()
 
     def _review_unchecked(self) -> None:
         history, progress = self._history, self._progress
-        is_caught_up = self._new_index > 0 or progress.applied_index >= self._context.raft.commit_index
+        is_caught_up = self._has_new_entry or progress.applied_index >= self._context.raft.commit_index
         if progress.applied_index < progress.replayed_index or not is_caught_up or self._awaits_results():
             return
         history.hold_unchecked(progress.replayed_index)
@@ -340,30 +382,33 @@ class StoredAuditor(Auditor):
         context, raft, progress = self._context, self._context.raft, self._progress
         is_own = self._history.is_own(self._history.unchecked_index)
         if raft.leader_id is None:
-            self._results_ns = FAR_NS
+            if isinstance(self._results, _Requested):  # The next leader gets the full time.
+                self._results = _Open()
             return not is_own
         if raft.leader_id == raft.id:
             return self._local.time.term < raft.current_term
-        if (leader := self._reports.latest.get(raft.leader_id)) is not None:
+        if (leader := self.reports.latest.get(raft.leader_id)) is not None:
             if is_own and leader.program == context.program:
                 return False
-            if leader.data is not None and leader.data.unlogged_index > progress.replayed_index:
-                self._logged_index = self._logged_index or leader.applied_index
-        if self._logged_index:
-            return progress.applied_index < self._logged_index
-        self._results_ns = min(self._results_ns, context.clock.now_ns() + RESULTS_NS)
-        return context.clock.now_ns() < self._results_ns
+            has_logged = leader.data is not None and leader.data.unlogged_index > progress.replayed_index
+            if has_logged and not isinstance(self._results, _Logged):
+                self._results = _Logged(leader.applied_index)
+        if isinstance(self._results, _Logged):
+            return progress.applied_index < self._results.index
+        if isinstance(self._results, _Open):
+            self._results = _Requested(context.clock.now_ns() + RESULTS_NS)
+        return context.clock.now_ns() < self._results.until_ns
 
     @property
     def _is_held_in_vain(self) -> bool:
         """Whether a member shows that the program of this node gives the held commands their original effect."""
         history = self._history
-        return not history.is_inherited and self._is_own_at_member(history.held_index or self._blocked_index)
+        return not history.is_inherited and self._is_own_at_member(self._or_blocked(history.held_index))
 
     def _review_held(self) -> None:
         """Decide about the commands for which calls are held, or about those that an empty node has before it."""
         history = self._history
-        index = history.held_index or self._blocked_index
+        index = self._or_blocked(history.held_index)
         if self._is_held_in_vain:
             history.own_index, history.held_index = index - 1, 0
             self._end_hold()
@@ -376,22 +421,22 @@ class StoredAuditor(Auditor):
             )
             self._context.fail(ReplayMismatch(why, self._context.raft.log.last_index))
         else:
-            self._absent_ns = min(self._absent_ns, self._after(ABSENT_TIMEOUTS))
+            self._absent_ns = min(self._absent_ns, self._context.after_timeouts(ABSENT_TIMEOUTS))
             if not self._lacks_member or self._context.clock.now_ns() >= self._absent_ns:
-                self._must_replay = True
                 if history.held_index:
                     self._report_unconfirmed()
                 self._end_hold()
+                self._admission = _MustReplay()
 
     def _end_hold(self) -> None:
         history = self._history
         history.mark_unconfirmed(history.replayed_index)
         history.end_unchecked(self._progress.replayed_index)
-        if not self.is_contradicted:
+        if not self.replay.is_contradicted:
             history.held_index = 0
         self._absent_ns = FAR_NS
-        if self._blocked_index:
-            self._blocked_index = 0
+        if self.awaits_members:
+            self._admission = _Open()
             self._context.applier.wake()
 
     def _report_unconfirmed(self) -> None:
@@ -437,7 +482,9 @@ class StoredAuditor(Auditor):
         return report.data is not None or self._comparer.has_same_method(report.program, None)
 
     def _seek_evidence(self) -> None:
-        self._evidence_ns = min(self._evidence_ns, self._after(1))  # The calls that have waited come first.
+        self._evidence_ns = min(
+            self._evidence_ns, self._context.after_timeouts(1)
+        )  # The calls that have waited come first.
         if self._context.clock.now_ns() < self._evidence_ns:
             return
         if self._can_compare and self._comparer.can_compare_beside_commands and self._sees_original:
@@ -447,17 +494,17 @@ class StoredAuditor(Auditor):
         """A member that is busy skips a comparison, so it is repeated after a pause."""
         context, now = self._context, self._context.clock.now_ns()
         pause_ns = max(INTERVAL_NS, PAUSE_FACTOR * self._comparer.duration_ns)
-        if not context.saver.is_busy and (self._asked_ns is None or now >= self._asked_ns + pause_ns):
+        if not context.saver.is_busy and now >= self._asked_ns + pause_ns:
             self._asked_ns = now
             self.compare_after(context.raft.commit_index + 1)
 
     def _has_same_state(self, peer: NodeId) -> bool:
-        view, (point_index, _) = self._state_view, self.last_comparison
+        view, (point_index, _) = self.majority.state_view, self.last_comparison
         if view is None or not self._comparer.can_confirm(point_index):
             return False
-        if not self._has_valid_views(self._reports.latest[peer]):
+        if not self._has_valid_views(self.reports.latest[peer]):
             return False
-        return self._reports.has_view(peer, replace(view, is_replayed=False))
+        return self.reports.has_view(peer, replace(view, is_replayed=False))
 
     def tick(self) -> None:
         super().tick()
@@ -473,12 +520,8 @@ class StoredAuditor(Auditor):
         super()._found(finding)
         self._update()
 
-    def _confirmed(self, finding: Finding) -> None:
+    def _agreed(self, finding: Finding) -> None:
         """The comparer has noted that in the history."""
-
-    @property
-    def _has_replayed_before(self) -> bool:
-        return False  # A program that has run on this log may not have executed its older commands.
 
     def contradicted(self, index: LogIndex, difference: str, *, is_fatal: bool) -> None:
         """Only a changed program that has not served yet is refused."""
@@ -491,25 +534,13 @@ class StoredAuditor(Auditor):
         self._update()
         super().contradicted(index, difference, is_fatal=is_fatal)
 
-    def _need_for(self, mismatch: Mismatch) -> Need | None:
-        is_recorded = self.audit.has_history or not mismatch.is_fatal  # A restart must repeat the refusal.
-        return super()._need_for(mismatch) if is_recorded else None
-
-    def _review_mismatch(self, mismatch: Mismatch) -> None:
+    def _review_mismatch(self, mismatch: Contradicted) -> None:
         if mismatch.is_fatal and not self.audit.has_history:
             return
         # The member may still check its own replay, or a download from another one may have failed.
         if mismatch.is_fatal and self._expects_state and not self.repair.restore_has_failed:
-            mismatch.deadline_ns = max(mismatch.deadline_ns, self._after(1))
+            mismatch.deadline_ns = max(mismatch.deadline_ns, self._context.after_timeouts(1))
         super()._review_mismatch(mismatch)
-
-    def _refusal(self, mismatch: Mismatch) -> ReplayMismatch:
-        remedy = (
-            "Start a member that has the original data. Without one, remove the data of this state machine "
-            "before you change the program, because it has the new effect now"
-        )
-        choice = f", and {NO_MAJORITY} on a state that it could take" * self.repair.rounds.is_disputed
-        return ReplayMismatch(f"{mismatch.difference}{choice}. {remedy}", self._context.raft.log.last_index)
 
     def repaired(self, outcome: RepairStatus | RaftError, *, is_requested: bool) -> None:
         if isinstance(outcome, RepairStatus):

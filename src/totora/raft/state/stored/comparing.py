@@ -81,9 +81,11 @@ class StoredComparer(Comparer):
     def _compare_results(self, index: LogIndex, entry: ChecksumEntry) -> None:
         history, digests = self._history, self._progress.digests
         last_index = entry.first_index + len(entry.digests) - 1
-        # Results are logged in their order, so those of earlier commands will never come.
-        compared_index = max(entry.first_index, digests.first_index) if digests else last_index + 1
-        history.hold_unchecked(min(compared_index - 1, last_index))
+        # Results are logged in their order, so those of the commands before the first compared one will never come.
+        if digests:
+            history.hold_unchecked(min(max(entry.first_index, digests.first_index) - 1, last_index))
+        else:  # This node has no results left to compare.
+            history.hold_unchecked(last_index)
         replayed_index = history.end_unchecked(last_index)
         wrong, mine = digests.compare(entry)
         if replayed_index and self.is_foreign(entry):
