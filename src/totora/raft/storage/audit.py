@@ -7,7 +7,7 @@ some of the same facts, but a checkpoint may take minutes or find no space, and 
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import Final
+from typing import Final, Literal, TypeAlias
 
 import msgspec
 
@@ -19,6 +19,12 @@ from .identity import NEED_BYTES, read_checked, write_checked
 from .segment import named
 
 AUDIT: Final = "AUDIT"
+
+MismatchCause: TypeAlias = Literal["replay", "restore"]
+"""What has given a node another state: executing commands again, or restoring a saved state."""
+
+_RESTORE_SENTENCE: Final = "cannot be restored: check the settings that __post_init__ and prepare() use"
+"""How releases up to 0.8.0 end the mismatch of a restore. They store no cause."""
 
 
 class Download(msgspec.Struct, frozen=True):
@@ -103,6 +109,7 @@ class Audit(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     program, quarantine, mismatch, is_disputed: see `Label`.
     rejected: snapshots of a state that a repair has replaced. The log needs them until there is a newer one.
     download: of an unfinished repair. If a start finds that checkpoint, it continues from the other member's state.
+    mismatch_cause: None: there is no mismatch, or an earlier release has stored it.
     copied_from: see `Provenance`.
     is_unexplained: the state was contradicted, and no change of the program or the build explained that.
     """
@@ -119,6 +126,13 @@ class Audit(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     copied_from: NodeId | None = None
     is_unexplained: bool = False
     accepted: Accepted | None = None
+    mismatch_cause: MismatchCause | None = None
+
+    def cause_of(self, mismatch: str) -> MismatchCause:
+        """The cause of the mismatch with which a node starts. That may come from a label, which has only the sentence."""
+        if self.mismatch_cause is not None and mismatch == self.mismatch:
+            return self.mismatch_cause
+        return "restore" if mismatch.endswith(_RESTORE_SENTENCE) else "replay"
 
 
 class AuditFile:

@@ -16,6 +16,8 @@ from totora import Events, RepairFailed, Replicated, command, query
 from totora.classes.objects import Objects
 from totora.classes.plain.unsaved import CALLS
 from totora.raft.core import versions
+from totora.raft.state.replica import replica
+from totora.raft.storage.audit import AuditFile
 
 
 class Ledger:
@@ -437,6 +439,24 @@ def test_state_that_was_not_restored_has_no_vote(has_snapshot, ids, quarantined)
         for id in ids:
             service.stop(id).deploy(with_limit("clamp", 10), id).advance(3)
         assert service.seats() == [[8]] * 3
+
+
+@pytest.mark.parametrize("stored", ["only the sentence, as in 0.8.0", "another sentence"])
+def test_restart_knows_that_its_state_was_not_restored(stored, monkeypatch):
+    update, describe = AuditFile.update, replica.restore_difference
+    with Service() as service:
+        service.deploy(with_limit("clamp", 10)).ask(1, "book", 8)
+        with monkeypatch.context() as patch:
+            if stored == "another sentence":
+                patch.setattr(replica, "restore_difference", lambda local: describe(local) and "it differs")
+            else:
+                patch.setattr(
+                    AuditFile, "update", lambda self, mismatch_cause=None, **rest: update(self, **rest)
+                )
+            service.advance(8).stop(2).stop(3).deploy(with_limit("clamp", 5), 2, 3).advance(8).stop(2)
+        # Otherwise the one member with the original state would not be enough.
+        service.deploy(with_limit("clamp", 10), 2).advance(3)
+        assert service.objects[2].all.direct() == [8]
 
 
 def test_failed_restore_undoes_the_repair():

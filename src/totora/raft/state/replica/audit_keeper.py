@@ -9,7 +9,7 @@ from typing import Final
 from ....errors import RaftError, Unavailable
 from ....types import NodeId
 from ...core.summary import Snapshot
-from ...storage.audit import Download, Found
+from ...storage.audit import Download, Found, MismatchCause
 from ...system.rate_limit import RateLimiter
 from .checkpoints import Checkpoints
 from .context import Context
@@ -29,7 +29,7 @@ class AuditKeeper:
     rejected: the snapshots that must reach no member and no backup.
     found: the differences that no operator has seen. Neither a restart nor an automatic repair removes one.
     history: what the file is to say about the data of a stored machine.
-    copied_from, is_unexplained, accepted: see `Audit`.
+    mismatch_cause, copied_from, is_unexplained, accepted: see `Audit`.
     """
 
     def __init__(
@@ -43,6 +43,7 @@ class AuditKeeper:
         self.copied_from = opened.audit.stored.copied_from
         self.is_unexplained = opened.audit.stored.is_unexplained
         self.accepted = opened.audit.stored.accepted
+        self.mismatch_cause: MismatchCause = opened.audit.stored.cause_of(checkpoints.mismatch or "")
         self._durable = checkpoints.quarantine, checkpoints.mismatch
         self._is_writing = False
         self._warning_limit = RateLimiter(WARN_EVERY_NS)
@@ -85,6 +86,7 @@ class AuditKeeper:
             "copied_from": self.copied_from,
             "is_unexplained": self.is_unexplained,
             "accepted": self.accepted,
+            "mismatch_cause": None if mismatch is None else self.mismatch_cause,
         }
         has_notes = all(getattr(stored, name) == value for name, value in notes.items())
         if wanted == current and has_notes and self.is_durable and self.has_history:

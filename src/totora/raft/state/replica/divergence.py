@@ -16,7 +16,7 @@ from ....errors import ConfigurationError, RaftError, RepairFailed
 from ....types import LogIndex, NodeId, RepairStatus
 from ...core.messages import Halt, Message, Provenance, StateReport
 from ...session.differences import CHOOSE_A_STATE, describe_unacknowledged
-from ...storage.audit import Found
+from ...storage.audit import Found, MismatchCause
 from ..apply.checksum_entries import ChecksumEntry
 from .accepted import AcceptedReplay
 from .audit_keeper import AuditKeeper
@@ -231,11 +231,14 @@ class Auditor:
         self.repair.review()
         self.replay.review_check()
 
-    def contradicted(self, index: LogIndex, difference: str, *, is_fatal: bool) -> None:
-        """The replay up to `index` had another outcome than the original execution."""
+    def contradicted(
+        self, index: LogIndex, difference: str, *, is_fatal: bool, cause: MismatchCause = "replay"
+    ) -> None:
+        """The state up to `index` is not the one that the original execution has left."""
+        mismatch = Contradicted(difference, is_fatal, self._deadline(is_fatal=is_fatal), cause=cause)
         if isinstance(self.replay.stage, OnTrial):
-            self.replay.end_trial(self.replay.stage, index, difference)
-        self._contradict(index, Contradicted(difference, is_fatal, self._deadline(is_fatal=is_fatal)))
+            self.replay.end_trial(self.replay.stage, index, mismatch)
+        self._contradict(index, mismatch)
 
     def _deadline(self, *, is_fatal: bool) -> int:
         """Until when calls wait for the state of a member."""

@@ -42,8 +42,6 @@ STALL_NS: Final = 60_000_000_000
 
 STALL_FACTOR_MAX: Final = 16
 
-NOT_RESTORED: Final = "cannot be restored: check the settings that __post_init__ and prepare() use"
-
 
 class Need(NamedTuple):
     """What a repair must know about the state that it replaces.
@@ -182,7 +180,7 @@ def restore_difference(local: LocalMachine) -> str | None:
     if not local.state.not_restored:
         return None
     name = local.state.not_restored[0]
-    return f"{name} {NOT_RESTORED}"
+    return f"{name} cannot be restored: check the settings that __post_init__ and prepare() use"
 
 
 class Repair:

@@ -19,14 +19,14 @@ from ....errors import ConfigurationError, RaftError, ReplayMismatch
 from ....types import LogIndex
 from ...core.rules import Rule
 from ...session.differences import NO_MAJORITY
-from ...storage.audit import Found
+from ...storage.audit import Found, MismatchCause
 from ..apply.checksum_entries import ChecksumEntry
 from ..fingerprint.program import LIBRARY_ONLY
 from .audit_keeper import AuditKeeper
 from .checkpoints import Checkpoints
 from .comparing import Comparer, Finding
 from .context import Context
-from .repair import NOT_RESTORED, Need, Repair
+from .repair import Need, Repair
 from .reports import Reports
 from .restoring import Origin
 from .snapshot_trial import SnapshotTrial
@@ -79,12 +79,13 @@ class _Unconfirmed(_Unchecked):
 
 @dataclass(slots=True)
 class Mismatch:
-    """The replay had another outcome.
+    """The replay had another outcome, or a restore has changed the state.
 
     has_witness: the source of its repair has the same state, so the checksum entry was wrong.
     """
 
     difference: str
+    cause: MismatchCause = field(default="replay", kw_only=True)
     has_witness: bool = field(default=False, kw_only=True)
 
 
@@ -151,7 +152,7 @@ class ReplayJudge:
         self._on_changed, self._remedy, self._is_mismatch_expected = on_changed, remedy, is_mismatch_expected
         self.stage: _Stage = _Trusted()
         if checkpoints.mismatch is not None:
-            self.stage = _Reported(checkpoints.mismatch)
+            self.stage = _Reported(checkpoints.mismatch, cause=audit.mismatch_cause)
             # The views of that time are lost, so a new comparison must choose its source.
             reports.disputed_index = context.raft.log.last_index
         self.awaits_skipped = start.has_gone_back
@@ -297,7 +298,7 @@ class ReplayJudge:
             mismatch.deadline_ns = context.after_timeouts(1)
         elif context.clock.now_ns() >= mismatch.deadline_ns:
             if isinstance(mismatch, OnTrial):
-                mismatch = self.end_trial(mismatch, self._reports.disputed_index, mismatch.difference)
+                mismatch = self.end_trial(mismatch, self._reports.disputed_index, mismatch)
             if isinstance(mismatch, Stuck):
                 context.fail(mismatch.error)
             elif mismatch.is_fatal and not self.has_replayed_before:
@@ -306,8 +307,8 @@ class ReplayJudge:
                 self._report(mismatch)
 
     def _report(self, mismatch: Contradicted) -> None:
-        self.stage = _Reported(mismatch.difference, has_witness=mismatch.has_witness)
-        self._checkpoints.mismatch = mismatch.difference
+        self.stage = _Reported(mismatch.difference, cause=mismatch.cause, has_witness=mismatch.has_witness)
+        self._checkpoints.mismatch, self._audit.mismatch_cause = mismatch.difference, mismatch.cause
         self._remember(mismatch)
         self._audit.write()
         self._on_changed()
@@ -328,10 +329,14 @@ class ReplayJudge:
 
     # -- trials
 
-    def end_trial(self, trial: OnTrial, index: LogIndex, difference: str) -> Contradicted:
+    def end_trial(self, trial: OnTrial, index: LogIndex, found: Mismatch) -> Contradicted:
         """Raise the alarm, because more than the bytes differ, or no member supplies a state to compare with."""
         self.stage = mismatch = Contradicted(
-            difference, trial.is_fatal, trial.deadline_ns, has_witness=trial.has_witness
+            found.difference,
+            trial.is_fatal,
+            trial.deadline_ns,
+            cause=found.cause,
+            has_witness=trial.has_witness,
         )
         self._context.log("error", "diverged", index=index, why=self.difference)
         if self._repair.is_running:
@@ -366,7 +371,7 @@ class ReplayJudge:
             return None
         is_stuck = isinstance(stage, Stuck)
         # Then the node itself knows that its state is wrong, so one holder of another state is enough.
-        is_broken = is_stuck or NOT_RESTORED in stage.difference
+        is_broken = is_stuck or stage.cause == "restore"
         # No declaration lets a program read the state of a later one, although the error of the restore suggests that.
         is_later_state = self._start.has_gone_back and not is_stuck
         return Need(

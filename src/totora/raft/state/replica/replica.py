@@ -136,7 +136,9 @@ class Replica(Observer):
         for warning in self._local.state.restore_warnings():
             self.context.log("warning", "not_restorable", cause=warning)
         if (difference := restore_difference(self._local)) is not None:
-            self.auditor.contradicted(self._progress.restored_index, difference, is_fatal=False)
+            self.auditor.contradicted(
+                self._progress.restored_index, difference, is_fatal=False, cause="restore"
+            )
             self.expedite()
 
     def passed(self, batch: Batch) -> None:

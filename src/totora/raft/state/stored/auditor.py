@@ -17,7 +17,7 @@ from ....errors import RaftError, ReplayMismatch
 from ....types import FAR_NS, NUMBER_MAX, LogIndex, NodeId, RepairStatus
 from ...core.batch import Batch
 from ...core.messages import DataReport, Message, StateReport
-from ...storage.audit import Contradiction, Found
+from ...storage.audit import Contradiction, Found, MismatchCause
 from ..replica.checkpoints import INTERVAL_NS, Checkpoints
 from ..replica.checksum_writer import QUIET_NS
 from ..replica.comparing import Finding
@@ -523,7 +523,9 @@ class StoredAuditor(Auditor):
     def _agreed(self, finding: Finding) -> None:
         """The comparer has noted that in the history."""
 
-    def contradicted(self, index: LogIndex, difference: str, *, is_fatal: bool) -> None:
+    def contradicted(
+        self, index: LogIndex, difference: str, *, is_fatal: bool, cause: MismatchCause = "replay"
+    ) -> None:
         """Only a changed program that has not served yet is refused."""
         history = self._history
         # The results of accepted commands may have been logged after the refusal that named the index.
@@ -532,7 +534,7 @@ class StoredAuditor(Auditor):
         if is_fatal and index > self._accepted_index and not self._is_judged:
             history.contradiction = Contradiction(index, difference)
         self._update()
-        super().contradicted(index, difference, is_fatal=is_fatal)
+        super().contradicted(index, difference, is_fatal=is_fatal, cause=cause)
 
     def _review_mismatch(self, mismatch: Contradicted) -> None:
         if mismatch.is_fatal and not self.audit.has_history:
