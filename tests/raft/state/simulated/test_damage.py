@@ -219,3 +219,34 @@ def test_accepted_replay_is_stored_with_its_results(keeps_option):
             await host.start()
 
     World(1, size=1, machine=adder(1)).run(scenario)
+
+
+@pytest.mark.parametrize("limit", ["space", "number"])
+def test_repair_is_refused_before_a_replaced_state_is_deleted(limit, monkeypatch):
+    async def scenario(world):
+        await world.start_all()
+        await add(await world.elected(), "will")
+        await world.sleep(1)
+        host = world.hosts[1]
+        copies = [(await host.running.repair(2)).copy for _ in range(5)]
+        await host.stop()
+        await host.start()
+        await world.sleep(3)
+        names = [path.rpartition("/")[2] for path in copies]
+        with monkeypatch.context() as patch:
+            if limit == "space":
+                used_bytes = sum(host.disk.open(name).size() for name in names)
+                patch.setattr(type(host.disk), "free_bytes", lambda _: 3 * used_bytes)
+            else:
+                patch.setattr("totora.raft.state.replica.replaced.FILES_MAX", 5)
+            with pytest.raises(RepairFailed, match=r"no room .* the 5 of earlier repairs"):
+                await host.running.repair(2)
+            assert list(host.running.status().replaced) == copies
+            assert {name for name in host.disk.list() if name.endswith(".replaced")} == set(names)
+            host.disk.remove(names[0])
+            await world.sleep(11)
+            assert list(host.running.status().replaced) == copies[1:]
+        await host.running.repair(2)
+        assert holders(world) == [1, 2, 3]
+
+    run(Applied, scenario)

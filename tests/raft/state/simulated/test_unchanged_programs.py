@@ -459,6 +459,20 @@ def test_restart_knows_that_its_state_was_not_restored(stored, monkeypatch):
         assert service.objects[2].all.direct() == [8]
 
 
+def test_automatic_repair_waits_for_room_for_the_replaced_state(monkeypatch):
+    with Service() as service:
+        service.deploy(with_limit("clamp", 10)).ask(1, "book", 8)
+        for _ in range(3):
+            service.advance(1).call(lambda node: node.repair(1), at=2)
+        service.advance(8).stop(2).stop(3)
+        monkeypatch.setattr("totora.raft.state.replica.replaced.FILES_MAX", 3)
+        service.deploy(with_limit("clamp", 5), 2, 3).advance(8).stop(2)
+        host = service.deploy(with_limit("clamp", 10), 2).advance(3).host(2)
+        assert "no room for another replaced state" in host.running.status().diverged
+        host.disk.remove(service.files(2, ".replaced")[0])
+        assert service.advance(10).objects[2].all.direct() == [8]
+
+
 def test_failed_restore_undoes_the_repair():
     async def repair(node):
         with pytest.raises(RepairFailed, match=r"Bookings\.bookings"):

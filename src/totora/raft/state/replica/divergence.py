@@ -65,7 +65,7 @@ class Auditor:
         self.audit = audit = AuditKeeper(context, checkpoints, opened, self._audit_written)
         self.comparer = comparer = self._new_comparer(is_changed=start.is_changed)
         self.reports = reports = Reports(context, checkpoints, send, lambda: self.may("send"))
-        replaced = ReplacedStates(checkpoints.files, opened.audit.names)
+        replaced = ReplacedStates(context, checkpoints.files, opened.audit.names)
         self.repair: Repair = Repair(context, checkpoints, audit, reports, self, replaced)
         self.replay = ReplayJudge(
             context,
@@ -455,6 +455,7 @@ class Auditor:
 
     def tick(self) -> None:
         self.audit.write()
+        self.repair.replaced.tick()
         self.review_check()
         is_outvoted = self.majority.is_outvoted
         self.majority.others_differ = is_outvoted and self.repair.choice(Claim("outvoted")).is_disputed

@@ -3,7 +3,7 @@
     an operator asks, or the auditor has a `Need` -> the members are asked -> `choose_sources`, unless the operator names one
     -> copying the own state -> fetching a checkpoint of the source -> verifying it -> restoring it, or else the copy
 
-A repair that fails leaves no file. A start would use its download, and its copy would take the place of an earlier one.
+A repair that fails leaves no file. A start would use its download, and the node still has the state in its copy.
 """
 
 from __future__ import annotations
@@ -356,7 +356,15 @@ class Repair:
         self._stage = stage = _Copying(
             _Plan(source, need, () if need.was_served else self._checkpoints.former, self._audit.copied_from)
         )
-        self._applier.at(0, partial(self._save_copy, stage))
+        self.replaced.check_room(partial(self._checked_room, stage))
+
+    def _checked_room(self, stage: _Copying, refusal: str | None) -> None:
+        if self._stage is not stage:
+            return
+        if refusal is None:
+            self._applier.at(0, partial(self._save_copy, stage))
+        else:
+            self.give_up(refusal)
 
     def _save_copy(self, stage: _Copying) -> None:
         if self._stage is not stage:
@@ -414,8 +422,8 @@ class Repair:
             self._context.saver.cancel()
         if not isinstance(stage, _Idle):
             self._audit.copied_from = stage.plan.copied_from
-        if not isinstance(stage, _Idle) and (name := stage.plan.copy_name) is not None:
-            self._context.keeper.submit(partial(self.replaced.remove, [name]), ignore)
+            if (name := stage.plan.copy_name) is not None:
+                self.replaced.discard(name)
         self._end(RepairFailed(why))
 
     def _end(self, outcome: RepairStatus | RaftError) -> None:
@@ -522,11 +530,7 @@ class Repair:
         self.give_up(f"this node cannot use the state of node {self.source}: {failure}")
 
     def _restored(self, plan: _Plan, checkpoint: Snapshot) -> None:
-        path = "no file"
-        if (name := plan.copy_name) is not None:
-            if older := self.replaced.keep(name):
-                self._context.keeper.submit(partial(self.replaced.remove, older), ignore)
-            path = self.replaced.paths[-1]
+        path = "no file" if plan.copy_name is None else self.replaced.keep(plan.copy_name)
         status = RepairStatus(source=plan.source, index=checkpoint.last_included_index, copy=path)
         self._stage, self.rounds, self.restore_has_failed = _Idle(), Rounds(), False
         self._asking, self._stall_factor = None, 1

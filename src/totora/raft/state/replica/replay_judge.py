@@ -186,7 +186,13 @@ class ReplayJudge:
         if not isinstance(self.stage, Mismatch) or isinstance(self.stage, OnTrial):
             return None
         choice = f"; it keeps its state, because {NO_MAJORITY} on another" * self._repair.rounds.is_disputed
-        return f"the replay of the log differs from what was acknowledged: {self.stage.difference}{choice}"
+        difference = self.stage.difference + choice + self._lack_of_room
+        return f"the replay of the log differs from what was acknowledged: {difference}"
+
+    @property
+    def _lack_of_room(self) -> str:
+        refusal = self._repair.replaced.refusal
+        return "" if refusal is None else f"; it takes no other state, because {refusal}"
 
     @property
     def awaited_index(self) -> LogIndex:
@@ -325,7 +331,8 @@ class ReplayJudge:
 
     def _refusal(self, mismatch: Mismatch) -> ReplayMismatch:
         choice = f", and {NO_MAJORITY} on a state that it could take" * self._repair.rounds.is_disputed
-        return ReplayMismatch(mismatch.difference + choice + self._remedy, self._context.raft.log.last_index)
+        why = mismatch.difference + choice + self._lack_of_room + self._remedy
+        return ReplayMismatch(why, self._context.raft.log.last_index)
 
     # -- trials
 
