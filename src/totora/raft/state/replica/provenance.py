@@ -12,7 +12,7 @@ from .context import Context
 
 
 class ProvenanceKeeper:
-    """The facts of `Provenance`. In doubt a node is not changed, because then the others need two holders to replace its state.
+    """The facts of `Provenance`. A change needs evidence, because it lets a single holder replace the state of this node.
 
     is_inherited: the node starts with a replay of an earlier start, or of a later program.
     may_be_edited: nothing shows that the same program has run before this start.
