@@ -239,3 +239,36 @@ def test_old_entries_keep_their_effect(rules, lastrowid, start):
     machine = start(machine_with())
     machine.__totora_use_rules__(rules)
     assert run(machine, add) == [(lastrowid, lastrowid is not None)]
+
+
+class Keeping(machine_with()):
+    def __init__(self):
+        self.cursor = self.db.cursor()
+
+
+@pytest.mark.parametrize(("rules", "lastrowid"), [(Rule.SQLITE_CURSORS - 1, 2), (Rule.SQLITE_CURSORS, 1)])
+def test_cursor_of_a_constructor_follows_the_rules_of_each_entry(rules, lastrowid, start):
+    def add(_):
+        machine.cursor.execute(ADD, ["a"])
+        machine.cursor.executemany(ADD, [["b"]])
+        return machine.cursor.lastrowid
+
+    machine = start(Keeping)
+    machine.__totora_use_rules__(rules)
+    assert run(machine, add) == [lastrowid]
+
+
+def test_cursor_of_a_constructor_keeps_only_its_options(start):
+    """Otherwise a replica that has restarted would get other results."""
+
+    def read(_):
+        before = cursor.lastrowid, cursor.rowcount, cursor.arraysize
+        cursor.arraysize = 3
+        cursor.execute("VALUES (1), (2), (3), (4)")
+        return before, cursor.fetchmany(), list(cursor)
+
+    machine = start(Keeping)
+    cursor = machine.cursor
+    cursor.arraysize, cursor.row_factory = 2, lambda _, row: row[0]
+    outcomes = run(machine, lambda _: cursor.execute(ADD, ["a"]).lastrowid, read, read)
+    assert outcomes == [1, *[((None, -1, 2), [1, 2, 3], [4])] * 2]

@@ -20,6 +20,7 @@
 - `functions`: replaces the functions of SQL whose results differ between replicas.
 - `hidden_tables`: keeps commands away from the tables that differ between replicas, and that the authorizer must allow.
 - `implicit_tables`: finds the tables that SQLite creates by itself, so that the output of `.schema` works as `tables`.
+- `kept_cursor`: a cursor that is created outside of calls, and stands for a new one in each.
 - `kept_rows`: keeps the unread rows of a cursor, so that no statement is running while a command changes the database.
 - `layouts`: the columns of a table, the names of its rowid, and the order of its rows.
 - `machine`: the base class of users, which gives a node the methods of `totora.stored`.

@@ -12,6 +12,7 @@ from typing import Any, Final, NoReturn, Protocol, Self, TypeAlias, TypeVar, cas
 from ..raft.core.rules import Rule
 from ..raft.machine.lines import warn_at_users_line
 from . import earlier_cursor
+from .kept_cursor import KeptCursor
 from .kept_rows import Row
 from .other_members import ERRORS, REFUSED, UnsupportedMember
 from .sql_text import statement_of, statements_of
@@ -43,6 +44,8 @@ class _Call(threading.local):
     row_factory: RowFactory | None = None
     has_earlier_rules = False
     """Whether it is an entry from before `Rule.SQLITE_CURSORS`, which every node executes."""
+    kept_cursors: dict[object, Any] | None = None
+    """See `KeptCursor`."""
 
 
 class Database:
@@ -78,23 +81,28 @@ class Database:
 
     def execute(self, sql: str, parameters: Parameters = (), /) -> Cursor:
         """Execute one statement."""
-        return self.cursor().execute(sql, parameters)
+        return self._new_cursor().execute(sql, parameters)
 
     def executemany(self, sql: str, parameters: Iterable[Parameters], /) -> Cursor:
         """Execute one statement for each set of parameters."""
-        return self.cursor().executemany(sql, parameters)
+        return self._new_cursor().executemany(sql, parameters)
 
     def executescript(self, script: str, /) -> Cursor:
         """Execute several statements. Unlike in `sqlite3`, this commits nothing."""
-        return self.cursor().executescript(script)
+        return self._new_cursor().executescript(script)
 
     def cursor(self, factory: type[sqlite3.Cursor] = sqlite3.Cursor) -> Cursor:
-        has_earlier_rules = self._here.has_earlier_rules
+        here = self._here
         if factory is not sqlite3.Cursor:
-            if has_earlier_rules:
+            if here.has_earlier_rules:
                 raise TypeError("Database.cursor() takes 1 positional argument but 2 were given")
             raise UnsupportedMember("`db` does not support a factory for cursors: set `row_factory` instead")
-        return cast(Cursor, earlier_cursor.Cursor(self)) if has_earlier_rules else Cursor(self)
+        if here.connection is None:
+            return cast(Cursor, KeptCursor(self._new_cursor, lambda: self._here.kept_cursors))
+        return self._new_cursor()
+
+    def _new_cursor(self) -> Cursor:
+        return cast(Cursor, earlier_cursor.Cursor(self)) if self._here.has_earlier_rules else Cursor(self)
 
     def commit(self) -> NoReturn:
         subject = "`apply`" if self._here.has_earlier_rules else "it"
@@ -124,10 +132,11 @@ class Database:
         here.connection = connection
         here.row_factory = self._row_factory
         here.has_earlier_rules = connection.rules < Rule.SQLITE_CURSORS
+        here.kept_cursors = {}
         try:
             return connection.call(method, *arguments)
         finally:
-            here.connection = None
+            here.connection = here.kept_cursors = None
             here.has_earlier_rules = False
 
     def _current(self) -> CallConnection:
