@@ -31,8 +31,20 @@ def with_rows(cursor):
 
 
 def before_new_factory(db):
-    cursor, db.row_factory = db.cursor(), None
+    cursor = db.execute(READ)
+    db.row_factory = None
+    return cursor
+
+
+def own_before_new_factory(db):
+    cursor = with_rows(db.cursor())
+    db.row_factory = None
     return cursor.execute(READ)
+
+
+def with_later_factory(db):
+    cursor, db.row_factory = db.cursor(), lambda _, row: row[0]
+    return cursor.execute("SELECT 1")
 
 
 def after(first, then):
@@ -52,12 +64,12 @@ READING = {
     "partly read": after(lambda db: db.execute(READ), next),
     "own factory": lambda db: with_rows(db.execute(READ)),
     "later factory": before_new_factory,
+    "own and later factory": own_before_new_factory,
     "script": lambda db: db.executescript(f"{READ}; {READ}"),
     "script after select": lambda db: db.execute(READ).executescript("SELECT 7"),
     "wrong statement": after(lambda db: db.execute(READ), lambda cursor: cursor.execute("SELECT wrong")),
     "wrong parameters": lambda db: db.execute(READ, [1]),
     "two statements": lambda db: db.execute(f"{READ}; {READ}"),
-    "many selects": lambda db: db.executemany("SELECT ?", [[1]]),
 }
 WRITING = {
     "insert": lambda db: db.execute(ADD, ["e"]),
@@ -81,7 +93,7 @@ USES = {
     "connection": lambda c: c.connection.execute("SELECT 1").fetchall(),
     "description": lambda c: c.description,
     "execute": lambda c: c.execute("SELECT 2").fetchall(),
-    "executemany": lambda c: c.executemany("SELECT ?", [[1]]),
+    "executemany": lambda c: c.executemany(ADD, []) is c,
     "executescript": lambda c: c.executescript("SELECT 2") is c,
     "fetchall": lambda c: c.fetchall(),
     "fetchmany": lambda c: (c.fetchmany(), c.fetchmany(size=2)),
@@ -93,7 +105,12 @@ USES = {
     "setoutputsize": lambda c: c.setoutputsize(1),
     "__next__": lambda c: (next(c, "end"), list(c)),
 }
-WITHOUT_ROWID = ("script", "many", "writing script")
+WITH_WARNING = {
+    *(("lastrowid", state) for state in ("script", "many", "writing script")),
+    ("rowcount", "writing script"),
+    ("execute", "later factory"),
+    ("executemany", "later factory"),
+}
 UNDO = "DELETE FROM items WHERE id > 4; UPDATE items SET name = char(96 + id)"
 
 
@@ -108,7 +125,7 @@ def outcomes(db, state):
     found = []
     for name, use in USES.items():
         for is_closed in False, True:
-            if (is_closed and name.startswith("execute")) or (name == "lastrowid" and state in WITHOUT_ROWID):
+            if (is_closed and name.startswith("execute")) or (name, state) in WITH_WARNING:
                 continue  # These give a warning, which `test_programs_of_0_8_0_get_a_warning` shows.
             factory = db.row_factory
             try:
@@ -211,6 +228,11 @@ def test_members_behave_as_in_sqlite3_or_are_refused(place):
         lambda db: db.executemany(ADD, [["a"], ["b"]]).lastrowid - 1,
         lambda db: db.executescript("INSERT INTO items (name) VALUES ('a')").lastrowid,
         lambda db: after(lambda db: db.cursor(), lambda c: c.close())(db).execute("SELECT 1").fetchone()[0],
+        lambda db: db.executescript("SELECT 1; INSERT INTO items (name) VALUES ('a')").rowcount,
+        lambda db: len(db.executemany("SELECT ?", [[1]]).description),
+        lambda db: db.executemany("SELECT ?", [[2], [1]]).fetchall()[0][0],
+        lambda db: with_later_factory(db).fetchone(),
+        *([lambda db: next(db.executemany(f"{ADD} RETURNING id", "ab"))[0] - 1] * ("returning" in WRITING)),
     ],
 )
 def test_programs_of_0_8_0_get_a_warning(use, start):

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import sqlite3
 import threading
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
+from itertools import islice
 from types import TracebackType
 from typing import Any, Final, NoReturn, Protocol, Self, TypeAlias, TypeVar, cast
 
@@ -151,19 +152,23 @@ class Database:
 class Cursor:
     """The rows of a statement, with all members of `sqlite3.Cursor`. It is closed when its command or query ends.
 
-    Later statements of the command do not change its rows.
+    Later statements of the command do not change its rows. Some uses that worked in 0.8.0, but do not in `sqlite3`,
+    give a `RuntimeWarning`.
     """
 
     __slots__ = (
         "_cursor",
         "_database",
         "_description",
+        "_has_own_factory",
         "_is_closed",
         "_lastrowid",
         "_lastrowid_of_many",
+        "_row_factory",
         "_rowcount",
+        "_rowcount_of_script",
+        "_rows_of_many",
         "arraysize",
-        "row_factory",
     )
 
     def __init__(self, database: Database) -> None:
@@ -176,8 +181,20 @@ class Cursor:
         """That of `executemany` or `executescript`. `sqlite3` has none, but programs of 0.8.0 may store it."""
         self._rowcount = -1
         """Applies while there is no `_cursor`."""
+        self._rowcount_of_script = -1
+        self._rows_of_many: tuple[sqlite3.Cursor, Iterator[Row]] | None = None
+        """The unread rows of the last statement of `executemany`, which `sqlite3` drops."""
         self.arraysize = 1
-        self.row_factory = database.row_factory
+        self._row_factory = database.row_factory
+        self._has_own_factory = False
+
+    @property
+    def row_factory(self) -> RowFactory | None:
+        return self._row_factory
+
+    @row_factory.setter
+    def row_factory(self, factory: RowFactory | None) -> None:
+        self._row_factory, self._has_own_factory = factory, True
 
     def execute(self, sql: str, parameters: Parameters = (), /) -> Self:
         self._cursor = cursor = self._begin_statement().execute(sql, parameters)
@@ -187,16 +204,17 @@ class Cursor:
     def executemany(self, sql: str, parameters: Iterable[Parameters], /) -> Self:
         connection, statement = self._begin_statement(), statement_of(sql)
         if statement.first_word in ("select", "values") or not statement.may_change:
-            raise sqlite3.ProgrammingError("executemany() can only execute DML statements.")
+            _warn("executemany runs a statement that only reads, unlike in sqlite3: use execute")
         total = 0 if statement.first_word in _COUNTS_ROWS else -1
-        lastrowid = None
+        lastrowid = rows_of_many = None
         for each in parameters:
             cursor = connection.execute(sql, each)
             self._description, lastrowid = cursor.description, cursor.lastrowid
-            while self._description is not None and connection.fetch(cursor, 1):  # Those of RETURNING.
-                pass
+            if self._description is not None:  # The count is complete only after the last row.
+                rows = connection.fetch(cursor, None)
+                rows_of_many = (cursor, iter(rows)) if rows else None
             total = max(total + cursor.rowcount, -1)  # Statements that count no rows have -1.
-        self._rowcount, self._lastrowid_of_many = total, lastrowid
+        self._rowcount, self._lastrowid_of_many, self._rows_of_many = total, lastrowid, rows_of_many
         return self
 
     def executescript(self, script: str, /) -> Self:
@@ -207,14 +225,20 @@ class Cursor:
             self._lastrowid_of_many = cursor.lastrowid
             while connection.fetch(cursor, 1):  # A SELECT runs only as far as it is read.
                 pass
+            self._rowcount_of_script = cursor.rowcount
         return self
 
     def _begin_statement(self) -> CallConnection:
         if self._is_closed or self._cursor is not None:
             self._reopen()
             self._end_statement()
-        self._description, self._rowcount = None, -1
-        return self._database._current()
+        self._description = self._rows_of_many = None
+        self._rowcount = self._rowcount_of_script = -1
+        connection, factory = self._database._current(), self._database._here.row_factory
+        if factory != self._row_factory and not self._has_own_factory:
+            _warn("this cursor gets a later row_factory of `db`, unlike in sqlite3: set that of the cursor")
+            self._row_factory = factory
+        return connection
 
     def fetchone(self) -> Any:
         rows = self._fetch(1)
@@ -236,22 +260,30 @@ class Cursor:
         return rows[0]
 
     def _fetch(self, count: int | None) -> list[Any]:
-        if self._cursor is None:
+        if (cursor := self._cursor) is not None:
+            rows = self._database._current().fetch(cursor, count)
+        else:
             self._require_open()
-            return []
-        rows = self._database._current().fetch(self._cursor, count)
-        if self.row_factory is None:
+            if self._rows_of_many is None:
+                return []
+            _warn("executemany returns the rows of its last statement, unlike in sqlite3: use execute")
+            cursor, unread = self._rows_of_many
+            rows = list(islice(unread, count))
+        if self._row_factory is None:
             return rows
-        return [self.row_factory(self._cursor, row) for row in rows]
+        return [self._row_factory(cursor, row) for row in rows]
 
     def close(self) -> None:
         self._end_statement()
         self._is_closed = True
 
     def _end_statement(self) -> None:
-        self._rowcount = self.rowcount
-        connection = self._database._connection
-        if self._cursor is not None and connection is not None:  # The end of a call closes all its cursors.
+        if self._cursor is None:
+            return
+        self._rowcount = self._cursor.rowcount
+        if (
+            connection := self._database._connection
+        ) is not None:  # The end of a call closes all its cursors.
             connection.close_cursor(self._cursor)
         self._cursor = None
 
@@ -277,7 +309,11 @@ class Cursor:
 
     @property
     def rowcount(self) -> int:
-        return self._rowcount if self._cursor is None else self._cursor.rowcount
+        rowcount = self._rowcount if self._cursor is None else self._cursor.rowcount
+        if rowcount < 0 <= self._rowcount_of_script:
+            _warn("executescript sets rowcount, unlike in sqlite3: use execute")
+            return self._rowcount_of_script
+        return rowcount
 
     @property
     def lastrowid(self) -> int | None:
