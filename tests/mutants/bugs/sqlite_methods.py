@@ -66,7 +66,7 @@ BUGS: Final = (
         "An interrupted command costs its connection.",
         ["node N stopped by itself"],
         "test_failing_commands_with_virtual_tables_stop_no_node",
-        (RecordedStore.run, "self._replace_writer()", "self._discard(); recording._loss = None"),
+        (RecordedStore.use_writer, "self._replace_writer()", "self._discard(); recording._loss = None"),
     ),
     _bug(
         "error_of_a_statement_stops_the_leader",

@@ -86,7 +86,7 @@ def status(options: ClusterOptions, explain: bool, check: bool, stopping: NodeId
     --json: an object for each node, with id, address and either error or role, term, leader, last_index, commit_index,
     applied_index, durable_index, cluster_id, store_id, incarnation, volatile, peers, why, slow, member, upgrade, diverged,
     stuck, waiting_calls, abandoned_threads, release, lacks, faults, program_problem, program_is_slow, stopping,
-    oldest_taken_job_s, busiest_clients, busiest_commands, paused_timers, possible_copies, lost_changes,
+    oldest_taken_job_s, open_transaction_s, busiest_clients, busiest_commands, paused_timers, possible_copies, lost_changes,
     unacknowledged, first_index (the first entry that is kept) and snapshot_index (the last entry in the newest snapshot; 0: there
     is none), history_index, history_time_s, and spare_voters (the failures that the cluster survives). With --explain
     one object with sentences.

@@ -7,7 +7,7 @@ from collections.abc import Callable, Sequence, Sized
 from typing import Any, Final, Protocol, TypeAlias
 
 from ...errors import RaftError
-from ...ports import Clock
+from ...ports import Clock, Random
 from ...types import LogIndex, Membership, NodeId, Term
 from ..core.batch import Batch
 from ..core.configuration import Change
@@ -60,6 +60,9 @@ class Backend(Protocol):
 
     @property
     def clock(self) -> Clock: ...
+
+    @property
+    def random(self) -> Random: ...
 
     def deadline_ns(self, timeout_s: float | None) -> int: ...
 

@@ -257,10 +257,6 @@ class MachineApi(LogApi[T], Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
         """
         return asked(partial(self._ask, query, read, timeout_s), self._settle)
 
-    def _run_statement(self, body: bytes, timeout_s: float) -> asyncio.Future[bytes]:
-        """For `totora.sqlite.connections`; see `Backend.run_statement`."""
-        return asked(lambda respond: self._backend().run_statement(body, timeout_s, respond), settle)
-
     def _settle(self, future: asyncio.Future[Any], outcome: object) -> None:
         settle(
             future,

@@ -118,6 +118,7 @@ class ClientLink:
         packages: frozenset[str] | None = None,
     ) -> None:
         self.clock = ports.clock
+        self.random = ports.random
         self._timeout_ns = settings.request_timeout_ns
         self._request_id = ports.random.getrandbits(48)
         new_session = partial(Proposals, ports.random, self._next_request_id, settings.batch_limit_bytes)

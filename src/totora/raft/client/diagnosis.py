@@ -204,6 +204,8 @@ def describe_calls(found: Statuses) -> Iterator[str]:
     for status in _answered(found):
         if count := status.waiting_calls:
             yield f"node {status.id} has {count:,} running or waiting {'call' if count == 1 else 'calls'}"
+        if status.open_transaction_s is not None:
+            yield f"node {status.id} has had the transaction of a connection open for {status.open_transaction_s:.1f} s"
         yield from filter(_FINISHED_CALL.match, status.slow)
         # A program that has always done this must not begin to fail `totora status --check`.
         yield from (f"node {status.id} has lost a change at {each}" for each in status.lost_changes)

@@ -7,13 +7,15 @@ same, because the program may have acted on them.
 from __future__ import annotations
 
 import asyncio
-import os
 import sqlite3
 from contextlib import suppress
+from functools import partial
 from hashlib import blake2b
 from typing import Any, Final, NamedTuple
 
-from ...errors import InvalidRequest, NotAppended, OutcomeUnknown, RaftError
+from ...errors import ConfigurationError, InvalidRequest, NotAppended, OutcomeUnknown, RaftError
+from ...raft.api.backend import Backend
+from ...raft.api.futures import asked
 from ...raft.wire.recorded import Stamp
 from ..methods.recording import only_reads
 from ..sql_text import statement_of
@@ -64,28 +66,34 @@ def _without_effect(why: object) -> Exception:
     return sqlite3.OperationalError(f"the transaction has had no effect: {why}")
 
 
+def _backend_of(database: SqlDatabase) -> Backend:
+    """That of its node or client. Raises NodeStopped and ConfigurationError."""
+    caller: Any = database.transact_sql._caller()
+    backend: Backend = caller._backend()
+    return backend
+
+
 class _Attempt:
     """One command, with its steps. It has no effect unless `commit` is called. Raises RaftError."""
 
     def __init__(self, database: SqlDatabase, has_foreign_keys: bool) -> None:
-        self._caller: Final[Any] = database.transact_sql._caller()
-        self._id: Final = os.urandom(16)
+        self._backend: Final = _backend_of(database)
+        self._id: Final = self._backend.random.getrandbits(128).to_bytes(16)
         self._token: Token | None = None
         self._number = 0
-        command = database.__totora__.binding.kinds["transact_sql"](self._id, has_foreign_keys)
-        self._outcome: Final[asyncio.Future[bool]] = self._caller.apply(command, timeout_s=COMMAND_S)
+        command = database.transact_sql.using(timeout_s=COMMAND_S)
+        self._outcome: Final = asyncio.ensure_future(command(self._id, has_foreign_keys))
         _ignore_error(self._outcome)
 
     def _send(self, step: Step, timeout_s: float) -> asyncio.Future[bytes]:
         if len(body := encode(step)) > ENCODED_BYTES_MAX:
             sizes = f"{len(body):,} bytes, but a message holds {ENCODED_BYTES_MAX:,}"
             raise _without_effect(f"a statement and its parameters have {sizes}")
-        reply: asyncio.Future[bytes] = self._caller._run_statement(body, timeout_s)
-        return reply
+        return asked(partial(self._backend.run_statement, body, timeout_s))
 
     async def execute(self, sql: Sql, stamp: Stamp | None, until_ns: int, answer_s: float) -> Reply:
         """until_ns: the end of its wait for the turn. Raises _Lost and sqlite3.Error."""
-        now_ns = self._caller.clock.now_ns
+        now_ns = self._backend.clock.now_ns
         self._number += 1
         step = Step(self._id, self._token, self._number, "execute", sql, stamp, self._wait_ns(until_ns))
         while not (reply := decode_reply(await self._send(step, answer_s))).answer:
@@ -104,7 +112,7 @@ class _Attempt:
         return reply
 
     def _wait_ns(self, until_ns: int) -> int:
-        return POLL_NS if self._token else max(WAIT_NS_MIN, until_ns - self._caller.clock.now_ns())
+        return POLL_NS if self._token else max(WAIT_NS_MIN, until_ns - self._backend.clock.now_ns())
 
     def _require_command(self) -> None:
         if self._outcome.done():
@@ -113,7 +121,7 @@ class _Attempt:
     async def commit(self, answer_s: float) -> None:
         """Only the committed entry tells the outcome. Raises _Lost, and OutcomeUnknown."""
         self._require_command()
-        clock = self._caller.clock
+        clock = self._backend.clock
         woken = asyncio.Event()
         self._outcome.add_done_callback(lambda _: woken.set())
         timer = clock.call_at(clock.now_ns() + round(answer_s * 1e9), woken.set)
@@ -134,8 +142,7 @@ class _Attempt:
         """Free the turn, from any thread. If this message is lost, the leader's limits do so."""
 
         def send() -> None:
-            with suppress(RaftError):
-                _ignore_error(self._send(Step(self._id, self._token, 0, "rollback"), ANSWER_S))
+            _ignore_error(self._send(Step(self._id, self._token, 0, "rollback"), ANSWER_S))
 
         if not self._outcome.done():
             with suppress(RuntimeError):  # The client was closed.
@@ -223,7 +230,7 @@ class Transaction:
             raise
 
     async def _run_in_some_turn(self, sql: Sql | None) -> bytes:
-        until_ns = self._database.transact_sql._caller().clock.now_ns() + round(self.timeout_s * 1e9)
+        until_ns = _backend_of(self._database).clock.now_ns() + round(self.timeout_s * 1e9)
         answer_s = max(ANSWER_S, self.timeout_s)
         losses: list[_Lost] = []
         while self._error is None:
@@ -242,6 +249,8 @@ class Transaction:
                 if len(losses) > LOSSES_MAX:
                     raise _without_effect(lost) from None
             except OutcomeUnknown:
+                raise
+            except ConfigurationError:
                 raise
             except RaftError as error:
                 raise _without_effect(error) from error

@@ -19,6 +19,7 @@ from msgspec.structs import replace
 from ...errors import InvalidRequest, RaftError
 from ...ports import Timer
 from ...raft.core.rules import Rule
+from ...raft.core.version_numbers import library_of, library_version
 from ...raft.node.requests.statements import Respond
 from ...raft.state.replica.context import Context
 from ...raft.state.stored.jobs import Jobs
@@ -262,14 +263,19 @@ class Turns:
         self._count += 1
         transaction.token = self._state.current_term, self._count
         turn = self._turn = _Turn(transaction, group, self._clock.awake_ns(), is_current, done)
+        has_keys = command.has_foreign_keys or self._database.owns_schema
         turn.execution = Execution(
             self._data,
             self._database,
             group.opening,
             conditions,
             lambda: turn.has_ended or self._is_late(turn),
-            has_foreign_keys=command.has_foreign_keys or self._database.owns_schema,
+            has_foreign_keys=has_keys,
         )
+        if not has_keys and library_of(self._state.log.summary.machine_version) < Rule.SQL_CONNECTIONS:
+            # No member may return to a release that cannot apply its record. The client repeats it after this entry.
+            self._context.engine.keep_time(machine_version=library_version(Rule.SQL_CONNECTIONS))
+            ending = Reply(loss="the log does not require release 0.9.0 yet")
         if ending is not None:
             self._end(transaction, ending)
         self._advance()

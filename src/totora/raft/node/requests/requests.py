@@ -143,6 +143,7 @@ class Requests:
         self._opened = node.opened
         self._timeout_ns = node.settings.request_timeout_ns
         self.clock = clock = node.ports.clock
+        self.random = node.ports.random
         self._watchers = watchers
         self._flusher: Final = Flusher(clock, self._reads, partial(lifecycle.guard, engine.flush))
         self._queries_bytes = 0

@@ -1,0 +1,321 @@
+"""`ConnectedCluster`: concurrent SQL transactions, methods and reads under random faults, with a check of their history.
+
+Each write appends a line that names the last line that it has read. So the final table shows the order of all writes, and
+each read names its place in that order.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import random
+import sqlite3
+from collections import Counter
+from collections.abc import Awaitable, Callable, Sequence
+from contextlib import AsyncExitStack
+from dataclasses import dataclass
+from functools import partial
+from typing import Any, Final, Literal, NamedTuple, cast
+
+from ...config import Settings
+from ...errors import NodeStopped, NotAppended, OutcomeUnknown
+from ...raft.client.client import Client
+from ...raft.methods.method import command
+from ...sqlite.connections.database import SqlDatabase
+from ...sqlite.connections.statements import Answer, Sql, decode_answer
+from ...sqlite.connections.transaction import Transaction
+from ...types import NodeId
+from ..env.clock import MS
+from ..env.sampling import pick
+from ..faults import FAULTS, Injector, schedule
+from ..faults.membership import is_majority_lost
+from ..world import SEGMENT_BYTES, Host, World
+from .load import run_inside
+
+SECONDS: Final = 15.0
+SETTLES_S: Final = 60.0
+POLL_S: Final = 0.02
+PAUSES_S: Final = (0, 0, 0, 0, 0, 0, 0.01, 0.01, 0.05, 0.05, 0.3, 2.5)
+"""Between two statements. The last one costs the turn."""
+
+_SLOW_PPM: Final = -700_000
+
+CHAINED: Final = "a transaction commits on the rows that it has read"
+COMMITTED: Final = "a transaction sees only committed rows"
+CURRENT: Final = "a read sees all rows that were acknowledged or seen before it"
+ONCE: Final = "a transaction takes effect at most once"
+ANSWERED: Final = "a committed transaction has the rows that it has seen"
+UNDONE: Final = "a transaction that has failed has no effect"
+EQUAL: Final = "all nodes have the rows of the committed transactions"
+KEYS: Final = "each node repeats a transaction with its own setting of foreign keys"
+
+TABLES: Final = (
+    # Without a rowid, a blind insert has the same answer each time.
+    """CREATE TABLE IF NOT EXISTS lines (
+        place INTEGER PRIMARY KEY, number, previous, luck DEFAULT (random() || strftime(' %M:%f', 'now'))
+    ) WITHOUT ROWID""",
+    "CREATE TABLE IF NOT EXISTS parents (id INTEGER PRIMARY KEY)",
+    "CREATE TABLE IF NOT EXISTS children (parent REFERENCES parents ON DELETE CASCADE)",
+)
+LAST: Final = "SELECT * FROM lines ORDER BY place DESC LIMIT 1"
+APPEND: Final = (
+    "INSERT INTO lines (place, number, previous) SELECT coalesce(max(place), 0) + 1, ?, ? FROM lines"
+)
+_ORPHAN: Final = (
+    "INSERT INTO parents VALUES (?)",
+    "INSERT INTO children VALUES (?)",
+    "DELETE FROM parents WHERE id = ?",
+)
+"""These leave a child exactly if foreign keys are off."""
+
+
+class Line(NamedTuple):
+    """previous: the number of the line that its writer has read; None: it has read none."""
+
+    place: int
+    number: int
+    previous: int | None
+    luck: str
+
+
+@dataclass(slots=True)
+class _Write:
+    """outcome: "unknown" from the request for its commit on. line: as its writer has seen it."""
+
+    outcome: Literal["undone", "unknown", "done"] = "undone"
+    line: Line | None = None
+    leaves_orphan: bool = False
+
+
+class Journal(SqlDatabase):
+    @command
+    def add(self, number: int) -> Line:
+        return Line(*self.db.execute(f"{APPEND} RETURNING *", (number, None)).fetchone())
+
+
+async def execute(transaction: Transaction, text: str, *parameters: object) -> Answer:
+    """Raises the error of the statement, like a connection."""
+    answer = await transaction.execute(Sql(text, [list(parameters)]))
+    if answer.failure is not None:
+        raise answer.failure.exception()
+    return answer
+
+
+async def read(database: SqlDatabase, text: str, timeout_s: float = SETTLES_S) -> list[Any]:
+    answer = decode_answer(await database.read_sql.using(timeout_s=timeout_s)(Sql(text, [[]])))
+    if answer.failure is not None:
+        raise answer.failure.exception()
+    return answer.rows
+
+
+class ConnectedCluster:
+    """One run, which depends only on the seed. counts: the outcomes of calls. options: of the `Settings`."""
+
+    def __init__(self, seed: int, kind: type[SqlDatabase] = Journal, **options: Any) -> None:
+        self._rng = rng = random.Random(seed)
+        chosen: dict[str, Any] = {
+            "transport": "udp" if rng.random() < 0.2 else "tcp",
+            "snapshot_bytes": pick(rng, (None, 16 << 10)),
+            **options,
+        }
+        settings = Settings(segment_bytes=SEGMENT_BYTES, election_min_s=0.5, election_max_s=1.0, **chosen)
+        self.world = World(seed, joiners=1, settings=settings, machine=kind)
+        self.counts: Final = Counter[str]()
+        self._kind: Final = kind
+        self._clients: Final = AsyncExitStack()
+        self._writes: Final[dict[int, _Write]] = {}
+        self._seen: Final = set[Line]()
+        self._known_place = 0
+        """That of the last line that was acknowledged or seen."""
+        self._is_over = False
+
+    def run(self, scenario: Callable[[], Awaitable[None]] | None = None) -> None:
+        """Raises AssertionError. scenario: replaces the random clients and faults, and their checks."""
+
+        async def play(world: World) -> None:
+            await world.start_all()
+            leader = await world.elected_among(*world.nodes)
+            if not leader.machine.owns_schema:  # type: ignore[union-attr]
+                transaction = Transaction(_database(leader), has_foreign_keys=False, timeout_s=SETTLES_S)
+                for text in TABLES:
+                    await execute(transaction, text)
+                await transaction.commit()
+            async with self._clients:
+                await (scenario or self._random_run)()
+
+        self.world.run(play)
+
+    async def client(self, *ids: NodeId) -> Any:
+        """The database of a new client process, which knows these nodes, or all."""
+        world, database = self.world, self._kind()
+        ports = world.client_ports(world.fork())
+        nodes = {id: world.addresses[id] for id in ids or world.addresses}
+        await self._clients.enter_async_context(Client(nodes, machine=database, ports=lambda: ports))
+        return database
+
+    async def _random_run(self) -> None:
+        world, injector = self.world, Injector(self.world)
+        for host in world.hosts.values():
+            host.machine_delay_ns = pick(self._rng, ((1_000, 20_000), (MS, 10 * MS)))
+        await self._use_deposed_leader()
+        databases = [await self.client(), None, None]  # None stands for the process of any node.
+        clients = [world.task(self._work(each, world.fork())) for each in databases for _ in range(2)]
+        injector.begin(schedule(world.fork(), FAULTS, SECONDS))
+        await world.sleep(SECONDS)
+        self._is_over = True
+        await injector.end_all()
+        await asyncio.gather(*clients)
+        if not is_majority_lost(injector):
+            leader = await world.until(world.leader)
+            members = (world.hosts[each.id] for each in leader.raft.configuration.members)
+            await self._check([host for host in members if host.is_member and host.id not in injector.lost])
+
+    async def _use_deposed_leader(self) -> None:
+        """A leader with a slow clock does not know that another has committed rows."""
+        world = self.world
+        other = await world.elected_among(*world.nodes)
+        leader = world.hosts[other.id % len(world.nodes) + 1]
+        await _restart(leader, _SLOW_PPM)
+        await read(_database(leader), LAST)
+        await other.running.transfer(leader.id)
+        await read(_database(leader), LAST)
+        world.isolate(leader.id)
+        await world.until(lambda: world.leader() not in (None, leader))
+        await self._count(self._add, _database(other), self._rng)
+        stale = world.task(
+            run_inside(leader, partial(self._count, self._transact, _database(leader), self._rng), POLL_S)
+        )
+        await world.sleep(0.2)
+        world.heal()
+        await stale
+        await _restart(leader, 0)
+
+    # -- clients
+
+    async def _work(self, database: Journal | None, rng: random.Random) -> None:
+        while not self._is_over:
+            action = pick(rng, (self._transact, self._transact, self._write_alone, self._add, self._read))
+            if database is not None:
+                await self._count(action, database, rng)
+            elif (host := self.world.any_member(rng)) is not None:
+                await run_inside(host, partial(self._count, action, _database(host), rng), POLL_S)
+            await self.world.sleep(0.4 * rng.random() ** 2)
+
+    async def _count(
+        self,
+        action: Callable[[Journal, random.Random], Awaitable[str]],
+        database: Journal,
+        rng: random.Random,
+    ) -> None:
+        try:
+            outcome = await action(database, rng)
+        except (sqlite3.OperationalError, NodeStopped, NotAppended, OutcomeUnknown) as error:
+            outcome = type(error).__name__
+        self.counts[outcome] += 1
+
+    def _new_write(self) -> tuple[int, _Write]:
+        number = len(self._writes) + 1
+        return number, self._writes.setdefault(number, _Write())
+
+    def _see(self, rows: Sequence[Any], known_place: int) -> int:
+        """Note the last line that a read has found, and return its number. known_place: from before that read began."""
+        line = Line(*rows[0]) if rows else Line(0, 0, None, "")
+        assert line.place >= known_place, f"{CURRENT}: {line} instead of place {known_place}"
+        self._known_place = max(self._known_place, line.place)
+        self._seen.update([line] if rows else ())
+        return line.number
+
+    async def _transact(self, database: Journal, rng: random.Random) -> str:
+        (number, write), has_keys, known_place = self._new_write(), rng.random() < 0.3, self._known_place
+        transaction = Transaction(
+            database, has_foreign_keys=has_keys, timeout_s=pick(rng, (0.0, 1.0, 5.0, 5.0))
+        )
+        previous = self._see((await execute(transaction, LAST)).rows, known_place)
+        await asyncio.sleep(pick(rng, PAUSES_S))
+        if rng.random() < 0.5:
+            write.line = Line(
+                *(await execute(transaction, f"{APPEND} RETURNING *", number, previous)).rows[0]
+            )
+        else:
+            await execute(transaction, APPEND, number, previous)
+        if rng.random() < 0.4:
+            write.leaves_orphan = not has_keys
+            for text in _ORPHAN:
+                await execute(transaction, text, number)
+        await asyncio.sleep(pick(rng, PAUSES_S))
+        if (chance := rng.random()) < 0.15:
+            if chance > 0.03:  # Otherwise its client has died.
+                transaction.rollback()
+            return "rolled back"
+        await self._commit(write, transaction.commit())
+        return "committed"
+
+    async def _write_alone(self, database: Journal, rng: random.Random) -> str:
+        number, write = self._new_write()
+        transaction = Transaction(database, has_foreign_keys=rng.random() < 0.3, timeout_s=5.0)
+        await self._commit(write, transaction.execute_alone(Sql(APPEND, [[number, None]])))
+        return "committed alone"
+
+    async def _commit(self, write: _Write, commit: Awaitable[object]) -> None:
+        write.outcome = "unknown"
+        try:
+            await commit
+        except sqlite3.Error:
+            write.outcome = "undone"
+            raise
+        write.outcome = "done"
+        if write.line is not None:
+            self._see([write.line], 0)
+
+    async def _add(self, database: Journal, _: random.Random) -> str:
+        (number, write), known_place = self._new_write(), self._known_place
+        write.outcome = "unknown"
+        write.line = await database.add(number)
+        write.outcome = "done"
+        self._see([write.line], known_place)
+        return "added"
+
+    async def _read(self, database: Journal, _: random.Random) -> str:
+        known_place = self._known_place
+        self._see(await read(database, LAST, timeout_s=2.0), known_place)
+        return "read"
+
+    # -- after the faults
+
+    async def _check(self, hosts: Sequence[Host]) -> None:
+        last = Transaction(_database(hosts[0]), has_foreign_keys=False, timeout_s=SETTLES_S)
+        await last.execute_alone(Sql("DELETE FROM parents", [[]]))
+        await self.world.sleep(3.0)  # Calls with an unknown outcome may still be on their way.
+        tables = [
+            (
+                await read(_database(host), "SELECT * FROM lines"),
+                await read(_database(host), "SELECT * FROM children"),
+            )
+            for host in hosts
+        ]
+        assert all(each == tables[0] for each in tables), (
+            f"{EQUAL}: {[tuple(map(len, each)) for each in tables]}"
+        )
+        self._check_history([Line(*row) for row in tables[0][0]], {parent for (parent,) in tables[0][1]})
+
+    def _check_history(self, lines: Sequence[Line], orphans: set[int]) -> None:
+        by_number = {line.number: line for line in lines}
+        assert len(by_number) == len(lines), f"{ONCE}: {[line.number for line in lines]}"
+        for line, before in zip(lines, [0, *by_number], strict=False):
+            assert line.previous in (None, before), f"{CHAINED}: {line} follows {before}"
+        assert self._seen.issubset(lines), f"{COMMITTED}: {self._seen.difference(lines)}"
+        for number, write in self._writes.items():
+            line = by_number.get(number)
+            assert write.outcome != "undone" or line is None, f"{UNDONE}: {line}"
+            assert write.outcome != "done" or line is not None, f"{ANSWERED}: {number} is missing"
+            assert line is None or write.line in (None, line), f"{ANSWERED}: {line} instead of {write.line}"
+            assert (number in orphans) == (line is not None and write.leaves_orphan), f"{KEYS}: {number}"
+
+
+async def _restart(host: Host, drift_ppm: int) -> None:
+    await host.stop()
+    host.drift_ppm = drift_ppm
+    await host.start()
+
+
+def _database(host: Host) -> Journal:
+    return cast(Journal, host.machine)
