@@ -53,12 +53,13 @@ def test_member_returns_after_the_others_have_trimmed_its_next_entry():
         await order_and_report(leader.running)
         await absent.stop()
         trimming = [world.task(trim_as_reported(leader.running))]
-        await order_and_report(leader.running)
+        missed_index = await order_and_report(leader.running)
         await world.sleep(1)
         trimming.append(world.task(trim_as_reported(await absent.start())))
         await world.sleep(1)
-        last_index = await order_and_report(leader.running)
-        await world.until(lambda: absent.running.status().first_index > last_index - 5)
+        assert absent.running.status().first_index < missed_index
+        await order_and_report(leader.running)
+        await world.until(lambda: absent.running.status().first_index > missed_index + 1)
         for task in trimming:
             task.cancel()
 

@@ -21,6 +21,7 @@
 - `snapshot_format`: the format of a snapshot file: a header, parts, and an end block.
 - `snapshots`: snapshot files.
 - `store`: the interface between a node and its storage.
-- `summary_files`: the snapshot files of a log without a state machine, which contain only the summary of the log.
+- `summary_files`: the snapshot files of a log without a state machine, which contain only the summary of the log, and a
+  copy of the oldest one.
 - `wal`: the write-ahead log.
 """

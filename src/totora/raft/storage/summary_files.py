@@ -2,12 +2,14 @@
 
 A later snapshot cannot replace a damaged one, because a follower that gets it would lack the entries in between
 (`raft.core.retention`). So the summaries are also kept in memory, and a damaged file is written again with the same bytes.
-At a start, memory has no copy. So a node does not start if the file with which its followers would begin is damaged.
+
+At a start, memory has no copy, and nothing else shows that the oldest snapshot is missing. So that one has a copy on disk.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import cached_property
 
 from ...errors import StorageError
 from ...ports import Disk
@@ -19,10 +21,10 @@ from .snapshots import REWRITTEN, SnapshotFiles, SnapshotWriter, index_of
 
 
 class SummaryFiles(SnapshotFiles):
-    """The snapshots in the directory of such a log."""
+    """The snapshots in the directory of such a log, or the copy of its oldest one."""
 
-    def __init__(self, disk: Disk) -> None:
-        super().__init__(disk)
+    def __init__(self, disk: Disk, suffix: str = "snapshot") -> None:
+        super().__init__(disk, suffix)
         self._summaries: dict[LogIndex, bytes] = {}
 
     def _add(self, snapshot: Snapshot, summary: bytes) -> None:
@@ -33,13 +35,42 @@ class SummaryFiles(SnapshotFiles):
         super()._forget(index)
         self._summaries.pop(index, None)
 
-    def require_oldest(self, base_index: LogIndex) -> None:
-        """Raises StorageError if the oldest snapshot that a log after `base_index` continues is damaged.
+    @cached_property
+    def _copies(self) -> SummaryFiles:
+        return SummaryFiles(self.disk, "oldest")
 
-        A complete log needs none, because followers get it from its first entry.
-        """
-        if (intact := self.oldest(base_index, ())) is None:
+    def copy_oldest(self, oldest: Snapshot) -> None:
+        """Keep a copy of the snapshot with which followers begin, and of no earlier one. Raises StorageError."""
+        if oldest in self._copies.found() or oldest not in self.found() or self._has_parts(oldest):
             return
+        self._copies.log_needs_bytes = self.log_needs_bytes
+        self._write_to(self._copies, oldest)
+        self._copies.remove_older([oldest])
+
+    def _write_to(self, files: SummaryFiles, snapshot: Snapshot) -> None:
+        index, term = snapshot.last_included_index, snapshot.last_included_term
+        SnapshotWriter(files, REWRITTEN, index, term, self._summaries[index], snapshot.size_bytes).finish()
+
+    def recover_oldest(self, base_index: LogIndex) -> str | None:
+        """At a start: write the oldest snapshot that a log after `base_index` continues again, if it is missing or damaged.
+
+        Returns a warning then. A complete log needs no snapshot, because followers get it from its first entry.
+        Raises StorageError if the snapshot is damaged, and there is no intact copy.
+        """
+        self._copies.inspect()
+        if (intact := self.oldest(base_index, ())) is None:
+            return None
+        copy = self._copies.oldest(base_index, ())
+        if copy is None or copy.last_included_index > intact.last_included_index:
+            self._require_none_before(intact, base_index)
+        elif copy.last_included_index < intact.last_included_index:
+            self._copies._write_to(self, copy)
+            return (
+                f"{self.disk.path}/{self.name_of(copy)}: missing or damaged, and written again from its copy"
+            )
+        return None
+
+    def _require_none_before(self, intact: Snapshot, base_index: LogIndex) -> None:
         with named(self.disk, ""):
             names = sorted(self.disk.list())
         for name in names:
@@ -58,8 +89,7 @@ class SummaryFiles(SnapshotFiles):
 
     def check(self, snapshot: Snapshot, damaged: Callable[[StorageError], None]) -> LogSummary | None:
         """Like `SnapshotFiles.check`, but a damaged file is replaced. Raises StorageError if that fails."""
-        index, term = snapshot.last_included_index, snapshot.last_included_term
-        if self._known.get(index) != snapshot or self._has_parts(snapshot):
+        if self._known.get(snapshot.last_included_index) != snapshot or self._has_parts(snapshot):
             return super().check(snapshot, damaged)
         try:
             return self.verify(snapshot)
@@ -67,7 +97,7 @@ class SummaryFiles(SnapshotFiles):
             if is_shortage(error):
                 raise
             damaged(error)
-        SnapshotWriter(self, REWRITTEN, index, term, self._summaries[index], snapshot.size_bytes).finish()
+        self._write_to(self, snapshot)
         return self.verify(snapshot)
 
     def _has_parts(self, snapshot: Snapshot) -> bool:

@@ -29,6 +29,10 @@ def snapshots_of(host):
     return sorted(name for name in host.disk.list() if name.endswith(".snapshot"))
 
 
+def copies_of(host):
+    return [name for name in host.disk.list() if name.endswith(".oldest")]
+
+
 async def replace_all(world):
     for old, new in (1, 4), (2, 5), (3, 6):
         await world.hosts[new].start()
@@ -77,9 +81,37 @@ def test_new_and_absent_members_get_the_kept_entries(change, settings):
     World(1, joiners=3, settings=settings).run(scenario)
 
 
+HARM = {
+    "oldest is damaged": lambda disk, names: disk.flip(names[0], 100),
+    "oldest is missing": lambda disk, names: disk.remove(names[0]),
+    "only the newest is left": lambda disk, names: [disk.remove(name) for name in names[:-1]],
+}
+
+
+@pytest.mark.parametrize("settings", [BY_SIZE, UNTIL_TRIMMED], ids=["by size", "until trimmed"])
+@pytest.mark.parametrize("harm", HARM)
+def test_new_member_gets_the_kept_entries_after_a_snapshot_of_a_stopped_node_was_lost(settings, harm):
+    async def scenario(world):
+        host, joiner = world.hosts.values()
+        await host.start()
+        written = await append(world, 45)
+        needed = written[20:] if settings.keep_until_trimmed else written[-7:]
+        if settings.keep_until_trimmed:
+            host.running.trim(needed[0].index)
+        await world.sleep(1)
+        await host.stop()
+        HARM[harm](host.disk, snapshots_of(host))
+        await world.start_all()
+        await host.running.members.add(joiner.id, joiner.address, timeout_s=60)
+        assert (await entries_of(joiner))[-len(needed) :] == needed
+        assert len(copies_of(host)) == 1
+
+    World(1, size=1, joiners=1, settings=settings).run(scenario)
+
+
 @pytest.mark.parametrize("settings", [BY_SIZE, UNTIL_TRIMMED], ids=["by size", "until trimmed"])
 @pytest.mark.parametrize("offset", [0, 100, -1], ids=["magic", "summary", "end"])
-def test_node_does_not_start_with_a_damaged_oldest_snapshot(settings, offset):
+def test_node_does_not_start_if_its_oldest_snapshot_and_the_copy_are_damaged(settings, offset):
     """As a leader, it could give its followers only the entries after the next one."""
 
     async def scenario(world):
@@ -91,7 +123,8 @@ def test_node_does_not_start_with_a_damaged_oldest_snapshot(settings, offset):
         await world.sleep(1)
         await host.stop()
         oldest = snapshots_of(host)[0]
-        host.disk.flip(oldest, offset % len(host.disk.names[oldest].data))
+        for name in oldest, *copies_of(host):
+            host.disk.flip(name, offset % len(host.disk.names[name].data))
         for _ in range(2):
             with pytest.raises(StorageError, match=f"{oldest}: damaged.*from another member"):
                 await host.start()

@@ -260,7 +260,8 @@ class _Files:
         stack.callback(self.store.close)
         self.recovered = self.store.recover(kept)
         if isinstance(self.snapshots, SummaryFiles):
-            self.snapshots.require_oldest(self.recovered.base_index)
+            if (warning := self.snapshots.recover_oldest(self.recovered.base_index)) is not None:
+                self.warnings.append(warning)
             self.recovered.snapshot_sizes = self.snapshots.sizes(self.recovered.base_index)
         self.snapshots.log_needs_bytes = self.checkpoints.log_needs_bytes = self.store.missing_bytes
 

@@ -23,6 +23,7 @@ from ...core.rules import Rule
 from ...core.summary import LogSummary, Snapshot
 from ...storage.segment import is_shortage
 from ...storage.snapshots import Incoming
+from ...storage.summary_files import SummaryFiles
 from ..apply.progress import ignore
 from .node_context import NodeContext
 from .replica import Replica
@@ -124,6 +125,8 @@ class Snapshots:
         """Keep the two newest snapshots, those that followers are downloading, and those at which a plain log can begin."""
         raft, files = self._engine.raft, self._files
         needed = raft.offered.union(raft.retained)
+        if isinstance(files, SummaryFiles) and raft.log.base_index and raft.retained:
+            self._worker.submit(partial(files.copy_oldest, raft.retained[0]), ignore)
         self._worker.submit(lambda: files.remove_older(needed.union(files.found()[:KEPT])), ignore)
 
     # -- for peers
