@@ -3,19 +3,18 @@
 from __future__ import annotations
 
 import asyncio
+import re
 import sqlite3
 from contextlib import closing
-from itertools import product
+from itertools import pairwise, product
 
 import pytest
 
+from tests.machinery.sqlite_versions import NEW, OLD, versioned_start
 from totora import ConfigurationError, RaftError, Settings, SqliteMachine, Unavailable, command, query
 from totora.errors import RepairFailed
 from totora.raft.state.stored.executors import Executors
 from totora.sim import Cluster, World
-from totora.sim.env.gate import Gate
-
-OLD, NEW = 40, 54
 
 
 class Words(SqliteMachine):
@@ -24,6 +23,10 @@ class Words(SqliteMachine):
     @command
     def add(self, expression: str) -> None:
         self.db.execute(f"INSERT INTO words VALUES ({expression})")
+
+    @command
+    def remove_if(self, condition: str) -> None:
+        self.db.execute(f"DELETE FROM words WHERE {condition}")
 
     @command
     def add_index(self) -> None:
@@ -49,26 +52,7 @@ def words(host):
 @pytest.fixture
 def start(monkeypatch):
     """Starts a host with a minor version of SQLite."""
-    connect = sqlite3.connect
-    minors, starting = {}, []
-
-    def connect_as_host(*arguments, **options):
-        connection = connect(*arguments, **options)
-        if starting and Gate.inside() is not None:
-            minors.setdefault(Gate.inside(), starting[0])
-        if minors.get(Gate.inside(), NEW) == NEW:
-            connection.create_function("recent", 0, lambda: "new", deterministic=True)
-        return connection
-
-    async def start(host, minor):
-        starting.append(minor)
-        with monkeypatch.context() as patch:
-            patch.setattr(sqlite3, "sqlite_version", f"3.{minor}.0")
-            await host.start()
-        starting.clear()
-
-    monkeypatch.setattr(sqlite3, "connect", connect_as_host)
-    return start
+    return versioned_start(monkeypatch)
 
 
 async def start_all(world, start, minors):
@@ -313,3 +297,89 @@ def test_node_that_waits_for_its_next_copy_is_not_quarantined(start):
             super().open(directory)
 
     World(1, machine=Located).run(scenario)
+
+
+def copy_times_s(world, host):
+    return [
+        ns / 1e9 for ns, _, event, fields in world.log if event == "repaired" and fields["node"] == host.id
+    ]
+
+
+@pytest.mark.ci
+def test_copies_stay_rare_under_steady_writes_and_the_upgrade_finishes(start, monkeypatch):
+    monkeypatch.setattr("totora.sqlite.methods.auditor.PAUSE_MIN_NS", 12_000_000_000)
+    monkeypatch.setattr("totora.sqlite.methods.auditor.PAUSE_MAX_NS", 24_000_000_000)
+
+    async def scenario(world):
+        *old, new = await start_all(world, start, (OLD, OLD, NEW))
+        await lasting_leader(world)
+        acknowledged = []
+
+        async def write():
+            await add(new, "minor() || ''")
+            acknowledged.append(str(OLD))
+            await world.sleep(2)
+            assert len(await words(new)) == len(acknowledged), "it keeps serving"
+
+        while len(copy_times_s(world, new)) < 4:
+            await write()
+        pauses_s = [later - earlier for earlier, later in pairwise(copy_times_s(world, new))]
+        assert pauses_s == pytest.approx([12, 24, 24], abs=3)
+        await write()
+        for host in old:
+            await host.stop()
+            await start(host, NEW)
+            await lasting_leader(world)
+        await add(new, "minor() || ''")
+        await world.sleep(30)
+        for host in world.hosts.values():
+            assert await words(host) == [*acknowledged, str(NEW)]
+            assert (host.running.status().why, host.running.status().unacknowledged) == (None, ())
+
+    World(1, machine=Words, settings=Settings(heartbeat_s=0.4), limit_s=300).run(scenario)
+
+
+@pytest.mark.ci
+def test_node_that_rejects_records_copies_three_times_after_each_start(start):
+    async def scenario(world):
+        *_, new = await start_all(world, start, (OLD, OLD, NEW))
+        leader = await lasting_leader(world)
+        for count in 1, 2, 3, 3:
+            await add(leader, f"iif(minor() = {OLD}, 'a', json('malformed'))")
+            await world.sleep(5)
+            assert len(copy_times_s(world, new)) == count
+        await world.sleep(10)
+        assert len(copy_times_s(world, new)) == 3
+        assert "totora repair" in new.running.status().why
+        await new.stop()
+        await start(new, NEW)
+        await world.until(lambda: len(copy_times_s(world, new)) == 4)
+        assert await words(new) == ["a"] * 4
+
+    World(1, machine=Words, settings=Settings(heartbeat_s=0.4)).run(scenario)
+
+
+@pytest.mark.ci
+@pytest.mark.parametrize(("choice", "kept"), [(0, ["b"]), (1, ["a", "b"])], ids=["acknowledged", "majority"])
+def test_operator_chooses_if_a_majority_gets_the_same_other_row_count(start, choice, kept):
+    async def scenario(world):
+        old, *_ = hosts = await start_all(world, start, (OLD, NEW, NEW))
+        assert await lasting_leader(world) is old
+        await add(old, "'a'")
+        await old.machine.remove_if(f"minor() = {OLD}")
+        await add(old, "'b'")
+        await world.sleep(10)
+        for host in hosts:
+            with pytest.raises(RepairFailed, match="no majority agrees"):
+                await host.running.repair()
+        assert not any(host.running.status().replaced for host in hosts)
+        (advice,) = {host.running.status().why for host in hosts}
+        for id, source in re.findall(r"--id (\d) --from (\d)", advice.split("or theirs")[choice]):
+            await world.hosts[int(id)].running.repair(int(source))
+        await add(old, "'c'")
+        await world.sleep(10)
+        for host in hosts:
+            assert await words(host) == [*kept, "c"]
+            assert not host.running.status().diverged
+
+    World(1, machine=Words, settings=Settings(heartbeat_s=0.4)).run(scenario)
