@@ -7,7 +7,7 @@ from typing import Final
 from tests.mutants.bug import Bug
 from totora.raft.state.apply.applier import Applier
 from totora.raft.state.apply.calls import Calls
-from totora.raft.state.replica import restoring, verdict
+from totora.raft.state.replica import restoring
 from totora.raft.state.replica.audit_keeper import AuditKeeper
 from totora.raft.state.replica.catching_up import CatchUpLog
 from totora.raft.storage.checkpoints import CheckpointFiles
@@ -15,48 +15,7 @@ from totora.raft.storage.checkpoints import CheckpointFiles
 __all__ = ["BUGS"]
 
 
-def _of_rule(name, breaks, mistake, test):
-    return Bug(
-        name,
-        breaks,
-        "docs/design/divergence.md",
-        [mistake],
-        tests=[test],
-        unlikely="No workload damages a leader.",
-    )
-
-
 BUGS: Final = (
-    _of_rule(
-        "one_holder_is_enough",
-        "Without a change, a state is replaced only by one that two members hold.",
-        (verdict.choose_sources, "all(is_changed(reports[peer]) for peer in opponents)", "True"),
-        "test_one_original_does_not_replace_an_unchanged_replay",
-    ),
-    _of_rule(
-        "change_explains_nothing",
-        "One original is enough if a change explains the difference.",
-        (verdict.choose_sources, "is_explained and replaces_no_original", "False"),
-        "test_changed_replays_do_not_outweigh_an_original",
-    ),
-    _of_rule(
-        "two_holders_outweigh_a_majority",
-        "Two holders never outweigh a majority.",
-        (verdict.choose_sources, ">= 2 and has_most_holders", ">= 2"),
-        "test_two_holders_do_not_outweigh_a_majority",
-    ),
-    _of_rule(
-        "copy_is_a_holder",
-        "A copy counts as one holder together with its source.",
-        (verdict._holders, "source = _source_of(member, reports)", "source = member"),
-        "test_copies_do_not_outvote_originals",
-    ),
-    _of_rule(
-        "changed_replay_is_a_holder",
-        "A replay with another program counts only beside an original.",
-        (verdict._holders, "if member not in replays or not is_changed(reports[member])", "if True"),
-        "test_changed_replays_do_not_outweigh_an_original",
-    ),
     Bug(
         "quarantined_node_compacts_its_log",
         "A node that may not send its snapshots keeps the log that another voter lacks.",

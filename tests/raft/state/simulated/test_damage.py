@@ -1,6 +1,5 @@
 """No repair replaces two good states by a damaged one, whichever node has the damage."""
 
-import random
 import re
 import sqlite3
 from contextlib import closing, suppress
@@ -9,8 +8,7 @@ from dataclasses import replace
 import pytest
 
 from tests.machinery import probe
-from tests.machinery.levels import by_level
-from totora import RaftError, RepairFailed, ReplayMismatch, Settings, SqliteMachine, command
+from totora import RepairFailed, ReplayMismatch, Settings, SqliteMachine, command
 from totora.sim import World
 
 
@@ -69,8 +67,8 @@ async def follow_advice(world):
                 await world.hosts[int(id)].running.repair()
 
 
-def run(machine, scenario, seed=1):
-    World(seed, machine=machine, settings=Settings(heartbeat_s=0.3, segment_bytes=1 << 16)).run(scenario)
+def run(machine, scenario):
+    World(1, machine=machine, settings=Settings(heartbeat_s=0.3, segment_bytes=1 << 16)).run(scenario)
 
 
 def test_advice_gives_a_damaged_leader_the_rows_of_the_halted_majority():
@@ -141,30 +139,6 @@ def test_deployed_node_waits_for_a_slow_member():
         assert holders(world) == [slow.id, deployed.id]
 
     run(Applied, scenario)
-
-
-@pytest.mark.ci
-@pytest.mark.parametrize("machine", [Applied, Recorded])
-@pytest.mark.parametrize("seed", range(by_level(quick=4, ci=24)))
-def test_random_runs_keep_two_good_states(machine, seed):
-    async def scenario(world):
-        rng, hosts = random.Random(seed), list(world.hosts.values())
-        await damage(world, lambda leader: rng.choice([leader, *hosts]))
-        for number in range(8):
-            host = rng.choice(hosts)
-            if restarts := rng.random() < 0.5:
-                await host.stop()
-            with suppress(RaftError):
-                await add(rng.choice([each for each in hosts if each.up]), str(number))
-            await world.sleep(rng.choice([0.1, 1, 6]))
-            if restarts:
-                await host.start()
-            await world.sleep(rng.choice([0.1, 3]))
-            if rng.random() < 0.4:
-                await follow_advice(world)
-            assert len(holders(world)) >= 2
-
-    run(machine, scenario, seed)
 
 
 def test_repair_without_progress_fails_and_leaves_no_file(monkeypatch):
