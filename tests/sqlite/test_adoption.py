@@ -350,9 +350,8 @@ def test_damage_gets_one_sentence(file):
         assert list(file.parent.iterdir()) == [file]
 
 
-def test_missing_service_is_named(file):
-    result = totora("restore", execute(file, SIMPLE), "--id", 1, "--data", file.with_name("1"))
-    assert "your service with --objects" in result.stderr
+def test_missing_id_and_wrong_service_are_named(file):
+    assert "give --id" in totora("restore", execute(file, SIMPLE), "--data", file.with_name("1")).stderr
     assert "has no SqliteMachine" in restore(file, list).stderr
 
 

@@ -40,6 +40,7 @@ from ..support.options import INDEX, OutputPath, json_option, parse_address, par
 from ..support.points import point_option
 from ..support.running import new_client, run, why_failed
 from ..support.text import ADD_OTHERS, NEW_NUMBERS, count, to_json
+from ..support.user_code import DEFAULT_DATABASE
 
 PROGRESS_EVERY_NS: Final = 5_000_000_000
 """How often the command says that a node is still saving its state."""
@@ -171,7 +172,7 @@ class _RestoreCommand(click.Command):
     "--objects",
     "service",
     metavar="MODULE:NAME",
-    help="For a SQLite file: the Service with your SqliteMachine.",
+    help="For a SQLite file: the Service with your SqliteMachine, if you have one.",
 )
 @click.option(
     "--name", metavar="NAME", help="For a snapshot of etcd, instead of --id: the name of this member."
@@ -237,8 +238,9 @@ def restore(
     etcdctl member add, and then start it with --initial-cluster-state existing. The new cluster has an ID of its own,
     and never mixes with the old one, even if that is still running.
 
-    FILE may be a SQLite database, whose rows become those of a SqliteMachine. It is not changed. The command lists all that
-    totora would refuse, and runs the migrations. With --nodes, restore the same FILE on every member, and start them all.
+    FILE may be a SQLite database, whose rows become those of the SqliteMachine in --objects. Without that option, its schema
+    and rows become those of totora.sqlite.default:service. FILE is not changed. The command lists all that totora would
+    refuse, and runs the migrations. With --nodes, restore the same FILE on every member, and start them all.
 
     FILE may also come from etcdctl snapshot save, with etcd 3.4 to 3.6. Keys, revisions, history, leases, users and roles are
     kept. With --nodes or --initial-cluster, restore the same FILE on every member, and start them all without --join. Without
@@ -260,12 +262,14 @@ def restore(
     if write:
         destination(data, "directory")
     if _is_from_sqlite(file):
-        if service is None or node_id is None:
-            raise click.UsageError(f"{file} is a SQLite file: give --id, and your service with --objects")
+        if node_id is None:
+            raise click.UsageError(f"{file} is a SQLite file: give --id")
         if at is not None or bump_revision or skip_hash_check or flags.values:
             raise click.UsageError(f"{file} is a SQLite file: leave out --at and the options of etcdutl")
         node_id, members = _members(node_id, address, nodes, flags, "a SQLite file")
-        _restore_sqlite(file, service, data, node_id, members, write=write, as_json=as_json)
+        _restore_sqlite(
+            file, service or DEFAULT_DATABASE, data, node_id, members, write=write, as_json=as_json
+        )
     elif service is not None:
         raise Failed(
             f"{file} is not a SQLite database, or it is encrypted, or its header is damaged; "

@@ -18,6 +18,9 @@ from ...raft.service.service import Service
 from ...raft.wire.django_advice import django_advice
 from .exits import Failed
 
+DEFAULT_DATABASE: Final = "totora.sqlite.default:service"
+"""The service of an application that has only SQL connections."""
+
 _EXAMPLE: Final = "shop.state:service"
 _MISSING: Final = object()
 

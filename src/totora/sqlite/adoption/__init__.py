@@ -2,6 +2,7 @@
 
 The definitions come from `tables`, and only the rows from the file. So a cluster never has a definition that a script could
 not create, and an edit of `tables` corrects one, which in the file would mean copying its table.
+If the application owns the schema, the file's definitions get the same checks, and its foreign keys are not checked.
 
 - `adopting`: the steps from the file to an open machine.
 - `later_failures`: finds the definitions that are accepted, but fail when a command uses them.

@@ -12,9 +12,12 @@ from itertools import pairwise
 from pathlib import Path
 from typing import Final
 
+import msgspec
+
 from ...errors import ConfigurationError, LocalFailure, StorageError
 from ...raft.machine.local_failures import is_shortage, remedy_for
 from ...raft.system.files import temporary_directory
+from ..connections.database import SqlDatabase
 from ..failures import code_of
 from ..file_check import check_pages, mark_as_checked
 from ..files import DatabaseFile
@@ -24,10 +27,11 @@ from ..read_only import DAMAGED, read_only
 from ..reading import definitions_in
 from ..scripts import Scripts
 from ..sql_text import tokens_of, unquoted
+from ..user_version import statements_that_store
 from .losses import losses
 from .report import OnProgress, Report
 from .rows import RowCopier
-from .schemas import matching_tables, try_tables
+from .schemas import matching_tables, readable_tables, reserved_names, try_definitions_of, try_tables
 
 FIRST_INDEX: Final = 1
 """The rows count as the effect of this entry, because data with the index 0 is empty."""
@@ -54,6 +58,7 @@ def adopted(file: Path, machine: SqliteMachine, on_progress: OnProgress) -> Gene
                     report,
                     on_progress,
                     may_draw=machine.__totora_methods__ is not None,
+                    has_tables=not isinstance(machine, SqlDatabase) or machine.owns_schema,
                 )
         except sqlite3.Error as error:
             remedy = f": {remedy_for(error).text}, or set TMPDIR" if is_shortage(error) else ""
@@ -101,8 +106,12 @@ def _fill(
     on_progress: OnProgress,
     *,
     may_draw: bool,
+    has_tables: bool,
 ) -> None:
-    trial = try_tables(scripts, report, may_draw=may_draw)
+    """has_tables: False: the application owns the schema, so it comes from the file, and may have orphans."""
+    trial = (
+        try_tables(scripts, report, may_draw=may_draw) if has_tables else try_definitions_of(source, report)
+    )
     definitions = trial.definitions
     tables = [each for each in definitions if each.kind == "table"]
     # The checks continue after a statement has failed, so it must be undone. The copy need not survive a crash.
@@ -112,20 +121,35 @@ def _fill(
     OwnTables(target).create(Position(FIRST_INDEX, 1, scripts.checksum(1)), owner=None)
     for table in tables:
         target.execute(table.sql)
-    matching = matching_tables(source, target, trial, report)
-    copier = RowCopier(source, target, report, on_progress)
-    copier.copy(matching)
+    copied = (matching_tables if has_tables else readable_tables)(source, target, trial, report)
+    report.problems += reserved_names(source)
+    copier = RowCopier(source, target, report, on_progress, has_tables=has_tables)
+    copier.copy(copied)
     # Triggers come after the rows, so that they do not run.
     others = [each for each in definitions if each.kind != "table"]
     for done, definition in enumerate(others):
         on_progress("building the indexes", done / len(others))
         copier.create(definition)
-    on_progress("checking the foreign keys", 0)
-    copier.finish(tables)
+    if has_tables:
+        on_progress("checking the foreign keys", 0)
+        copier.check_foreign_keys(tables)
+    else:
+        statements = [each.sql for each in definitions] + _copy_user_version(source, target)
+        copier.checksum.update(msgspec.msgpack.encode(statements))  # No script stands for them.
+    copier.report_refused_rows()
     target.execute("COMMIT")
     copier.checksum.update(scripts.checksum(scripts.latest_version).encode())
     report.checksum = copier.checksum.hexdigest()
     report.warnings += losses(source, target)
+
+
+def _copy_user_version(source: sqlite3.Connection, target: sqlite3.Connection) -> list[str]:
+    """Returns the statements that have stored it."""
+    ((version,),) = source.execute("PRAGMA user_version").fetchall()
+    statements = list(statements_that_store(version)) if version else []
+    for statement in statements:
+        target.execute(statement)
+    return statements
 
 
 def _migrate(machine: SqliteMachine, report: Report, on_progress: OnProgress) -> None:

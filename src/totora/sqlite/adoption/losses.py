@@ -10,6 +10,8 @@ from collections import defaultdict
 from collections.abc import Iterator
 from typing import Final
 
+from ..user_version import TABLE_EXISTS
+
 _EFFECTS_OF_ORDER: Final = {
     "trigger": ("triggers", "they may run in another order"),
     "index": ("indexes", "a query may get another plan, and another order without ORDER BY"),
@@ -22,7 +24,8 @@ def losses(source: sqlite3.Connection, target: sqlite3.Connection) -> Iterator[s
     def value_of(pragma: str) -> object:
         return source.execute(f"PRAGMA {pragma}").fetchone()[0]
 
-    for pragma in ("user_version", "application_id"):
+    has_version = target.execute(TABLE_EXISTS).fetchall()
+    for pragma in ("application_id",) if has_version else ("user_version", "application_id"):
         if value := value_of(pragma):
             yield f"PRAGMA {pragma} = {value} is not kept: set it again if you leave totora"
     if _has_statistics(source):

@@ -30,7 +30,6 @@ REASONS_MAX: Final = 1_000
 """A message of SQLite may contain a value, so each row could have a reason of its own."""
 
 _TOO_LARGE: Final = f"a row has at most {ROW_BYTES_MAX >> 20} MiB: shorten or divide it in a copy of the file"
-_REMEDY: Final = "correct that in a copy of the file, or remove the constraint from `tables`"
 _ENCODE: Final = msgspec.msgpack.Encoder().encode
 
 
@@ -44,11 +43,24 @@ class _Selection(NamedTuple):
 
 
 class RowCopier:
-    """Its methods raise sqlite3.Error if one of the files fails. checksum: of all that was copied."""
+    """Its methods raise sqlite3.Error if one of the files fails.
+
+    has_tables: the definitions come from `tables`, and not from the file.
+    checksum: of all that was copied.
+    """
 
     def __init__(
-        self, source: sqlite3.Connection, target: sqlite3.Connection, report: Report, on_progress: OnProgress
+        self,
+        source: sqlite3.Connection,
+        target: sqlite3.Connection,
+        report: Report,
+        on_progress: OnProgress,
+        *,
+        has_tables: bool,
     ) -> None:
+        self._remedy = "correct that in a copy of the file"
+        if has_tables:
+            self._remedy += ", or remove the constraint from `tables`"
         self._source = source
         self._target = target
         self._report = report
@@ -87,16 +99,18 @@ class RowCopier:
         except sqlite3.Error as error:
             if is_local_to_command(error):
                 raise
-            self._report.problems.append(f"the {definition.kind} {definition.name}: {error}: {_REMEDY}")
+            self._report.problems.append(f"the {definition.kind} {definition.name}: {error}: {self._remedy}")
 
-    def finish(self, tables: Sequence[Definition]) -> None:
-        """Check the foreign keys, which need the indexes, and report the refused rows. tables: all of the target."""
+    def check_foreign_keys(self, tables: Sequence[Definition]) -> None:
+        """They need the indexes. tables: all of the target."""
         # Rows may refer to those that were not copied, which is no second problem.
         complete = {name.lower() for name in self._report.rows}
         complete -= {table.lower() for table, why in self._refused if why != REFUSAL_OF_ROWID}
         for table in tables:
             self._find_missing_parents(table.name)
             self._find_orphans(table.name, complete)
+
+    def report_refused_rows(self) -> None:
         for (name, reason), count in self._refused.items():
             examples = self._examples[name, reason]
             more = "; ..." if count > len(examples) else ""
@@ -119,7 +133,9 @@ class RowCopier:
             except sqlite3.Error as error:
                 if is_local_to_command(error):
                     raise
-                reason = _TOO_LARGE if isinstance(error, sqlite3.DataError) else f"{error!s:.200}: {_REMEDY}"
+                reason = (
+                    _TOO_LARGE if isinstance(error, sqlite3.DataError) else f"{error!s:.200}: {self._remedy}"
+                )
                 self._refuse(table.name, reason, selection.key, row)
             del row, values  # A large row is freed before the next is read.
         self._report.rows[table.name] = count
@@ -222,7 +238,7 @@ class RowCopier:
         try:
             for _, rowid, parent, _ in self._target.execute(f"PRAGMA foreign_key_check({quoted(table)})"):
                 if parent.lower() in complete:
-                    reason = f"a foreign key refers to a row that {parent} lacks: {_REMEDY}"
+                    reason = f"a foreign key refers to a row that {parent} lacks: {self._remedy}"
                     self._refuse(table, reason, [] if rowid is None else ["rowid"], (rowid,))
         except sqlite3.Error as error:
             if is_local_to_command(error):

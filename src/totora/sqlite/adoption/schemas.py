@@ -48,34 +48,50 @@ def try_tables(scripts: Scripts, report: Report, *, may_draw: bool) -> Trial:
     except ValueError as error:
         report.problems.append(f"{scripts.name_of(1)} is no SQL ({error}): save it as UTF-8")
         return Trial([], set())
+    by_place: list[tuple[str, str]] = []
+    line = 1
+    for statement in statements:
+        skipped_lines, beginning = first_line_of(statement, 0)
+        by_place.append((f"{scripts.name_of(1)}, line {line + skipped_lines} ({beginning!r})", statement))
+        line += statement.count("\n")
+    trial = _try(by_place, report, "this statement", may_draw=may_draw)
+    if any(next(tokens_of(each), "") in ("insert", "replace") for each in statements):
+        report.warnings.append("`tables` inserts rows, but the cluster gets only those of the file")
+    return trial
+
+
+def try_definitions_of(source: sqlite3.Connection, report: Report) -> Trial:
+    """The same for the definitions of the file, which get the checks of a client's statements."""
+    by_place = [(_label(each), each.sql) for each in explicit_definitions(source)]
+    return _try(by_place, report, "its definition in a copy of the file", may_draw=True)
+
+
+def _try(by_place: list[tuple[str, str]], report: Report, origin: str, *, may_draw: bool) -> Trial:
+    """by_place: the statements, each after its place for messages. origin: what the user must correct."""
     connection, database = connect_to_memory(), Database()
     with closing(connection), closing(CommandConnection(connection, Path(":memory:"))) as commands:
         connection.execute("BEGIN")
         OwnTables(connection).create(Position(), owner=None)
         refusals = _Refusals(commands)
-        line = 1
-        for statement in statements:
-            skipped_lines, beginning = first_line_of(statement, 0)
-            place = f"{scripts.name_of(1)}, line {line + skipped_lines} ({beginning!r})"
-            line += statement.count("\n")
+        for place, statement in by_place:
             try:
                 database._call(commands, database.executescript, statement)
             except (sqlite3.Error, ValueError) as error:
                 for reason in refusals.reasons_for(statement, error):
-                    report.problems.append(f"{place}: {advice_for(statement) or _with_remedy(reason)}")
+                    report.problems.append(
+                        f"{place}: {advice_for(statement) or _with_remedy(reason, origin)}"
+                    )
         definitions = explicit_definitions(connection)
         if may_draw:
             report.problems += refusals_of_expressions(connection)
         report.warnings += later_failures(connection, definitions, refusals.failed, may_draw=may_draw)
-    if any(next(tokens_of(each), "") in ("insert", "replace") for each in statements):
-        report.warnings.append("`tables` inserts rows, but the cluster gets only those of the file")
     return Trial(definitions, refusals.failed)
 
 
-def _with_remedy(error: str) -> str:
+def _with_remedy(error: str, origin: str) -> str:
     if "no such collation" in error or "no such function" in error:
-        return f"{error}: a node has only those of SQLite, so remove it from this statement"
-    return f"{error}; edit or remove this statement"
+        return f"{error}: a node has only those of SQLite, so remove it from {origin}"
+    return f"{error}; edit or remove {origin}"
 
 
 class _Refusals:
@@ -154,12 +170,26 @@ def matching_tables(
             )
         else:
             report.warnings.append(f"`tables` does not create {_label(old)}, so the cluster will lack it")
-    report.problems += [
+    return matching
+
+
+def readable_tables(
+    source: sqlite3.Connection, target: sqlite3.Connection, trial: Trial, report: Report
+) -> list[Definition]:
+    """In place of `matching_tables`, after `try_definitions_of`."""
+    tables = [each for each in trial.definitions if each.kind == "table"]
+    problems = {table: _why_not_copied(source, target, table) for table in tables}
+    report.problems += filter(None, problems.values())
+    return [table for table, problem in problems.items() if problem is None]
+
+
+def reserved_names(source: sqlite3.Connection) -> list[str]:
+    """A problem for each."""
+    return [
         f"the name {name} belongs to totora: rename or drop that table in a copy of the file"
         for (name,) in source.execute("SELECT name FROM sqlite_master WHERE type = 'table'")
         if name in OWN_TABLES
     ]
-    return matching
 
 
 def _label(definition: Definition) -> str:
