@@ -26,6 +26,7 @@
 - `run`: runs a node for the user's `Service`, and the web server beside it.
 - `serve`: `totora serve` runs a node with keys, locks and jobs.
 - `snapshot`: makes nodes take a snapshot and compact their logs.
+- `sql`: reads and corrects the rows of a service that accepts SQL.
 - `state`: prints the state of your objects, now or as it was after any entry.
 - `status`: prints the state of each node, and problems of the cluster.
 - `timers`: lists and cancels pending timers.
@@ -62,6 +63,7 @@ GROUPS: Final = {
         "state": "Show the state of your objects, now or after any entry.",
         "log": "Print the calls or other entries of the log.",
         "call": "Run a command or a query of your objects.",
+        "sql": "Read and correct rows with SQL.",
         "export": "Write your data as JSON Lines, or as a SQLite file.",
         "import": "Write the records in a file to the cluster.",
         "undo": "Take back what some commands have written.",

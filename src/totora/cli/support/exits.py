@@ -1,4 +1,4 @@
-"""How a command ends. The exit codes are: 0 success, 1 failure, 2 invalid usage, 130 Ctrl-C, 143 SIGTERM.
+"""How a command ends. The exit codes are: 0 success, 1 failure, 2 invalid usage, 3 unknown outcome, 130 Ctrl-C, 143 SIGTERM.
 
 After a failure, one line on stderr gives the reason. See `ctrl_c` for the commands that wrap another one.
 """
@@ -30,6 +30,10 @@ class Misconfigured(Failed):
 
 class Unusable(Failed):
     """The input of the command is invalid. The exit code is 2, as for invalid usage."""
+
+
+class Undecided(Failed):
+    """The transaction of `totora sql` may have taken effect. The exit code is 3, so that scripts do not repeat it."""
 
 
 class Interrupted(Exception):
@@ -71,6 +75,8 @@ class Commands(click.Group):
 def _code_of(error: Exception) -> int:
     if isinstance(error, Misconfigured):
         return MISCONFIGURED
+    if isinstance(error, Undecided):
+        return 3
     return 2 if isinstance(error, Unusable) else 1
 
 

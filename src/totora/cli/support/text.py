@@ -97,14 +97,16 @@ def table(
     styles: Sequence[str],
     *,
     right: Container[str] = (),
+    width_max: int = sys.maxsize,
     colorful: bool,
 ) -> list[str]:
     """Return the lines of a table, with the titles in the first one.
 
     styles: the terminal style of each row, for example "1;32" for bold green. Empty: no style.
     right: the titles of the columns that are aligned to the right.
+    width_max: no cell is padded to more.
     """
-    widths = [max(map(len, column)) for column in zip(titles, *rows, strict=True)]
+    widths = [min(width_max, max(map(len, column))) for column in zip(titles, *rows, strict=True)]
     lines = []
     for row, style in zip((titles, *rows), ("2", *styles), strict=True):
         cells = [

@@ -1,0 +1,182 @@
+"""Tests `totora sql` with a real node in this process."""
+
+import json
+import sqlite3
+from contextlib import contextmanager
+
+import pytest
+from click.testing import CliRunner
+
+from support.ports import free_addresses
+from support.waiting import HANG_S
+from tests.machinery.nodes import QUICK
+from tests.sqlite.existing import totora
+from totora import Node, OutcomeUnknown, Service, SqliteMachine, command
+from totora.cli.commands import totora as group
+from totora.cli.support.sql_input import INPUT_BYTES_MAX
+from totora.sqlite import SqlDatabase
+from totora.sqlite.connections.transaction import Transaction
+
+TABLES = """
+    DROP TABLE IF EXISTS children; DROP TABLE IF EXISTS t;
+    CREATE TABLE t (a PRIMARY KEY); CREATE TABLE children (a REFERENCES t ON DELETE CASCADE);
+    INSERT INTO t VALUES (1); INSERT INTO children VALUES (1);
+"""
+VALUES = r"""SELECT NULL AS a, 'NULL' AS a, x'00ff', 9e999, -0.5, 9223372036854775807, '',
+    'it''s \n' || char(10, 27, 0, 8238, 233) AS "b"""
+VALUES += '\x1b"'
+
+
+@contextmanager
+def running(machine):
+    nodes = free_addresses(1)
+    with Node(1, nodes, machine=machine, settings=QUICK):
+        yield "--nodes", "1={}:{}".format(*nodes[1]), "--timeout", str(HANG_S)
+
+
+@pytest.fixture(scope="module")
+def options():
+    with running(SqlDatabase()) as options:
+        yield options
+
+
+@pytest.fixture
+def sql(options):
+    def sql(*words, stdin=None):
+        result = CliRunner().invoke(group, ["sql", *options, *words], input=stdin, prog_name="totora")
+        assert isinstance(result.exception, SystemExit | None), result.exception
+        return result
+
+    return sql
+
+
+@pytest.fixture
+def rows(sql):
+    assert sql("--write", TABLES).exit_code == 0
+    return lambda table="t": json.loads(sql("--json", f"SELECT * FROM {table}").stdout)["rows"]
+
+
+def test_table_shows_each_value_on_one_line_with_its_type(sql):
+    titles, values = sql(VALUES).stdout.splitlines()
+    assert titles.split() == ["a", "a", "x'00ff'", "9e999", "-0.5", "9223372036854775807", "''", r"b\x1b"]
+    assert values.split(None, 7) == [
+        *("NULL", "'NULL'", "x'00ff'", "inf", "-0.5", "9223372036854775807", "''"),
+        r"'it''s \\n\n\x1b\x00\u202eé'",
+    ]
+
+
+def test_json_keeps_all_values_and_columns(sql):
+    out = sql("--json", stdin="\ufeff" + VALUES + "; -- the end").stdout
+    assert out[:-1].isprintable()
+    result = json.loads(out)
+    assert result["columns"][:2] == ["a", "a"]
+    assert result["rows"] == [
+        [
+            None,
+            "NULL",
+            {"$base64": "AP8="},
+            {"$float": "Infinity"},
+            -0.5,
+            2**63 - 1,
+            "",
+            "it's \\n\n\x1b\0\u202eé",
+        ]
+    ]
+
+
+def test_long_value_does_not_widen_the_other_rows(sql):
+    *_, long, short = sql("VALUES (zeroblob(9999), 1), (2, 3)").stdout.splitlines()
+    assert (len(long) > 2 * 9999, len(short) < 80) == (True, True)
+
+
+def test_changes_are_one_transaction(sql, rows):
+    failed = sql("--write", "INSERT INTO t VALUES (2) RETURNING a; INSERT INTO t VALUES (1)")
+    assert (failed.exit_code, failed.stdout, rows()) == (1, "", [[1]])
+    assert "statement 2 ('INSERT INTO t VALUES (1)'): UNIQUE" in failed.stderr
+    done = sql("--write", "--json", stdin="INSERT INTO t VALUES (';'), (3); SELECT count(*) AS n FROM t")
+    assert list(map(json.loads, done.stdout.splitlines())) == [
+        {"columns": [], "rows": [], "changes": 2},
+        {"columns": ["n"], "rows": [[3]], "changes": None},
+    ]
+    assert (done.exit_code, done.stderr, len(rows())) == (0, "committed; 2 rows changed\n", 3)
+
+
+@pytest.mark.parametrize(("setting", "children"), [("", [[1]]), ("PRAGMA foreign_keys = ON;", [])])
+def test_foreign_keys_can_be_turned_on(setting, children, sql, rows):
+    assert sql("--write", setting + "DELETE FROM t").exit_code == 0
+    assert rows("children") == children
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "DELETE FROM t",
+        "SELECT 1; /* a */ drop table t",
+        "WITH x AS (SELECT 2) REPLACE INTO t SELECT * FROM x",
+        "PRAGMA main.user_version(3)",
+        "SAVEPOINT s",
+    ],
+)
+def test_changes_need_write(text, sql):
+    result = sql(text)
+    assert (result.exit_code, result.stdout, "without --write" in result.stderr) == (2, "", True)
+
+
+@pytest.mark.parametrize(
+    "text", ["SELECT replace('a', 'a', 'delete')", "PRAGMA table_info(t)", "EXPLAIN SELECT 1"]
+)
+def test_reads_do_not(text, sql):
+    assert sql(text).exit_code == 0
+
+
+@pytest.mark.parametrize(
+    ("data", "words"),
+    [
+        (b"DELETE FROM t; COMMIT; wrong", "one transaction"),
+        (b"DELETE FROM t; PRAGMA foreign_keys = ON", "put it first"),
+        (b"; -- nothing", "no statement"),
+        (b"SELECT '\xff'", "not UTF-8"),
+        (b"SELECT '\0';", "null character"),
+        pytest.param(b" " * (INPUT_BYTES_MAX + 1), "MiB", id="large"),
+    ],
+)
+def test_unusable_input_is_refused_before_anything_is_sent(data, words, sql):
+    result = sql("--write", stdin=data)
+    assert (result.exit_code, words in result.stderr) == (2, True)
+
+
+@pytest.mark.parametrize(
+    "text", ["SELECT * FROM nothing", "SELECT ?", "SELECT CAST(x'ff' AS TEXT)", "SELECT 'a"]
+)
+def test_error_of_a_read_is_one_line(text, sql):
+    result = sql(text)
+    assert (result.exit_code, result.stderr.count("\n"), "statement 1" in result.stderr) == (1, 1, True)
+
+
+@pytest.mark.parametrize(
+    ("error", "code"), [(OutcomeUnknown("no answer"), 3), (sqlite3.OperationalError("lost"), 1)]
+)
+def test_unknown_outcome_has_its_own_exit_code(error, code, sql, monkeypatch):
+    async def fail(_):
+        raise error
+
+    monkeypatch.setattr(Transaction, "commit", fail)
+    result = sql("--write", "CREATE TABLE never (a)")
+    assert (result.exit_code, "may have taken effect" in result.stderr) == (code, code == 3)
+
+
+@pytest.mark.parametrize("base", [SqliteMachine, SqlDatabase])
+@pytest.mark.parametrize("words", [["SELECT * FROM t"], ["--write", "DELETE FROM t"]])
+def test_only_a_class_that_has_chosen_it_accepts_sql(base, words):
+    class Shop(base):
+        tables = "CREATE TABLE t (a)"
+
+        @command
+        def add(self) -> None: ...
+
+    with running(Shop()) as options:
+        unnamed = totora("sql", *options, *words)
+        assert (unnamed.exit_code, "--objects" in unnamed.stderr) == (1, True)
+        named = totora("sql", *options, *words, machine=Service(machine=Shop()))
+        assert named.exit_code == (base is SqliteMachine)
+        assert ("does not accept SQL" in named.stderr) == (base is SqliteMachine)
