@@ -18,7 +18,7 @@ from ..support.text import to_json
 def compare(options: ClusterOptions) -> None:
     """Have all members compare their states after the same entry, while commands continue. Each reads its whole state.
     Fails if they differ, or if a difference is not acknowledged yet. A node that differs from a majority is quarantined
-    until `totora repair`. Replicated objects are also compared without this command, but stored machines are not.
+    until `totora repair`. Replicated objects and most stored machines are also compared regularly without this command.
 
     --json: an object with difference, which is null if the members agree.
     """
