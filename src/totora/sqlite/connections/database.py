@@ -17,9 +17,19 @@ class SqlDatabase(SqliteMachine):
 
     A subclass may have methods. If it has `tables` or `migrations`, clients cannot change the schema, and foreign keys are
     always on. Otherwise the clients own the schema, and foreign keys are off until a connection turns them on.
+
+    since: the version of your program from which a class that is in use already accepts SQL, as in
+        `class Shop(SqlDatabase, since=2)`. Connections can write once every member runs that version.
     """
 
     __totora_node_side__: ClassVar[str] = "totora.sqlite.connections.runtime:NODE_SIDE"
+
+    def __init_subclass__(cls, *, since: int = 1, **options: Any) -> None:
+        if since != 1:
+            method = command(since=since)(SqlDatabase.transact_sql.function)
+            method.__set_name__(cls, "transact_sql")
+            setattr(cls, method.name, method)
+        super().__init_subclass__(**options)
 
     @property
     def owns_schema(self) -> bool:

@@ -13,7 +13,7 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
-from ...errors import CommandInterrupted
+from ...errors import LocalFailure
 from ...raft.state.supervision.work import Spent
 from ...raft.wire.recorded import FORMAT, FORMAT_WITHOUT_KEYS, Stamp
 from ..commands import CHANGES_SCHEMA
@@ -106,9 +106,8 @@ class Execution:
         )
         payload = encode(entry)
         store.end_call(entry, payload)
-        if not self._conditions.is_unwanted():  # Otherwise the work may be in the queue again.
-            work.items.append(payload)
-            group.spent.append(Spent(work, self._opening.name, duration_ns))
+        work.items.append(payload)
+        group.spent.append(Spent(work, self._opening.name, duration_ns))
 
     def _use_writer(self, use: Callable[[RecordingConnection], Reply]) -> Reply:
         """Call `use` on data that has the effect of the earlier statements."""
@@ -133,8 +132,10 @@ class Execution:
             return failed(f"its statements and parameters have {sizes}. Divide it into several transactions")
         except sqlite3.Error as error:
             return failed(str(error), type(error))
-        except CommandInterrupted as error:
-            return failed(str(error))
+        except LocalFailure:
+            raise
+        except Exception as error:  # For example, a lack of memory must not stop one leader after another.
+            return failed(str(error) or type(error).__name__)
         finally:
             self._data.running = None
             conditions.end()

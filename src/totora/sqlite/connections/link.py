@@ -33,6 +33,8 @@ class Link:
 
     def read(self, sql: Sql, *, timeout_s: float) -> Answer:
         """A linearizable read outside of a transaction, for a statement without `needs_turn`. It waits for no writer."""
+        if (failure := sql.why_unsendable()) is not None:
+            return Answer(last_rowid=sql.last_rowid, failure=failure)
         read = self._database.read_sql
         if timeout_s > ANSWER_S:
             read = read.using(timeout_s=timeout_s)

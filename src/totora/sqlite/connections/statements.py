@@ -39,6 +39,17 @@ class Sql(msgspec.Struct, array_like=True, frozen=True):
         statement = statement_of(self.text)
         return not only_reads(statement) or "last_insert_rowid" in statement.names
 
+    def why_unsendable(self) -> Failure | None:
+        """`sqlite3` has the same kinds of errors for such values."""
+        try:
+            size_bytes = len(_ENCODE(self))
+        except _BUILTIN_ERRORS as error:
+            return Failure.of(error)
+        if size_bytes <= ENCODED_BYTES_MAX:
+            return None
+        sizes = f"{size_bytes:,} bytes, but a message holds {ENCODED_BYTES_MAX:,}"
+        return Failure("DataError", f"this statement and its parameters have {sizes}: divide it")
+
 
 class Failure(msgspec.Struct, array_like=True, frozen=True):
     """An error. kind: the name of its class. code, code_name: its `sqlite_errorcode` and `sqlite_errorname`, if any."""

@@ -20,7 +20,7 @@ from ...raft.wire.recorded import Stamp
 from ..methods.recording import only_reads
 from ..sql_text import statement_of
 from .database import SqlDatabase
-from .statements import ENCODED_BYTES_MAX, Answer, Failure, Sql, decode_answer
+from .statements import Answer, Failure, Sql, decode_answer
 from .steps import POLL_NS, Reply, Step, Token, decode_reply, encode
 
 ANSWER_S: Final = 5.0
@@ -86,10 +86,7 @@ class _Attempt:
         _ignore_error(self._outcome)
 
     def _send(self, step: Step, timeout_s: float) -> asyncio.Future[bytes]:
-        if len(body := encode(step)) > ENCODED_BYTES_MAX:
-            sizes = f"{len(body):,} bytes, but a message holds {ENCODED_BYTES_MAX:,}"
-            raise _without_effect(f"a statement and its parameters have {sizes}")
-        return asked(partial(self._backend.run_statement, body, timeout_s))
+        return asked(partial(self._backend.run_statement, encode(step), timeout_s))
 
     async def execute(self, sql: Sql, stamp: Stamp | None, until_ns: int, answer_s: float) -> Reply:
         """until_ns: the end of its wait for the turn. Raises _Lost and sqlite3.Error."""
@@ -116,7 +113,7 @@ class _Attempt:
 
     def _require_command(self) -> None:
         if self._outcome.done():
-            raise _Lost(self._outcome.exception() or "its turn has passed")
+            raise _Lost(self._outcome.exception() or "it was idle for too long, or the leader has changed")
 
     async def commit(self, answer_s: float) -> None:
         """Only the committed entry tells the outcome. Raises _Lost, and OutcomeUnknown."""
@@ -176,6 +173,8 @@ class Transaction:
 
     async def execute(self, sql: Sql) -> Answer:
         """An error of the statement alone is in the answer. Raises sqlite3.Error, and then the transaction has had no effect."""
+        if (failure := sql.why_unsendable()) is not None:
+            return Answer(last_rowid=sql.last_rowid, failure=failure)
         return decode_answer(await self._run(sql))
 
     async def execute_alone(self, sql: Sql) -> Answer:

@@ -308,7 +308,7 @@ class Turns:
             return Reply(loss="its connection has ended")
         assert turn.group.opening is not None, "`open` has checked it"
         if not transaction.number and self._is_absent(transaction, turn.group.opening.work):
-            return Reply(loss="its first statement has not reached the leader in time")
+            return Reply(loss="its statements have not reached this leader in time")
         if self._clock.now_ns() - transaction.heard_ns >= IDLE_NS:
             return Reply(loss=f"it was idle for {IDLE_NS / 1e9:g} s")
         return None
@@ -340,7 +340,7 @@ class Turns:
     def _executed(self, turn: _Turn, reply: Reply) -> None:
         turn.is_running = False
         transaction = turn.transaction
-        if not turn.has_ended and reply.failure is not None:
+        if not turn.has_ended and (reply.failure is not None or not turn.is_current()):
             self._end(transaction, self._ending(turn) or reply)
         elif not turn.has_ended:
             transaction.reply = replace(reply, token=transaction.token)

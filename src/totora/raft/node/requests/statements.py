@@ -11,7 +11,7 @@ from typing import Final, TypeAlias
 
 from msgspec import Struct
 
-from ....errors import RaftError, Unavailable
+from ....errors import Overloaded, RaftError, Unavailable
 from ....ports import Timer
 from ....types import NodeId
 from ...core.messages import RunStatement, StatementAnswered, StatementMessage
@@ -24,6 +24,9 @@ LOOK_NS: Final = 50_000_000
 
 RESEND_NS: Final = 1_000_000_000
 """The leader answers sooner, so a message was lost if it has not."""
+
+STEPS_BYTES_MAX: Final = 64 << 20
+"""Of the steps that wait at this node for a leader, or for its answer."""
 
 _NO_SQL: Final = "the leader does not accept SQL: its class must be a totora.sqlite.SqlDatabase"
 _EARLIER_RULES: Final = "connections need release 0.9.0 in force on all members: finish the upgrade"
@@ -55,12 +58,16 @@ class Statements:
         self._guard: Final = node.guard
         self._send: Final = send
         self._steps: Final[dict[int, _Step]] = {}
+        self._size_bytes = 0
         self._last_id = self._clock.wall_ns()
         """An answer for an earlier process of this node must match no step."""
         self.take: TakeStep | None = None
 
     def send(self, body: bytes, deadline_ns: int, respond: Respond, is_gone: Callable[[], bool]) -> None:
-        """A step of this process, or of one of its clients."""
+        """A step of this process, or of one of its clients. Raises Overloaded."""
+        if self._size_bytes + len(body) > STEPS_BYTES_MAX:
+            raise Overloaded(STEPS_BYTES_MAX, "bytes of statements")
+        self._size_bytes += len(body)
         self._last_id += 1
         self._steps[self._last_id] = _Step(body, deadline_ns, respond, is_gone)
         self._route(self._last_id)
@@ -72,7 +79,7 @@ class Statements:
     def _route(self, id: int) -> None:
         step, leader, now = self._steps[id], self._raft.leader_id, self._clock.now_ns()
         if (take := self._taker()) is not None:
-            del self._steps[id]
+            self._forget(id)
             take(step.body, step.respond, step.is_gone)
             return
         if now >= step.deadline_ns:
@@ -86,10 +93,10 @@ class Statements:
 
     def _forward(self, id: int, step: _Step, leader: NodeId) -> None:
         now = self._clock.now_ns()
-        if self._raft.state.rules.get(leader, Rule.SQL_CONNECTIONS) < Rule.SQL_CONNECTIONS:
-            step.why = _EARLIER_RULES
-        elif leader not in self._raft.state.rules:
+        if (rules := self._raft.state.rules.get(leader)) is None:
             step.why = f"node {leader}, the leader, is not connected"
+        elif rules < Rule.SQL_CONNECTIONS:  # It would close the link.
+            step.why = _EARLIER_RULES
         elif self._send(leader, RunStatement(id, step.deadline_ns - now, step.body)):
             step.sent_to, step.sent_ns = leader, now
             step.why = f"node {leader}, the leader, has not answered"
@@ -109,10 +116,14 @@ class Statements:
         return _NO_SQL if self.take is None else _EARLIER_RULES
 
     def _end(self, id: int, outcome: bytes | RaftError) -> None:
+        self._forget(id).respond(outcome)
+
+    def _forget(self, id: int) -> _Step:
         step = self._steps.pop(id)
+        self._size_bytes -= len(step.body)
         if step.timer is not None:
             step.timer.cancel()
-        step.respond(outcome)
+        return step
 
     def received(self, peer: NodeId, message: StatementMessage) -> None:
         id = message.request_id

@@ -1,0 +1,73 @@
+"""Bugs in the transactions of connections: one for each invariant."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Final
+
+from tests.mutants.bug import Bug, Mistake
+from totora.sim.workloads.sqlite_connections import ANSWERED, CHAINED, COMMITTED, CURRENT, ONCE, UNDONE
+from totora.sqlite.connections.execution import Execution
+from totora.sqlite.connections.transaction import Transaction, _Attempt
+from totora.sqlite.connections.turns import Turns
+from totora.sqlite.methods.data import RecordedData
+
+__all__ = ["BUGS"]
+
+_UNKNOWN: Final = 'OutcomeUnknown("the commit has got no answer in time, and may still take effect")'
+
+
+def _bug(name: str, breaks: str, violates: Sequence[str], test: str, *mistakes: Mistake) -> Bug:
+    return Bug(name, breaks, "design/sqlite-connections.md", mistakes, violates, [test], workload="stored")
+
+
+BUGS: Final = (
+    _bug(
+        "transaction_shares_its_group",
+        "A transaction is alone in its group.",
+        [CURRENT, COMMITTED],
+        "test_transaction_sees_a_method_only_after_its_commit",
+        (RecordedData._run_call, "if not turn.group.spent:", "if True:"),
+        # Otherwise an assertion would stop the node first.
+        (
+            Execution._use_writer,
+            "store.use_foreign_keys(self._has_foreign_keys)",
+            "store._group or store.use_foreign_keys(self._has_foreign_keys)",
+        ),
+    ),
+    _bug(
+        "transaction_at_an_unconfirmed_leader",
+        "A majority confirms the leader before the first statement.",
+        [CURRENT],
+        "test_leader_without_a_majority_executes_no_statement",
+        (Turns._advance, " and transaction.is_confirmed", ""),
+    ),
+    _bug(
+        "repetition_with_another_answer",
+        "A repeated transaction goes on only if every answer is the same.",
+        [CHAINED],
+        "test_repetition_with_another_answer_fails_without_an_effect",
+        (Transaction._repeat, "raise _Differs", "pass"),
+    ),
+    _bug(
+        "unknown_commit_is_repeated",
+        "A transaction is repeated only if its command can have no effect.",
+        [ONCE, UNDONE],
+        "test_commit_without_a_majority_has_an_unknown_outcome_and_is_not_repeated",
+        (_Attempt.commit, _UNKNOWN, '_Lost("")'),
+    ),
+    _bug(
+        "unknown_commit_is_an_error_of_sqlite",
+        "After an error of sqlite3, a commit has had no effect.",
+        [UNDONE],
+        "test_commit_without_a_majority_has_an_unknown_outcome_and_is_not_repeated",
+        (_Attempt.commit, _UNKNOWN, '_without_effect("")'),
+    ),
+    _bug(
+        "lost_turn_passes_for_a_commit",
+        "Only the committed entry tells the outcome of a transaction.",
+        [ANSWERED, CURRENT, COMMITTED],
+        "test_leader_that_ends_during_a_commit_leaves_it_once",
+        (_Attempt.commit, " or not self._outcome.result()", ""),
+    ),
+)

@@ -1,0 +1,296 @@
+"""No client holds up the others without limit, and each limit has a clear error."""
+
+import asyncio
+import sqlite3
+
+import pytest
+
+from tests.sqlite.connections.play import append, appending, begin, numbers, play
+from totora import ConfigurationError, Overloaded, SqliteMachine, command
+from totora.raft.core import versions
+from totora.sim.workloads.sqlite_connections import APPEND, TABLES, Journal, execute, read
+from totora.sim.workloads.sqlite_overload import ENDLESS
+from totora.sqlite import SqlDatabase
+from totora.sqlite.connections import statements, turns
+
+
+async def keep_busy(world, transaction, seconds):
+    for _ in range(2 * seconds):
+        await world.sleep(0.5)
+        await execute(transaction, "SELECT 1")
+
+
+def test_writers_get_their_turns_in_the_order_of_their_arrival():
+    @play()
+    async def _(world, client, leader, follower):
+        shared, *own = [await client(leader.id) for _ in range(5)]
+        for each in shared, *own:
+            await numbers(each)
+
+        async def write(database, number):
+            transaction = await appending(database, number)
+            await world.sleep(0.05)
+            await transaction.commit()
+
+        writers = []
+        for number, database in enumerate([shared, own[0], shared, shared, *own[1:], follower.machine] * 2):
+            writers.append(world.task(write(database, number)))
+            await world.sleep(0.02)
+        await asyncio.gather(*writers)
+        assert await numbers(shared) == list(range(16))
+
+
+@pytest.mark.parametrize("timeout_s", [0, 0.5, 5])
+def test_waiting_writers_are_refused_at_their_timeout_and_have_no_effect(timeout_s):
+    @play()
+    async def _(world, client, leader, follower):
+        first, second = await appending(await client(), 1), begin(follower.machine, timeout_s)
+        busy, began_ns = world.task(keep_busy(world, first, 12)), world.loop.now_ns
+        with pytest.raises(sqlite3.OperationalError, match=r"^database is locked$") as locked:
+            await execute(second, APPEND, 2, None)
+        assert timeout_s <= (world.loop.now_ns - began_ns) / 1e9 <= timeout_s + 0.2
+        assert locked.value.sqlite_errorcode == sqlite3.SQLITE_BUSY
+        with pytest.raises(Overloaded):
+            await follower.machine.add(3)
+        await busy
+        await first.commit()
+        await execute(second, APPEND, 4, None)
+        await second.commit()
+        assert await numbers(leader.machine) == [1, 4]
+
+
+@pytest.mark.parametrize("how", ["pause", "kill"])
+def test_many_transactions_of_a_silent_client_cost_one_idle_time(how):
+    @play()
+    async def _(world, client, leader, follower):
+        def flood():
+            for _ in range(20):
+                asyncio.ensure_future(appending(follower.machine, 1)).add_done_callback(
+                    lambda task: task.cancelled() or task.exception()
+                )
+
+        follower.gate.enter(flood)
+        await world.sleep(0.3)
+        assert leader.running.status().waiting_calls == 20
+        getattr(follower, how)()
+        await append(leader.machine, 2, timeout_s=2.1)
+        assert await numbers(leader.machine) == [2]
+
+
+@pytest.mark.parametrize(
+    ("text", "setting", "limit_s"),
+    [("DELETE FROM lines", "command_timeout_s", 3), ("DROP TABLE lines", "migration_timeout_s", 6)],
+)
+def test_busy_transaction_fails_at_its_time_limit(text, setting, limit_s):
+    @play(command_timeout_s=3, migration_timeout_s=6)
+    async def _(world, client, leader, follower):
+        await append(leader.machine, 1)
+        transaction = begin(await client())
+        await execute(transaction, text)
+        await keep_busy(world, transaction, limit_s - 1)
+        with pytest.raises(sqlite3.OperationalError, match=f"no effect: it did not end within {setting}"):
+            await keep_busy(world, transaction, 2)
+        with pytest.raises(sqlite3.OperationalError, match=setting):
+            await transaction.commit()
+        await append(leader.machine, 2)
+        assert await numbers(follower.machine) == [1, 2]
+
+
+def test_status_and_metrics_show_the_open_transaction_and_the_waiting_writers():
+    @play()
+    async def _(world, client, leader, follower):
+        def shown():
+            values = {each.name: each.samples for each in leader.running._started().metrics()}
+            names = "totora_open_transaction_seconds", "totora_waiting_writers"
+            return leader.running.status().open_transaction_s, *(values[name][0].value for name in names)
+
+        first = await appending(leader.machine, 1)
+        second = world.task(append(follower.machine, 2))
+        await world.sleep(1)
+        assert shown() == pytest.approx((1, 1, 1), abs=0.1)
+        first.rollback()
+        await second
+        assert shown() == (None, 0, 0)
+
+
+def test_queue_has_a_limit(monkeypatch):
+    monkeypatch.setattr(turns, "TRANSACTIONS_MAX", 2)
+
+    @play()
+    async def _(world, client, leader, follower):
+        first = await appending(leader.machine, 1)
+        second = world.task(append(leader.machine, 2))
+        await world.sleep(0.1)
+        with pytest.raises(sqlite3.OperationalError, match="too many writers"):
+            await append(leader.machine, 3)
+        await first.commit()
+        await second
+        assert await numbers(leader.machine) == [1, 2]
+
+
+ROWS = "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n LIMIT 3000)"
+
+
+@pytest.mark.parametrize(
+    ("text", "parameters", "error"),
+    [
+        ("INSERT INTO children VALUES (?)", [bytes(9 << 20)], "a record holds"),
+        (f"{ROWS} INSERT INTO children SELECT i FROM n RETURNING *", [], "a result holds"),
+        (f"INSERT INTO children {ENDLESS}", [], "did not end within"),
+        (ENDLESS, [], "did not end within"),
+        ("INSERT INTO parents VALUES (9223372036854775807)", [], "rowid"),
+    ],
+    ids=["record", "result", "endless write", "endless read", "refused after its effect"],
+)
+def test_statement_that_ends_its_transaction_leaves_nothing(text, parameters, error, monkeypatch):
+    if error == "a result holds":
+        monkeypatch.setattr(statements, "ENCODED_BYTES_MAX", 5_000)
+
+    @play()
+    async def _(world, client, leader, follower):
+        transaction = await appending(leader.machine, 1)
+        with pytest.raises(sqlite3.Error, match=f"no effect.*{error}"):
+            await execute(transaction, text, *parameters)
+        with pytest.raises(sqlite3.Error, match=error):
+            await transaction.commit()
+        await append(follower.machine, 2)
+        for host in leader, follower:
+            assert await numbers(host.machine) == [2]
+            assert await read(host.machine, "SELECT * FROM children UNION SELECT * FROM parents") == []
+
+
+REFUSED = (
+    "COMMIT",
+    "ROLLBACK",
+    "RELEASE totora_command",
+    'ROLLBACK TO "TOTORA_COMMAND"',
+    "INSERT OR ROLLBACK INTO parents VALUES (1)",
+    "CREATE TABLE other (a UNIQUE ON CONFLICT ROLLBACK)",
+    "CREATE TEMP TABLE other (a)",
+    "CREATE TABLE temp.other (a)",
+    "CREATE TEMP TRIGGER other AFTER INSERT ON parents BEGIN SELECT 1; END",
+    "PRAGMA foreign_keys = ON",
+    "EXPLAIN PRAGMA case_sensitive_like = ON",
+    "ATTACH ':memory:' AS other",
+    "VACUUM",
+    "SELECT load_extension('other')",
+    "SELECT * FROM totora_state",
+    "UPDATE totora_state SET applied_index = 0",
+    "DROP TABLE totora_state",
+    "ALTER TABLE totora_state RENAME TO other",
+    "ALTER TABLE parents RENAME TO totora_state",
+    "CREATE INDEX other ON totora_state (owner)",
+    "CREATE TRIGGER other AFTER UPDATE ON totora_state BEGIN DELETE FROM lines; END",
+    "UPDATE sqlite_master SET sql = ''",
+    f"{ROWS} SELECT * FROM n",
+    "SELECT * FROM missing",
+    f"SELECT '{'long' * 2_000}'",
+)
+
+
+def test_refused_statements_fail_alone(monkeypatch):
+    monkeypatch.setattr(statements, "ENCODED_BYTES_MAX", 5_000)
+
+    @play()
+    async def _(world, client, leader, follower):
+        transaction = await appending(follower.machine, 1)
+        for text in REFUSED:
+            with pytest.raises(sqlite3.Error, match=r"^(?!the transaction has had no effect)"):
+                await execute(transaction, text)
+        for value, error in (2**63, OverflowError), (2**64, OverflowError), ("\ud800", ValueError):
+            with pytest.raises(error):
+                await execute(transaction, "INSERT INTO children VALUES (?)", value)
+        await transaction.commit()
+        assert await numbers(leader.machine) == await numbers(follower.machine) == [1]
+
+
+@pytest.mark.parametrize(
+    ("definition", "use"),
+    [
+        ("CREATE VIEW other AS SELECT * FROM totora_state", "SELECT * FROM other"),
+        (
+            "CREATE TRIGGER other AFTER INSERT ON parents BEGIN DELETE FROM totora_state; END",
+            "INSERT INTO parents VALUES (1)",
+        ),
+        ("CREATE TABLE other (a REFERENCES totora_rowid)", "INSERT INTO other VALUES (1)"),
+    ],
+)
+def test_no_definition_leads_to_the_tables_of_totora(definition, use):
+    @play()
+    async def _(world, client, leader, follower):
+        transaction = begin(leader.machine, keys=True)
+        with pytest.raises(sqlite3.Error, match="totora"):  # noqa: PT012
+            await execute(transaction, definition)
+            await execute(transaction, use)
+
+
+class Owner(Journal):
+    tables = ";".join(TABLES)
+
+
+def test_class_with_tables_keeps_its_schema_and_its_foreign_keys():
+    @play(Owner)
+    async def _(world, client, leader, follower):
+        transaction = begin(follower.machine, keys=False)
+        for text in (
+            "DROP TABLE lines",
+            "/**/ ; alter table lines add more",
+            "CREATE INDEX more ON lines (luck)",
+        ):
+            with pytest.raises(sqlite3.NotSupportedError, match="add a migration"):
+                await execute(transaction, text)
+        with pytest.raises(sqlite3.IntegrityError):
+            await execute(transaction, "INSERT INTO children VALUES (1)")
+
+
+def release(base, **options):
+    class Notes(base, **options):
+        tables = TABLES[0]
+        owns_schema = True
+
+        @command
+        def add(self, number: int) -> None:
+            self.db.execute(APPEND, (number, None))
+
+    return Notes
+
+
+def test_class_with_methods_accepts_sql_from_a_later_release_on():
+    @play(release(SqliteMachine))
+    async def _(world, client, leader, follower):
+        await leader.machine.add(1)
+        world.machine = release(SqlDatabase)
+        await follower.stop()
+        with pytest.raises(ConfigurationError, match=r"write class Notes\(SqlDatabase, since=2\)"):
+            await follower.start()
+        world.machine = release(SqlDatabase, since=2)
+        await follower.start()
+        for _ in range(2):
+            with pytest.raises(sqlite3.OperationalError, match=r"no effect.*(not accept SQL|version 2)"):
+                await append(follower.machine, 2, timeout_s=5)
+            await leader.running.transfer(follower.id)
+        for host in world.hosts.values():
+            await host.stop()
+            await host.start()
+        await world.until(lambda: follower.machine.applied_version() == 2)
+        await append(follower.machine, 3)
+        await leader.machine.add(4)
+        assert await numbers(follower.machine) == [1, 3, 4]
+
+
+@pytest.mark.parametrize("at_node", [False, True])
+def test_connections_wait_for_the_rules_of_their_release(at_node, monkeypatch):
+    monkeypatch.setattr(versions, "RULES", 10)
+
+    @play(Owner)
+    async def _(world, client, leader, follower):
+        database = follower.machine if at_node else await client()
+        with pytest.raises(sqlite3.OperationalError, match=r"no effect.*release 0\.9\.0"):
+            await append(database, 1, timeout_s=5)
+        await database.add(2)
+        monkeypatch.undo()
+        for host in world.hosts.values():
+            await host.stop()
+            await host.start()
+        await append(database := follower.machine if at_node else database, 3)
+        assert await numbers(database) == [2, 3]
