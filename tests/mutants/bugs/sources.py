@@ -1,4 +1,4 @@
-"""Bugs in the rule that decides whose state replaces whose. The random runs of `test_life_cycles.py` find each removed part."""
+"""Bugs in the rule that decides whose state replaces whose. `test_life_cycles.py` finds the removal of each part."""
 
 from __future__ import annotations
 
@@ -9,6 +9,7 @@ from totora.raft.state.replica import verdict
 from totora.raft.state.replica.divergence import Auditor
 from totora.raft.state.replica.repair import Repair
 from totora.raft.state.replica.replay_judge import ReplayJudge
+from totora.sqlite.methods.auditor import RecordedAuditor
 
 __all__ = ["BUGS"]
 
@@ -94,6 +95,7 @@ BUGS: Final = (
         "A replay with another program counts only beside an original.",
         [(verdict._holders, "if member not in replays or not is_changed(reports[member])", "if True")],
         "test_changed_replays_do_not_outweigh_an_original",
+        "test_random_edits_outvote_no_original_by_their_replays",
     ),
     _bug(
         "replays_outvote_an_original",
@@ -122,5 +124,11 @@ BUGS: Final = (
         "A state that the node could not restore is replaced by any original.",
         [(ReplayJudge.need, 'stage.cause == "restore"', "False")],
         "test_state_that_was_not_restored_has_no_vote",
+    ),
+    _bug(
+        "copies_have_no_pause",
+        "While another build of SQLite leads, a node pauses between two copies.",
+        [(RecordedAuditor._is_pausing.fget, "self.is_foreign", "False")],
+        "test_copies_stay_rare_under_steady_writes_and_the_upgrade_finishes",
     ),
 )

@@ -116,6 +116,8 @@ class LifeCycle:
         self._machine, self._start_with_sqlite, self.is_edited = machine, start_with_sqlite, is_edited
         self.members = [Member(world.hosts[id]) for id in world.nodes]
         self.acknowledged, self.acknowledging, self.story = {}, set(), []
+        self.spares_new_commands = True
+        """False: an edit also changes the commands that an earlier release acknowledges while it runs."""
         self.named_ns = {}
         """Since when an operator is naming the source of a member."""
 
@@ -165,7 +167,8 @@ class LifeCycle:
         if self._machine is Recorded:
             call = host.machine.add(name, reads)
         else:
-            call = host.running.apply((name, reads, self.newest_release))
+            release = self.newest_release if self.spares_new_commands else leader.release
+            call = host.running.apply((name, reads, release))
         with suppress(RaftError, TimeoutError):
             self.acknowledged[name] = (await asyncio.wait_for(call, 4) + 1) % 100 - 1
         return name in self.acknowledged

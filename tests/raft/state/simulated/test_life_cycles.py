@@ -245,3 +245,26 @@ async def ordinary_life(cycle):
 @pytest.mark.parametrize("seed", range(by_level(quick=3, ci=18)))
 def test_random_deploys_and_joins_need_no_operator(seed, monkeypatch):
     run(ordinary_life, seed, monkeypatch, sizes=[2, 3, 3], edited_share=0.6)
+
+
+async def mistaken_deploy(cycle):
+    """An edit gives a command another effect: on a minority when it is new, and on the other followers in a replay."""
+    rng, world = cycle.rng, cycle.world
+    await cycle.begin()
+    await settle(cycle)
+    original, followers = cycle.leader, followers_of(cycle)
+    count = rng.randint(1, len(cycle.members) // 2)
+    await cycle.restart(followers[:count], dict.fromkeys(followers, 1))
+    await settle(cycle)
+    cycle.spares_new_commands = False
+    await cycle.restart(followers[count:], dict.fromkeys(followers, 1))
+    await world.sleep(6)
+    assert not original.host.running.status().quarantined
+    await cycle.follow_advice()
+    assert rows_of(original.host) == cycle.acknowledged
+
+
+@pytest.mark.ci
+@pytest.mark.parametrize("seed", range(by_level(quick=3, ci=6)))
+def test_random_edits_outvote_no_original_by_their_replays(seed, monkeypatch):
+    run(mistaken_deploy, seed, monkeypatch, sizes=[3, 3, 5], edited_share=1)
