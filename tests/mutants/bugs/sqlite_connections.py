@@ -7,10 +7,10 @@ from typing import Final
 
 from tests.mutants.bug import Bug, Mistake
 from totora.sim.workloads.sqlite_connections import ANSWERED, CHAINED, COMMITTED, CURRENT, ONCE, UNDONE
-from totora.sqlite.connections.execution import Execution
 from totora.sqlite.connections.transaction import Transaction, _Attempt
 from totora.sqlite.connections.turns import Turns
 from totora.sqlite.methods.data import RecordedData
+from totora.sqlite.methods.store import RecordedStore
 
 __all__ = ["BUGS"]
 
@@ -29,11 +29,7 @@ BUGS: Final = (
         "test_transaction_sees_a_method_only_after_its_commit",
         (RecordedData._run_call, "if not turn.group.spent:", "if True:"),
         # Otherwise an assertion would stop the node first.
-        (
-            Execution._use_writer,
-            "store.use_foreign_keys(self._has_foreign_keys)",
-            "store._group or store.use_foreign_keys(self._has_foreign_keys)",
-        ),
+        (RecordedStore._repeat, "(entry.format == FORMAT) == self._has_foreign_keys", "True"),
     ),
     _bug(
         "transaction_at_an_unconfirmed_leader",

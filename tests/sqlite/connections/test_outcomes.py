@@ -10,7 +10,9 @@ from tests.sqlite.connections.play import append, appending, begin, numbers, pla
 from totora import OutcomeUnknown
 from totora.raft.core.rules import Rule
 from totora.raft.core.version_numbers import library_of
+from totora.sim import Cluster
 from totora.sim.workloads.sqlite_connections import APPEND, LAST, ConnectedCluster, execute, read
+from totora.sqlite import SqlDatabase
 
 
 @pytest.mark.ci
@@ -60,6 +62,18 @@ def test_leader_that_ends_during_a_commit_leaves_it_once(delay_ms):
         leader.kill()
         await commit
         assert await numbers(database) == [1]
+
+
+def test_connection_to_a_simulated_cluster_outlasts_its_node():
+    with Cluster(3, machine=SqlDatabase) as cluster:
+        connection = cluster.start().attach(SqlDatabase()).connect()
+        connection.execute("CREATE TABLE notes (text)")
+        connection.execute("INSERT INTO notes VALUES ('kept')")
+        cluster.kill(cluster.leader())
+        connection.commit()
+        assert connection.execute("SELECT * FROM notes").fetchall() == [("kept",)]
+        assert not cluster.status(cluster.leader()).upgrade.can_go_back
+        connection.close()
 
 
 def test_repetition_with_another_answer_fails_without_an_effect():

@@ -261,7 +261,7 @@ def test_class_with_methods_accepts_sql_from_a_later_release_on():
         await leader.machine.add(1)
         world.machine = release(SqlDatabase)
         await follower.stop()
-        with pytest.raises(ConfigurationError, match=r"write class Notes\(SqlDatabase, since=2\)"):
+        with pytest.raises(ConfigurationError, match=r"derive your class from \(SqlDatabase, since=2\)"):
             await follower.start()
         world.machine = release(SqlDatabase, since=2)
         await follower.start()
@@ -276,6 +276,26 @@ def test_class_with_methods_accepts_sql_from_a_later_release_on():
         await append(follower.machine, 3)
         await leader.machine.add(4)
         assert await numbers(follower.machine) == [1, 3, 4]
+
+
+class Later(SqlDatabase):
+    @command(since=2)
+    def add(self, number: int) -> None:
+        self.db.execute(APPEND, (number, None))
+
+
+def test_class_with_methods_takes_over_the_data_of_the_default_service():
+    @play(SqlDatabase)
+    async def _(world, client, leader, follower):
+        await append(earlier := await client(), 1)
+        world.machine = Later
+        for host in world.hosts.values():
+            await host.stop()
+            await host.start()
+        await world.until(lambda: follower.machine.applied_version() == 2)
+        await follower.machine.add(2)
+        await append(earlier, 3)
+        assert await numbers(earlier) == await numbers(follower.machine) == [1, 2, 3]
 
 
 @pytest.mark.parametrize("at_node", [False, True])

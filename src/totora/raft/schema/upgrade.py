@@ -238,14 +238,9 @@ class Upgrade:
         )
 
     def _new_command(self, name: str) -> Conflict:
-        kind, _, method = name.partition(".")
-        since = f"since={self.next_version}"
-        # The user cannot mark that command, which a class inherits.
-        remedy = (
-            f"write class {kind}(SqlDatabase, {since})"
-            if method == "transact_sql"
-            else f"mark it with @command({since})"
-        )
+        remedy = f"mark it with @command(since={self.next_version})"
+        if name == "SqlDatabase.transact_sql":  # The user cannot mark an inherited command.
+            remedy = f"derive your class from (SqlDatabase, since={self.next_version})"
         return Conflict(
             f"{name or 'the entry type'} is new: {remedy}",
             (Missing("command", name, "since"),) if self._now.objects else (),

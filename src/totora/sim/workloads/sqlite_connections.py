@@ -177,7 +177,8 @@ class ConnectedCluster:
         await _restart(leader, _SLOW_PPM)
         await read(_database(leader), LAST)
         await other.running.transfer(leader.id)
-        await read(_database(leader), LAST)
+        await self._count(self._add, _database(leader), self._rng)
+        await world.sleep(3.0)  # Entries of the new leader itself would keep a transaction from beginning.
         world.isolate(leader.id)
         await world.until(lambda: world.leader() not in (None, leader))
         await self._count(self._add, _database(other), self._rng)

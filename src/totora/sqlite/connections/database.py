@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any, ClassVar
+from collections.abc import Mapping
+from typing import TYPE_CHECKING, Any, ClassVar, Final
 
 from ...raft.methods.method import command, query
 from ..machine import SqliteMachine
@@ -10,6 +11,8 @@ from .statements import Sql, answer_of
 
 if TYPE_CHECKING:
     from .connection import Connection
+
+TRANSACT: Final = "SqlDatabase.transact_sql"
 
 
 class SqlDatabase(SqliteMachine):
@@ -23,6 +26,11 @@ class SqlDatabase(SqliteMachine):
     """
 
     __totora_node_side__: ClassVar[str] = "totora.sqlite.connections.runtime:NODE_SIDE"
+    __totora_fixed_names__: ClassVar[Mapping[str, str]] = {
+        "transact_sql": TRANSACT,
+        "read_sql": "SqlDatabase.read_sql",
+    }
+    """The calls have these names in every subclass. So one with methods can take over the data of the default service."""
 
     def __init_subclass__(cls, *, since: int = 1, **options: Any) -> None:
         if since != 1:

@@ -77,8 +77,8 @@ class _Attempt:
     """One command, with its steps. It has no effect unless `commit` is called. Raises RaftError."""
 
     def __init__(self, database: SqlDatabase, has_foreign_keys: bool) -> None:
-        self._backend: Final = _backend_of(database)
-        self._id: Final = self._backend.random.getrandbits(128).to_bytes(16)
+        self.backend: Final = _backend_of(database)
+        self._id: Final = self.backend.random.getrandbits(128).to_bytes(16)
         self._token: Token | None = None
         self._number = 0
         command = database.transact_sql.using(timeout_s=COMMAND_S)
@@ -86,11 +86,11 @@ class _Attempt:
         _ignore_error(self._outcome)
 
     def _send(self, step: Step, timeout_s: float) -> asyncio.Future[bytes]:
-        return asked(partial(self._backend.run_statement, encode(step), timeout_s))
+        return asked(partial(self.backend.run_statement, encode(step), timeout_s))
 
     async def execute(self, sql: Sql, stamp: Stamp | None, until_ns: int, answer_s: float) -> Reply:
         """until_ns: the end of its wait for the turn. Raises _Lost and sqlite3.Error."""
-        now_ns = self._backend.clock.now_ns
+        now_ns = self.backend.clock.now_ns
         self._number += 1
         step = Step(self._id, self._token, self._number, "execute", sql, stamp, self._wait_ns(until_ns))
         while not (reply := decode_reply(await self._send(step, answer_s))).answer:
@@ -109,7 +109,7 @@ class _Attempt:
         return reply
 
     def _wait_ns(self, until_ns: int) -> int:
-        return POLL_NS if self._token else max(WAIT_NS_MIN, until_ns - self._backend.clock.now_ns())
+        return POLL_NS if self._token else max(WAIT_NS_MIN, until_ns - self.backend.clock.now_ns())
 
     def _require_command(self) -> None:
         if self._outcome.done():
@@ -118,7 +118,7 @@ class _Attempt:
     async def commit(self, answer_s: float) -> None:
         """Only the committed entry tells the outcome. Raises _Lost, and OutcomeUnknown."""
         self._require_command()
-        clock = self._backend.clock
+        clock = self.backend.clock
         woken = asyncio.Event()
         self._outcome.add_done_callback(lambda _: woken.set())
         timer = clock.call_at(clock.now_ns() + round(answer_s * 1e9), woken.set)
@@ -229,12 +229,15 @@ class Transaction:
             raise
 
     async def _run_in_some_turn(self, sql: Sql | None) -> bytes:
-        until_ns = _backend_of(self._database).clock.now_ns() + round(self.timeout_s * 1e9)
+        backend = _backend_of(self._database)
+        until_ns = backend.clock.now_ns() + round(self.timeout_s * 1e9)
         answer_s = max(ANSWER_S, self.timeout_s)
         losses: list[_Lost] = []
         while self._error is None:
             try:
                 attempt = self._attempt or await self._repeat(until_ns, answer_s)
+                if attempt.backend is not backend:  # For example, a service has connected again.
+                    raise _Lost("its client was closed")
                 if sql is None:
                     await attempt.commit(answer_s)
                     return b""

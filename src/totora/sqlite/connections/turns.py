@@ -26,7 +26,7 @@ from ...raft.state.stored.jobs import Jobs
 from ...raft.state.supervision.wakeups import Wakeups
 from ...raft.state.supervision.work import Work
 from ..methods.data import Conditions, Group, RecordedData
-from .database import SqlDatabase
+from .database import TRANSACT, SqlDatabase
 from .execution import Execution, changes_schema, failed
 from .steps import POLL_NS, Reply, Step, Token, decode_step, encode
 
@@ -128,7 +128,6 @@ class Turns:
         self._jobs: Final = jobs
         self._confirm: Final = confirm
         self._waiting_calls: Final = waiting_calls
-        self._name: Final = f"{type(database).__name__}.transact_sql"
         self._wakeups: Final = Wakeups(context.clock, context.guard, self._advance)
         self._transactions: Final = OrderedDict[bytes, _Transaction]()
         """The one that was heard of last is the last."""
@@ -238,7 +237,7 @@ class Turns:
 
     def opens(self, name: str, call: bytes, work: Work, /) -> bool:
         """Otherwise the body of `transact_sql` ends it, in a group with other calls."""
-        if name != self._name or not (work.proposal.is_divisible or work.proposal.count == 1):
+        if name != TRANSACT or not (work.proposal.is_divisible or work.proposal.count == 1):
             return False
         try:
             id = _DECODE_COMMAND(call).id

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Container
+from collections.abc import Callable, Container, Mapping
 from functools import cached_property, reduce
 from operator import or_
 from typing import Any, Final, TypeVar
@@ -47,7 +47,8 @@ class MethodType:
 
     def __init__(self, kind: type, method: Method[..., Any]) -> None:
         self.method: Final = method
-        self.name: Final = f"{kind.__name__}.{method.name}"
+        fixed_names: Mapping[str, str] = getattr(kind, "__totora_fixed_names__", {})
+        self.name: Final = fixed_names.get(method.name, f"{kind.__name__}.{method.name}")
         hints = hints_of(kind, method)
         self.message: Any = message_of(kind, method, self.name, hints)
         if (
