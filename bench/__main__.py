@@ -49,6 +49,7 @@ CASES: Final = {
     "steady": Plan(780, "", "--seconds 2 --scale 0.01", spread_max=0),
     "sqlite_shop": Plan(950, "--seconds 5", TINY_SHOP),
     "shop": Plan(850, "--seconds 5 --calls order transfer page row mix", TINY_SHOP),
+    "tickets": Plan(150, "", "--rounds 1 --seconds 0.05 --workers 1"),
     "web_workers": Plan(
         250,
         "--seconds 2 --styles blocking --links plain",

@@ -12,6 +12,7 @@ from bench.report.shop import shop
 from bench.report.sqlite_shop import sqlite_shop
 from bench.report.steady import steady
 from bench.report.summary import BUSY, LIBRARIES, headline, opening
+from bench.report.tickets import tickets
 from bench.report.transactions import COSTS, SCANS
 from bench.report.web_workers import web_workers
 
@@ -157,6 +158,7 @@ MEASURED_BY: Final[dict[Block, str]] = {
     steady: "steady",
     failover: "failover",
     sqlite_shop: "sqlite_shop",
+    tickets: "tickets",
     shop: "shop",
     sqlite: "sqlite",
     web_workers: "web_workers",

@@ -58,6 +58,12 @@ class Figures(NamedTuple):
     follower_us: float
 
 
+def rounded(rounds: Sequence[Figures]) -> dict[str, list[float]]:
+    """The values of each field, with three significant digits."""
+    columns = zip(Figures._fields, zip(*rounds, strict=True), strict=True)
+    return {field: [float(f"{value:.3g}") for value in values] for field, values in columns}
+
+
 class Deployment(NamedTuple):
     """done: what the system has acknowledged to its workers. reporter: one more worker, if the plan has reports."""
 
@@ -186,8 +192,7 @@ def compare(plan: Plan, parent: Path | None) -> None:
             if broken := system.workers[0].ask("check", done=system.done)["broken"]:
                 raise RuntimeError(f"{name}: {'; '.join(broken)}")
         for (call, name), figures in found.items():
-            columns = zip(Figures._fields, zip(*figures, strict=True), strict=True)
-            short = {field: [float(f"{value:.3g}") for value in values] for field, values in columns}
+            short = rounded(figures)
             if name not in RIVALS:
                 short["peak_mib"] = [peak_mib(systems[name].servers.processes.pids)]
             emit(

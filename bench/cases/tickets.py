@@ -1,0 +1,101 @@
+"""Measure the same SQLAlchemy code on totora and on PostgreSQL with a synchronous standby, and its SQL in methods.
+
+    python -m bench.tickets [--rounds 5] [--seconds 2] [--workers 12] [--systems connection immediate methods PostgreSQL]
+
+`read` gets one row. `book` reads a row, updates it, and inserts another. `immediate` is a connection with ?begin=immediate.
+One worker alone also runs transactions of 100 and of 1,000 statements through a connection.
+Each line of the output has the figures of one call and system, with a value for each round.
+"""
+
+from __future__ import annotations
+
+import os
+import sys
+from collections import Counter, defaultdict, deque
+from collections.abc import Sequence
+from contextlib import ExitStack
+from functools import partial
+from itertools import product
+from pathlib import Path
+from statistics import median
+from typing import Final
+
+from bench.harness.cluster import Worker, python, worker_processes
+from bench.harness.folders import scratch
+from bench.harness.options import argument_parser
+from bench.harness.output import emit, reporting_failure
+from bench.systems.shop.comparison import Deployment, Figures, rounded
+from bench.systems.tickets.worker import LONG_CALLS
+from bench.systems.web.servers import forget_deployment, missing, running, start_nodes, started
+
+__all__ = ["main"]
+
+SYSTEMS: Final = ("connection", "immediate", "methods", "PostgreSQL")
+CALLS: Final = ("read", "book")
+
+
+def deploy(system: str, worker_count: int, folder: Path, stack: ExitStack) -> Deployment:
+    if system == "PostgreSQL":
+        servers = stack.enter_context(running(system, folder, None))
+    else:
+        module = "bench.systems.tickets.methods" if system == "methods" else "totora.sqlite.default"
+        servers = stack.enter_context(started(partial(start_nodes, module), folder, None))
+    processes = stack.enter_context(worker_processes())
+    command = python({"system": system, "ports": servers.ports}, "bench.systems.tickets.worker")
+    workers = [Worker(processes, id, command) for id in range(worker_count)]
+    workers[0].ask("load")
+    deployment = Deployment(servers, workers, None, Counter())
+    for call in CALLS:  # The first call connects, and compiles its statements.
+        deployment.measure(call, 0)
+    return deployment
+
+
+def require_all_bookings(system: str, deployment: Deployment) -> None:
+    totals, acknowledged = deployment.workers[0].ask("totals"), deployment.done["book"]
+    if set(totals.values()) != {acknowledged}:
+        raise RuntimeError(f"{system} has acknowledged {acknowledged} bookings, but has {totals}")
+
+
+def compare(names: Sequence[str], workers: int, rounds: int, seconds: float, parent: Path | None) -> None:
+    forget_deployment()
+    found = defaultdict[tuple[str, str], list[Figures]](list)
+    with reporting_failure("tickets"), ExitStack() as stack:
+        folder = stack.enter_context(scratch(parent)).resolve()
+        systems = {name: deploy(name, workers, folder / name, stack) for name in names}
+        os.sync()  # Otherwise the files that the servers have prepared are written during the load.
+        turns = deque(systems)
+        for _ in range(rounds):
+            for call, name in product(CALLS, turns):
+                found[call, name].append(systems[name].measure(call, seconds))
+            turns.rotate()
+            if (connection := systems.get("connection")) is not None:
+                alone = connection._replace(workers=connection.workers[:1])
+                for call in LONG_CALLS:
+                    found[call, "connection"].append(alone.measure(call, seconds))
+        for name, deployment in systems.items():
+            require_all_bookings(name, deployment)
+        for (call, name), figures in found.items():
+            short = rounded(figures)
+            emit(workers=1 if call in LONG_CALLS else workers, call=call, system=name, **short)
+            medians = "".join(f"  {field} {median(values):<6g}" for field, values in short.items())
+            print(f"{call:<17}{name:<11}{medians}", file=sys.stderr)
+
+
+def main() -> None:
+    parser = argument_parser(__doc__, folder=True)
+    parser.add_argument("--rounds", type=int, default=5)
+    parser.add_argument("--seconds", type=float, default=2.0, help="duration of each measurement")
+    parser.add_argument("--workers", type=int, default=12)
+    parser.add_argument("--systems", nargs="+", choices=SYSTEMS, default=SYSTEMS)
+    options = parser.parse_args()
+    if min(options.rounds, options.seconds, options.workers) <= 0:
+        parser.error("all numbers must be positive")
+    systems = list(dict.fromkeys(options.systems))
+    if "PostgreSQL" in systems and (remedy := missing("PostgreSQL")):
+        print(f"without PostgreSQL: {remedy}", file=sys.stderr)
+        systems.remove("PostgreSQL")
+    compare(systems, options.workers, options.rounds, options.seconds, options.folder)
+
+
+if __name__ == "__main__":
+    main()

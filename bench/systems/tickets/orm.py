@@ -1,0 +1,62 @@
+"""Ordinary SQLAlchemy code. Only its URL tells the systems apart."""
+
+from __future__ import annotations
+
+from datetime import datetime
+
+from sqlalchemy import ForeignKey, create_engine, func, insert, select, text
+from sqlalchemy.orm import DeclarativeBase, Mapped, Session, mapped_column
+
+from bench.systems.tickets.methods import EVENTS, SEATS
+
+
+class Base(DeclarativeBase):
+    pass
+
+
+class Event(Base):
+    __tablename__ = "events"
+    id: Mapped[int] = mapped_column(primary_key=True, autoincrement=False)
+    name: Mapped[str]
+    free: Mapped[int]
+
+
+class Booking(Base):
+    __tablename__ = "bookings"
+    id: Mapped[int] = mapped_column(primary_key=True)
+    event_id: Mapped[int] = mapped_column(ForeignKey("events.id"))
+    guest: Mapped[str] = mapped_column(unique=True)
+    made: Mapped[datetime | None] = mapped_column(server_default=func.now())
+
+
+class Orm:
+    def __init__(self, url: str) -> None:
+        self._engine = create_engine(url)
+
+    def load(self) -> None:
+        Base.metadata.create_all(self._engine)
+        with self._engine.begin() as db:
+            db.execute(insert(Event), [{"id": id, "name": "concert", "free": SEATS} for id in range(EVENTS)])
+
+    def read(self, event_id: int) -> int:
+        with Session(self._engine) as session:
+            return session.get_one(Event, event_id).free
+
+    def book(self, event_id: int, guest: str) -> int:
+        with Session(self._engine) as session, session.begin():
+            session.get_one(Event, event_id).free = Event.free - 1
+            session.add(booking := Booking(event_id=event_id, guest=guest))
+            session.flush()
+            return booking.id
+
+    def rename(self, count: int, name: str) -> None:
+        """One transaction with so many statements."""
+        update = text("UPDATE events SET name = :name WHERE id = :id")
+        with self._engine.begin() as db:
+            for id in range(count):
+                db.execute(update, {"name": name, "id": id})
+
+    def totals(self) -> tuple[int, int]:
+        with self._engine.connect() as db:
+            free = db.execute(select(func.sum(Event.free))).scalar_one()
+            return free, db.execute(select(func.count(Booking.id))).scalar_one()
