@@ -1,139 +1,16 @@
-"""Follows the guide that moves a SQLite service to three hosts and back.
+"""Follows the guide that moves a SQLite service to three hosts and back."""
 
-The web servers listen on Unix sockets here, which the test reaches from outside the network namespaces.
-"""
-
-import json
-import os
-import signal
-import socket
-import subprocess
-import threading
-from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack, closing, contextmanager, suppress
-from http.client import HTTPConnection, HTTPException
-from itertools import count
+from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
 
-from support.waiting import HANG_S, eventually_in_thread
-from tests.cli.shell import environment
-from tests.frameworks.recipe import LOCAL_SCP, PATH
+from support.waiting import eventually_in_thread
+from tests.frameworks.moving import Host, Load, leader_among, shell
+from tests.frameworks.recipe import LOCAL_SCP
 from tests.machinery.hosts import IDS, Network
 from tests.machinery.pages import block, guide, patched, with_free_ports, write_files
 from tests.sqlite.existing import select
-
-
-def shell(words, folder="."):
-    ended = subprocess.run(
-        words,
-        cwd=folder,
-        env=environment(PATH=PATH),
-        capture_output=True,
-        text=True,
-        timeout=4 * HANG_S,
-        check=False,
-    )
-    assert ended.returncode == 0, ended.stdout + ended.stderr
-    return ended.stdout
-
-
-class Host:
-    def __init__(self, id, network, page):
-        self.folder, self.page = Path(network.address(f"10.0.0.{id}")), page
-        self.bash = [*network.enter(id), "bash", "-e", "-c"]
-        self.variables = block(page, "sh", "export TOTORA_ID").replace("ID=1", f"ID={id}")
-
-    def run(self, script):
-        return shell([*self.bash, self.variables + script], self.folder)
-
-    def follow(self, word):
-        return self.run(block(self.page, "sh", word))
-
-    def statuses(self):
-        return self.run("totora status || true")
-
-    def start(self):
-        (self.folder / "http").unlink(missing_ok=True)
-        command = block(self.page, "sh", "totora run").replace("--host 0.0.0.0", "--uds http --no-access-log")
-        self.process = subprocess.Popen(
-            [*self.bash, f"{self.variables}exec {command}"],
-            cwd=self.folder,
-            env=environment(PATH=PATH),
-            start_new_session=True,
-        )
-
-    def stop(self):
-        self.process.terminate()
-        assert self.process.wait(2 * HANG_S) == 0
-
-    def kill(self):
-        if self.process.poll() is None:
-            os.killpg(self.process.pid, signal.SIGKILL)
-            self.process.wait()
-        eventually_in_thread("its server has ended", lambda: not self.listens())
-
-    def listens(self):
-        with socket.socket(socket.AF_UNIX) as probe:
-            return probe.connect_ex(str(self.folder / "http")) == 0
-
-    def request(self, method, path):
-        """None: it has failed."""
-        with closing(HTTPConnection("localhost")) as connection, suppress(OSError, HTTPException):
-            connection.sock = socket.socket(socket.AF_UNIX)
-            connection.sock.settimeout(2 * HANG_S)
-            connection.sock.connect(str(self.folder / "http"))
-            connection.request(method, path)
-            with connection.getresponse() as response:
-                return json.load(response) if response.status == 200 else None
-        return None
-
-    def wait_for(self, id, text):
-        def answer():
-            assert self.process.poll() is None
-            return self.request("GET", f"/notes/{id}")
-
-        assert eventually_in_thread("the server answers", answer, 2 * HANG_S, every_s=0.2) == text
-
-
-class Load:
-    """notes: the acknowledged texts, with their IDs. unanswered: those that the host `killed` may have stored."""
-
-    def __init__(self, notes):
-        self.notes, self.numbers = notes, count()
-        self.killed, self.unanswered = None, set()
-
-    def add(self, host):
-        text = f"note-{next(self.numbers)}"
-        id = host.request("POST", f"/notes?text={text}")
-        if id is None:
-            assert host is self.killed, "a host that stays up answers each request"
-            self.unanswered.add(text)
-        else:
-            self.notes.append((id, text))
-
-    @contextmanager
-    def on(self, hosts):
-        ended = threading.Event()
-
-        def send(host):
-            while not ended.wait(0.05):
-                self.add(host)
-
-        with ThreadPoolExecutor(len(hosts)) as pool:
-            futures = [pool.submit(send, host) for host in hosts]
-            try:
-                self.wait_for_writes()
-                yield
-            finally:
-                ended.set()
-            for future in futures:
-                future.result()
-
-    def wait_for_writes(self):
-        wanted = len(self.notes) + 6
-        eventually_in_thread("writes are acknowledged", lambda: len(self.notes) >= wanted)
 
 
 def deploy_migration(hosts, page, load, wait_for_all):
@@ -167,7 +44,7 @@ def test_service_moves_in_and_leaves_with_equal_rows(has_migration, tmp_path, mo
         for word in "CREATE TABLE", " .schema", "--address", "totora certs":
             shell(["bash", "-e", "-c", LOCAL_SCP + block(page, "sh", word)])
         load = Load(select("notes.db", "SELECT * FROM notes"))
-        hosts = [Host(id, network, page) for id in IDS]
+        hosts = [Host(id, network, page, "/notes/{}", "/notes?text={}") for id in IDS]
         first = hosts[0]
 
         def wait_for_all():
@@ -185,11 +62,7 @@ def test_service_moves_in_and_leaves_with_equal_rows(has_migration, tmp_path, mo
         first.run("totora export --sqlite new.db")  # The cluster has had no restart yet.
         assert select(first.folder / "new.db", "SELECT * FROM notes") == load.notes
 
-        (leader,) = (
-            hosts[int(row[0]) - 1]
-            for row in map(str.split, first.statuses().splitlines())
-            if "leader" in row and row[0].isdigit()
-        )
+        leader = leader_among(hosts)
         with load.on(hosts):
             load.killed = leader
             leader.kill()

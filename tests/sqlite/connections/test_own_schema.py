@@ -14,7 +14,7 @@ from support.waiting import HANG_S, eventually_in_thread
 from tests.machinery.nodes import QUICK
 from tests.sqlite.existing import execute, export, restore, schema_of, select, totora
 from tests.sqlite.test_adoption import KEPT, SIMPLE
-from totora import Node, Service
+from totora import Client, Node, Service, command
 from totora.sqlite import SqlDatabase
 from totora.sqlite.default import service
 
@@ -120,6 +120,24 @@ def test_orphans_pass_through_joins_comparisons_and_backups(file, tmp_path):
         out = export(tmp_path / source, tmp_path / "out.db")
         assert select(out, CONTENT) == select(file, CONTENT)
     assert restore(out, None, id=4, nodes={4: nodes[1]}).exit_code == 0
+
+
+def test_default_service_gets_methods_later(file, tmp_path):
+    @command(since=2)
+    def add(self) -> None:
+        self.db.execute("INSERT INTO t VALUES (3)")
+
+    nodes, later = free_addresses(1), type("SqlDatabase", (SqlDatabase,), {"add": add})()
+    assert restore(execute(file, SIMPLE), None, "--write", nodes=nodes).exit_code == 0
+    with Node(1, nodes, machine=(first := SqlDatabase()), data_dir=tmp_path / "1", settings=QUICK):
+        first.connect(timeout=HANG_S).executescript("DELETE FROM t WHERE a = 1")
+    with Node(1, nodes, machine=later, data_dir=tmp_path / "1", settings=QUICK) as node:
+        eventually_in_thread("version 2 is in force", lambda: node.status().upgrade.version_in_force == 2)
+        later.add.wait()
+        with Client(nodes, machine=(former := SqlDatabase()), settings=QUICK):
+            db = former.connect(timeout=HANG_S, isolation_level=None)
+            db.execute("INSERT INTO t VALUES (4)")
+            assert db.execute("SELECT a FROM t").fetchall() == [(2,), (3,), (4,)]
 
 
 @pytest.mark.parametrize("is_one_transaction", [False, True])

@@ -1,0 +1,9 @@
+"""Runs all missing revisions in one transaction, so that they take effect once, and completely or not at all."""
+
+from alembic import context
+from models import Base, engine
+
+with engine.begin() as connection:
+    connection.exec_driver_sql("BEGIN IMMEDIATE")
+    context.configure(connection, target_metadata=Base.metadata, render_as_batch=True)
+    context.run_migrations()

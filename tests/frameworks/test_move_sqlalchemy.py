@@ -1,0 +1,106 @@
+"""Follows the guide that moves `examples/tickets` to three hosts by changing its database URL, and back."""
+
+import json
+import shutil
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack
+from pathlib import Path
+
+import pytest
+
+from tests.frameworks.moving import Host, Load, leader_among, shell
+from tests.frameworks.recipe import LOCAL_SCP
+from tests.machinery.hosts import IDS, Network
+from tests.machinery.pages import ROOT, block, guide, patched, with_free_ports, write_files
+from tests.sqlite.existing import select
+
+pytestmark = pytest.mark.ci
+
+SCP = LOCAL_SCP.replace(" cp ", " cp -r ")
+GUESTS = "SELECT id, guest FROM bookings ORDER BY id"
+
+
+@pytest.fixture(autouse=True)
+def example(tmp_path, monkeypatch):
+    monkeypatch.chdir(shutil.copytree(ROOT / "examples/tickets", tmp_path / "tickets"))
+    monkeypatch.delenv("DATABASE_URL", raising=False)
+
+
+def follow(page, word):
+    return shell(["bash", "-e", "-c", SCP + block(page, "sh", word)])
+
+
+def deploy_revision(hosts, page, load, wait_for_all):
+    first, *others = hosts
+    models = patched(Path("models.py").read_text(), block(page, "diff", "Mapped"))
+    (first.folder / "models.py").write_text(models)
+    first.follow("--autogenerate")
+    (revision,) = first.folder.glob("migrations/versions/*halls.py")
+    assert "totora" not in revision.read_text()
+    for host in others:
+        (host.folder / "models.py").write_text(models)
+        shutil.copy(revision, host.folder / "migrations/versions")
+    with load.on(hosts), ThreadPoolExecutor() as pool:
+        first.follow("totora backup")
+        # The guide says that more runs do no harm.
+        list(pool.map(lambda host: host.run("alembic upgrade head"), hosts))
+        load.wait_for_writes()
+    with load.on(others):
+        first.stop()
+        first.start()
+        wait_for_all()
+
+
+def test_application_moves_in_and_leaves_with_equal_rows():
+    with ExitStack() as stack:
+        network = Network()
+        stack.callback(network.remove)
+        page = network.address(with_free_ports(guide("connections")))
+        follow(page, "Tosca")
+        follow(page, "totora certs")
+        load = Load(select("tickets.db", GUESTS))
+        hosts = [Host(id, network, page, "/bookings/{}", "/events/1/bookings?guest={}") for id in IDS]
+        first = hosts[0]
+
+        def wait_for_all():
+            for host in hosts:
+                host.wait_for(*load.notes[-1])
+
+        (summary,) = {host.follow("totora restore").splitlines()[0] for host in hosts}
+        assert "3 rows in 3 tables, with the checksum" in summary
+        for host in hosts:
+            host.start()
+            stack.callback(host.kill)
+        wait_for_all()
+
+        leader = leader_among(hosts)
+        with load.on(hosts):
+            load.killed = leader
+            leader.kill()
+            load.wait_for_writes()
+            leader.start()
+            wait_for_all()
+        load.killed = None
+
+        deploy_revision(hosts, page, load, wait_for_all)
+        assert "'Carmen'" in first.follow("totora sql")
+        served = json.loads(first.run(f"totora sql --json '{GUESTS}'"))["rows"]
+        first.run("totora compare")
+
+        hosts[-1].follow("plain.db")
+        plain = hosts[-1].folder / "plain.db"
+        rows = select(plain, GUESTS)
+        assert list(map(list, rows)) == served
+        assert [row for row in rows if row[1] not in load.unanswered] == sorted(load.notes)
+        assert select(plain, "SELECT name, hall, free FROM events") == [
+            ("Tosca", "main", 10_000 - len(rows)),
+            ("Carmen", "main", 0),
+        ]
+        hosts[-1].run("DATABASE_URL=sqlite:///plain.db alembic check")
+        assert (first.folder / "tickets.db").read_bytes() == Path("tickets.db").read_bytes()
+
+
+def test_tests_of_the_guide_pass():
+    write_files(Path(), "connections")
+    pytest_command = "PYTEST_DISABLE_PLUGIN_AUTOLOAD=1 pytest -p no:cacheprovider"
+    assert "1 passed" in shell(["bash", "-c", f"DATABASE_URL=sqlite+totora:// {pytest_command}"])
