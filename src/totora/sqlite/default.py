@@ -3,6 +3,8 @@
 from ..raft.service.service import Service
 from .connections.database import SqlDatabase
 
+__all__ = ["connect", "database", "service"]
+
 database = SqlDatabase()
 service = Service(machine=database)
 connect = database.connect
