@@ -181,11 +181,25 @@ REFUSED = (
     "ALTER TABLE parents RENAME TO totora_state",
     "CREATE INDEX other ON totora_state (owner)",
     "CREATE TRIGGER other AFTER UPDATE ON totora_state BEGIN DELETE FROM lines; END",
+    "DROP TRIGGER IF EXISTS totora_0_insert",
+    "CREATE TRIGGER totora_other AFTER INSERT ON parents BEGIN SELECT 1; END",
+    'CREATE TABLE "totora (keys)" (a)',
     "UPDATE sqlite_master SET sql = ''",
     f"{ROWS} SELECT * FROM n",
     "SELECT * FROM missing",
     f"SELECT '{'long' * 2_000}'",
 )
+
+
+def test_full_disk_fails_only_the_transaction():
+    @play()
+    async def _(world, client, leader, follower):
+        transaction = await appending(follower.machine, 1)
+        leader.machine.__totora_store__()._writer.execute("PRAGMA max_page_count = 1")
+        with pytest.raises(sqlite3.OperationalError, match=r"no effect.*disk space"):
+            await execute(transaction, "INSERT INTO children VALUES (zeroblob(100000))")
+        await append(follower.machine, 2)
+        assert await numbers(leader.machine) == [2]
 
 
 def test_refused_statements_fail_alone(monkeypatch):

@@ -82,13 +82,24 @@ class Execution:
         numbers = count()
 
         def execute(text: str, parameters: Any) -> sqlite3.Cursor:
-            if self._database.owns_schema and changes_schema(sql):
-                raise sqlite3.NotSupportedError(_OWN_SCHEMA)
+            if changes_schema(sql):
+                self._require_own_definition(text)
             own = Stamp(stamp.now_ms, stamp.seed + next(numbers).to_bytes(4))
             return connection.execute_pinned(text, parameters, own)
 
         connection.use_last_rowid(sql.last_rowid)
         return answer_of(sql, connection, execute)
+
+    def _require_own_definition(self, text: str) -> None:
+        """Raises sqlite3.NotSupportedError unless clients own what this statement creates, changes or drops."""
+        if self._database.owns_schema:
+            raise sqlite3.NotSupportedError(_OWN_SCHEMA)
+        # Those triggers differ between nodes, and the authorizer must let SQLite drop them with their table.
+        names = statement_of(text).names
+        if "trigger" in names and any(name.startswith("totora_") for name in names):
+            raise sqlite3.NotSupportedError(
+                "names that begin with totora_ belong to totora: use another for this trigger"
+            )
 
     def end(self, group: Group, duration_ns: int, *, commits: bool) -> None:
         """Give the call its entry. Raises LocalFailure."""
