@@ -26,7 +26,7 @@
 - `machine`: the base class of users, which gives a node the methods of `totora.stored`.
 - `methods`: classes with `@command` and `@query`, whose commands only the leader executes.
 - `migrations`: runs and tries the scripts that create and change the tables.
-- `other_members`: the members of `sqlite3.Connection` that execute no statements, and why `db` refuses most of them.
+- `other_members`: the members of `sqlite3.Connection` that execute no statements, and why `db` or a connection refuses them.
 - `own_tables`: the tables that totora keeps beside those of the user, so that one transaction changes both.
 - `parallel_connection`: the connection of a query that runs beside commands.
 - `plain_file`: writes saved rows as a SQLite file without anything of totora.

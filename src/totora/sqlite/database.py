@@ -16,7 +16,7 @@ from . import earlier_cursor
 from .kept_cursor import KeptCursor
 from .kept_rows import Row
 from .other_members import ERRORS, REFUSED, UnsupportedMember
-from .sql_text import statement_of, statements_of
+from .sql_text import COUNTS_ROWS, statement_of, statements_of
 
 T = TypeVar("T")
 
@@ -24,7 +24,6 @@ Parameters: TypeAlias = Sequence[Any] | Mapping[str, Any]
 RowFactory: TypeAlias = Callable[[sqlite3.Cursor, tuple[Any, ...]], Any]
 
 _BLOCK_SAVEPOINT: Final = "totora_block"
-_COUNTS_ROWS: Final = frozenset(("insert", "replace", "update", "delete"))
 
 
 class CallConnection(Protocol):
@@ -205,7 +204,7 @@ class Cursor:
         connection, statement = self._begin_statement(), statement_of(sql)
         if statement.first_word in ("select", "values") or not statement.may_change:
             _warn("executemany runs a statement that only reads, unlike in sqlite3: use execute")
-        total = 0 if statement.first_word in _COUNTS_ROWS else -1
+        total = 0 if statement.first_word in COUNTS_ROWS else -1
         lastrowid = rows_of_many = None
         for each in parameters:
             cursor = connection.execute(sql, each)

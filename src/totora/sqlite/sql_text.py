@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 import sqlite3
-from collections.abc import Iterator, Set
+from collections.abc import Iterable, Iterator, Set
 from functools import lru_cache
 from itertools import pairwise
 from typing import Final, NamedTuple
@@ -30,7 +30,10 @@ _OPTIONS: Final = frozenset(
 )
 """The options with which a full-text table keeps its own copy of the text."""
 
-_CHANGING_WORDS: Final = frozenset(("insert", "replace", "update", "delete"))
+COUNTS_ROWS: Final = frozenset(("insert", "replace", "update", "delete"))
+"""The first words of the statements for which `sqlite3` counts rows, and begins a transaction."""
+
+_SCHEMA_TABLES: Final = frozenset(("sqlite_master", "sqlite_schema"))
 
 _SINGLE_INSERT: Final = re.compile(
     r"insert (or (abort|fail|ignore) )?into \w+ (\(\) )?(values \(\)|default values)"
@@ -102,6 +105,53 @@ def with_backticks(sql: str) -> str:
     return _TOKEN.sub(replace, sql)
 
 
+def without_tables(sql: str, tables: Iterable[str]) -> str:
+    """A SELECT for which `sqlite_master` lacks these tables. Any other statement stays as it is."""
+    statement = statement_of(sql)
+    names = statement.names & _SCHEMA_TABLES
+    # A common table expression has no rowids.
+    if not names or statement.first_word != "select" or "rowid" in statement.names:
+        return sql
+    listed = ", ".join(f"'{table}'" for table in tables)
+    rows = f"(SELECT * FROM main.sqlite_master WHERE tbl_name NOT IN ({listed}))"
+    return f"WITH {', '.join(f'{name} AS {rows}' for name in sorted(names))} {sql}"
+
+
+def select_of_columns(sql: str) -> str:
+    """A SELECT without parameters whose columns have the declared types of this statement's, also after RETURNING."""
+    kept: list[str] = []
+    outer: list[str] = []
+    depth = end = 0
+    for token in _TOKEN.finditer(sql):
+        text, gap, end = token[0], sql[end : token.start()], token.end()
+        depth += (text == "(") - (text == ")")
+        if token.lastgroup == "comment" or text == ";":
+            text = " "
+        elif text[0] in "?:@$":  # The number of a question mark is the next token.
+            text = "0+0" if sql[end : end + 1].isdigit() else "0+0 "
+        elif not depth:
+            outer.append(text)
+        kept += gap, text
+        if not depth and text.lower() == "returning":
+            kept = ["SELECT"]
+        elif not depth and text.lower() in ("union", "intersect", "except") and not _changed_table(outer):
+            return "".join(kept[:-1])  # The first part has the types.
+    table = _changed_table(outer)
+    return "".join(kept) + (f" FROM {table}" if table else "")
+
+
+def _changed_table(outer: list[str]) -> str | None:
+    """None: the statement only reads. outer: its tokens outside of parentheses."""
+    words = [token.lower() for token in outer]
+    start = next(
+        (at for at, word in enumerate(words) if word in ("select", "into", "update", "delete")), None
+    )
+    if start is None or words[start] == "select":
+        return None
+    start += {"or": 3, "from": 2}.get(words[start + 1], 1)
+    return outer[start + 2] if words[start + 1 : start + 2] == ["."] else outer[start]
+
+
 def statements_of(script: str) -> Iterator[str]:
     """The statements of a script. A semicolon in a text, a comment or the body of a trigger does not end one."""
     start = 0
@@ -146,7 +196,7 @@ def _read(sql: str) -> Statement:
     tokens = [token for token in tokens_of(sql) if token != ";"]
     first_word = tokens[0] if tokens else ""
     names = frozenset(map(unquoted, tokens))
-    only_reads = first_word in ("select", "values", "with") and _CHANGING_WORDS.isdisjoint(tokens)
+    only_reads = first_word in ("select", "values", "with") and COUNTS_ROWS.isdisjoint(tokens)
     refusal = _REFUSED_BEGINNINGS.get(first_word)
     refusal_in_command = refusal or next(refusals_in_command(tokens), None)
     return Statement(first_word, names, not only_reads, _table_of_row(tokens), refusal, refusal_in_command)

@@ -2,15 +2,13 @@
 
 from __future__ import annotations
 
+import sqlite3
 from collections.abc import Mapping
-from typing import TYPE_CHECKING, Any, ClassVar, Final
+from typing import Any, ClassVar, Final, cast
 
 from ...raft.methods.method import command, query
 from ..machine import SqliteMachine
 from .statements import Sql, answer_of
-
-if TYPE_CHECKING:
-    from .connection import Connection
 
 TRANSACT: Final = "SqlDatabase.transact_sql"
 
@@ -44,11 +42,47 @@ class SqlDatabase(SqliteMachine):
         """Whether the class has `tables` or `migrations`."""
         return bool(self.tables.strip() or self.migrations)
 
-    def connect(self, **options: Any) -> Connection:
-        """A connection like that of `sqlite3`, through the node, client or service that has this object."""
+    def connect(
+        self,
+        database: None = None,
+        timeout: float = 5.0,
+        detect_types: int = 0,
+        isolation_level: str | None = "",
+        check_same_thread: bool = True,
+        factory: type = sqlite3.Connection,
+        cached_statements: int = 128,
+        uri: bool = False,
+        *,
+        autocommit: bool | int = -1,
+    ) -> sqlite3.Connection:
+        """A connection like that of `sqlite3`, through the node, client or service that has this object.
+
+        It sends nothing before its first statement. The arguments are those of `sqlite3.connect`, except these:
+
+        database: is refused, because a cluster has one database.
+        timeout: how long a statement waits for other writers, in seconds.
+        factory: is refused. Set `row_factory`, or wrap the connection.
+        cached_statements, uri: have no effect.
+        autocommit: works with Python 3.11 too.
+
+        Example::
+
+            with database.connect() as connection:
+                connection.execute("INSERT INTO notes VALUES (?)", ("hello",))
+        """
         from .connection import Connection  # It imports this module.
 
-        return Connection(self, **options)
+        kind = Connection if factory is sqlite3.Connection else factory
+        if database is not None:
+            raise sqlite3.NotSupportedError(
+                f"a cluster has one database, so connect() takes no file: remove {database!r}, and set TOTORA_NODES"
+            )
+        if not (isinstance(kind, type) and issubclass(kind, Connection)):
+            raise sqlite3.NotSupportedError(
+                "connect() does not support a factory: set `row_factory`, or wrap the connection"
+            )
+        made = kind(self, timeout, detect_types, isolation_level, check_same_thread, autocommit)
+        return cast(sqlite3.Connection, made)
 
     @query
     def read_sql(self, sql: Sql) -> bytes:

@@ -1,52 +1,120 @@
-"""The SQLAlchemy URL `sqlite+totora://`, for both kinds of engine. `sqlite+totora:///MODULE:NAME` names another `SqlDatabase`.
-
-`?begin=immediate` begins a transaction at its first read, which protects each read-modify-write.
-"""
+"""The SQLAlchemy URL `sqlite+totora://`, for both kinds of engine (docs/reference/connections.md)."""
 
 from __future__ import annotations
 
+import asyncio
 import pkgutil
-from typing import Any
+from contextlib import AbstractContextManager
+from typing import Any, Final
 
-from sqlalchemy import URL, pool
+from sqlalchemy import URL, exc, pool
+from sqlalchemy.dialects.sqlite.base import SQLiteExecutionContext
 from sqlalchemy.dialects.sqlite.pysqlite import SQLiteDialect_pysqlite
 from sqlalchemy.util import await_only
+
+from .connection import Connection
+from .database import SqlDatabase
+
+_DEFAULT: Final = "totora.sqlite.default:database"
+_FORMS: Final = "use sqlite+totora:// or sqlite+totora:///MODULE:NAME, and list the nodes in TOTORA_NODES"
+_ARGUMENTS: Final = ("cached_statements", "check_same_thread", "detect_types", "isolation_level", "timeout")
+
+
+class _ExecutionContext(SQLiteExecutionContext):
+    def create_server_side_cursor(self) -> Any:
+        """`stream()` needs one. The rows arrive at once all the same."""
+        return self.create_default_cursor()
 
 
 class Dialect(SQLiteDialect_pysqlite):
     driver = "totora"
     supports_statement_cache = True
+    supports_server_side_cursors = True
+    execution_ctx_cls = _ExecutionContext
+
+    _factory: type[Connection] = Connection
+    _begins_at_once = False
 
     @classmethod
-    def get_pool_class(cls, url: URL) -> Any:
+    def get_pool_class(cls, url: URL) -> type[pool.Pool]:
         return pool.AsyncAdaptedQueuePool if cls.is_async else pool.QueuePool
 
     @classmethod
-    def get_async_dialect_cls(cls, url: URL) -> Any:
+    def get_async_dialect_cls(cls, url: URL) -> type[Dialect]:
         return AsyncDialect
 
     def create_connect_args(self, url: URL) -> Any:
-        self._begins = url.query.get("begin") == "immediate"
-        options = {"timeout": float(str(url.query.get("timeout", 5)))}
-        return [url.database or "totora.sqlite.default:database"], options
+        name = url.database or _DEFAULT
+        if url.username or url.password or url.host or url.port or name.find(":") < 1:
+            raise exc.ArgumentError(f"the URL {url} has a host or a file: {_FORMS}")
+        # A misspelled `begin` would silently leave the reads of a transaction unprotected.
+        for key, value in url.query.items():
+            if key not in _ARGUMENTS and (key, value) != ("begin", "immediate"):
+                raise exc.ArgumentError(
+                    f"the URL has {key}={value}, but accepts only begin=immediate and {', '.join(_ARGUMENTS)}"
+                )
+        self._begins_at_once = "begin" in url.query
+        _, options = super().create_connect_args(url.set(database=name).difference_update_query(["begin"]))
+        return [name], options
 
-    def connect(self, name: str, **options: Any) -> Any:
-        options.pop("check_same_thread", None)
-        return pkgutil.resolve_name(name).connect(block=await_only if self.is_async else None, **options)
+    def connect(self, *arguments: Any, **options: Any) -> Any:
+        """The module is imported only now, because it may be the one that creates the engine."""
+        (name,) = arguments
+        found = pkgutil.resolve_name(name)
+        database = found if isinstance(found, SqlDatabase) else getattr(found, "machine", None)
+        if not isinstance(database, SqlDatabase):
+            raise exc.ArgumentError(f"{name} must be an object of totora.SqlDatabase, or its Service")
+        return database.connect(**{"factory": self._factory, **options})
 
-    def do_begin(self, connection: Any) -> None:
-        if self._begins and connection.isolation_level is not None:
-            connection.execute("BEGIN")
+    def on_connect(self) -> Any:
+        """The base class creates the functions `regexp` and `floor` in Python, which the nodes would lack."""
+        return None
 
-    def get_table_names(self, *arguments: Any, **options: Any) -> list[str]:
-        """Otherwise Alembic would propose to drop those of totora."""
-        return [
-            name
-            for name in super().get_table_names(*arguments, **options)
-            if not name.startswith(("totora_", "totora ("))
-        ]
+    def do_begin(self, dbapi_connection: Any) -> None:
+        # The first statement takes the turn, so IMMEDIATE would only add a round trip.
+        is_wanted = self._begins_at_once and dbapi_connection.isolation_level is not None
+        if is_wanted and not dbapi_connection.in_transaction:
+            dbapi_connection.execute("BEGIN")
+
+    def do_commit(self, dbapi_connection: Any) -> None:
+        """SQLAlchemy assumes that a failed commit has ended the transaction, and may reuse the connection as it is."""
+        try:
+            dbapi_connection.commit()
+        except BaseException:
+            dbapi_connection.rollback()
+            raise
+
+    def get_table_names(self, connection: Any, schema: str | None = None, *more: Any, **options: Any) -> Any:
+        """Only `sqlite_master` without a schema omits the tables of totora, which Alembic would propose to drop."""
+        base: Any = super()
+        return base.get_table_names(connection, None if schema == "main" else schema, *more, **options)
+
+
+class _TaskLock(AbstractContextManager[None]):
+    """Makes the tasks that share a connection take turns, without blocking their event loop."""
+
+    def __init__(self) -> None:
+        self._lock: Final = asyncio.Lock()
+
+    def __enter__(self) -> None:
+        await_only(self._lock.acquire())
+
+    def __exit__(self, *_: object) -> None:
+        self._lock.release()
+
+
+class AsyncConnection(Connection):
+    """Its methods run in a greenlet of SQLAlchemy, which lets the event loop go on while they wait."""
+
+    _block = staticmethod(await_only)
+
+    def _new_lock(self) -> AbstractContextManager[object]:
+        return _TaskLock()
 
 
 class AsyncDialect(Dialect):
     is_async = True
     supports_statement_cache = True
+    has_terminate = True  # `close` never waits, so the pool may call it for a cancelled or forgotten task.
+
+    _factory = AsyncConnection

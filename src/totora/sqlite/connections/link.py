@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
-import sqlite3
 from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import Any, Final, TypeAlias, TypeVar
 
 from ...errors import ConfigurationError, RaftError
 from .database import SqlDatabase
-from .statements import Answer, Sql, decode_answer
+from .statements import Answer, Sql, decode_answer, operational_error
 from .transaction import ANSWER_S, Transaction
 
 T = TypeVar("T")
@@ -43,7 +42,7 @@ class Link:
         except ConfigurationError:
             raise
         except RaftError as error:
-            raise sqlite3.OperationalError(f"the read has failed: {error}") from error
+            raise operational_error(f"the read has failed: {error}") from error
 
     def write(self, sql: Sql, *, has_foreign_keys: bool, timeout_s: float) -> Answer:
         """A statement in a transaction of its own."""

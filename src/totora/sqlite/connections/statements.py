@@ -5,6 +5,7 @@ from __future__ import annotations
 import builtins
 import sqlite3
 from collections.abc import Callable
+from itertools import pairwise
 from typing import Any, Final, Self
 
 import msgspec
@@ -13,7 +14,7 @@ from ...raft.wire.results import RESULTS_BYTES_MAX
 from ..database import CallConnection
 from ..methods.parameters import plain_parameters
 from ..methods.recording import only_reads
-from ..sql_text import statement_of
+from ..sql_text import names_in, statement_of, tokens_of, unquoted
 
 ENCODED_BYTES_MAX: Final = RESULTS_BYTES_MAX - 4_096
 """Of a statement with its parameters, and of an answer. The rest of a frame is for the messages around them."""
@@ -21,23 +22,34 @@ ENCODED_BYTES_MAX: Final = RESULTS_BYTES_MAX - 4_096
 _BUILTIN_ERRORS: Final = (OverflowError, ValueError)
 """`sqlite3` raises these for some values."""
 
+_OF_CONNECTION: Final = frozenset(("changes", "last_insert_rowid", "total_changes"))
+_DEFINITIONS: Final = "SELECT name, sql FROM sqlite_master WHERE type IN ('table', 'view') ORDER BY name"
+
 
 class Sql(msgspec.Struct, array_like=True, frozen=True):
     """A statement. It must be no BEGIN, COMMIT, PRAGMA or ROLLBACK without TO, because the leader refuses those.
 
     parameters: one set for each execution, as `plain_parameters` returns it. Only a single execution returns rows.
     last_rowid: `last_insert_rowid()` of the connection before it.
+    wants_types: whether an answer with rows must have `definitions`.
     """
 
     text: str
     parameters: list[list[Any] | dict[str, Any]]
     last_rowid: int = 0
+    wants_types: bool = False
 
     @property
     def needs_turn(self) -> bool:
         """False: outside of a transaction, `Link.read` can answer it."""
         statement = statement_of(self.text)
-        return not only_reads(statement) or "last_insert_rowid" in statement.names
+        if not only_reads(statement):
+            return True
+        # A query would get the values of another connection. The leader has the right one, or refuses the function.
+        return not _OF_CONNECTION.isdisjoint(statement.names) and any(
+            unquoted(name) in _OF_CONNECTION and following == "("
+            for name, following in pairwise(tokens_of(self.text))
+        )
 
     def why_unsendable(self) -> Failure | None:
         """`sqlite3` has the same kinds of errors for such values."""
@@ -74,13 +86,21 @@ class Failure(msgspec.Struct, array_like=True, frozen=True):
         error: Exception = (getattr(sqlite3, self.kind, None) or getattr(builtins, self.kind))(self.text)
         if self.code is not None:
             vars(error).update(sqlite_errorcode=self.code, sqlite_errorname=self.code_name)
+        elif isinstance(error, sqlite3.OperationalError):
+            return operational_error(self.text)
         return error
+
+
+def operational_error(text: str, code_name: str = "SQLITE_ERROR") -> Exception:
+    """In `sqlite3`, each such error has a code, so programs read it without a check."""
+    return Failure("OperationalError", text, getattr(sqlite3, code_name), code_name).exception()
 
 
 class Answer(msgspec.Struct, array_like=True):
     """names: of the columns; None: it has none. last_rowid: `last_insert_rowid()` after it.
 
-    failure: the statement has failed as in `sqlite3`, and its transaction goes on. The caller raises `failure.exception()`.
+    failure: the statement has failed as in `sqlite3`, and its transaction goes on. `checked` raises it.
+    definitions: of the tables and views that the rows may come from.
     """
 
     names: tuple[str, ...] | None = None
@@ -88,6 +108,19 @@ class Answer(msgspec.Struct, array_like=True):
     rowcount: int = -1
     last_rowid: int = 0
     failure: Failure | None = None
+    definitions: list[str] = []
+
+    @property
+    def is_wrong_sql(self) -> bool:
+        """Whether its first execution has failed for another reason than a constraint or a parameter."""
+        if self.failure is None or self.rowcount >= 0:
+            return False
+        return self.failure.code == sqlite3.SQLITE_ERROR or self.failure.kind == "NotSupportedError"
+
+    def checked(self) -> Self:
+        if self.failure is not None:
+            raise self.failure.exception()
+        return self
 
 
 _ENCODE: Final = msgspec.msgpack.Encoder().encode
@@ -110,6 +143,8 @@ def answer_of(sql: Sql, connection: CallConnection, execute: Callable[[str, Any]
                 answer.rowcount = max(answer.rowcount, 0) + cursor.rowcount
             if sql.needs_turn:
                 answer.last_rowid = cursor.lastrowid or 0
+        if sql.wants_types and answer.rows:
+            answer.definitions = _used_by(sql.text, connection.fetch(execute(_DEFINITIONS, ()), None))
         if len(encoded := _ENCODE(answer)) <= ENCODED_BYTES_MAX:
             return encoded
         raise sqlite3.DataError(
@@ -118,4 +153,17 @@ def answer_of(sql: Sql, connection: CallConnection, execute: Callable[[str, Any]
     except (sqlite3.Error, *_BUILTIN_ERRORS) as error:
         if is_executed and not only_reads(statement_of(sql.text)):
             raise
-        return _ENCODE(Answer(last_rowid=answer.last_rowid, failure=Failure.of(error)))
+        return _ENCODE(Answer(None, [], answer.rowcount, answer.last_rowid, Failure.of(error)))
+
+
+def _used_by(text: str, schema: list[tuple[Any, ...]]) -> list[str]:
+    """The definitions that this statement names, also through views. schema: the names and the definitions."""
+    unused = {name.lower(): sql for name, sql in schema if not name.startswith("sqlite_")}
+    used: list[str] = []
+    names = set(statement_of(text).names)
+    while found := sorted(names & unused.keys()):
+        for definition in map(unused.pop, found):
+            used.append(definition)
+            if definition.startswith("CREATE VIEW"):
+                names |= names_in(definition)
+    return used

@@ -20,7 +20,7 @@ from ...raft.wire.recorded import Stamp
 from ..methods.recording import only_reads
 from ..sql_text import statement_of
 from .database import SqlDatabase
-from .statements import Answer, Failure, Sql, decode_answer
+from .statements import Answer, Sql, decode_answer, operational_error
 from .steps import POLL_NS, Reply, Step, Token, decode_reply, encode
 
 ANSWER_S: Final = 5.0
@@ -57,13 +57,11 @@ def _digest(answer: bytes) -> bytes:
 
 
 def _locked(detail: str = "") -> Exception:
-    return Failure(
-        "OperationalError", f"database is locked{detail}", sqlite3.SQLITE_BUSY, "SQLITE_BUSY"
-    ).exception()
+    return operational_error(f"database is locked{detail}", "SQLITE_BUSY")
 
 
 def _without_effect(why: object) -> Exception:
-    return sqlite3.OperationalError(f"the transaction has had no effect: {why}")
+    return operational_error(f"the transaction has had no effect: {why}")
 
 
 def _backend_of(database: SqlDatabase) -> Backend:

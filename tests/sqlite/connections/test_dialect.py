@@ -1,0 +1,222 @@
+"""The URL `sqlite+totora://` with both kinds of engine. `test_suite.py` has SQLAlchemy's own tests."""
+
+import asyncio
+import sqlite3
+from contextlib import closing
+
+import pytest
+from sqlalchemy import create_engine, event, exc, inspect, select, text
+from sqlalchemy.ext.asyncio import AsyncSession, create_async_engine
+from sqlalchemy.orm import DeclarativeBase, Mapped, Session, mapped_column
+from sqlalchemy.util import greenlet_spawn
+
+from support.waiting import HANG_S, run
+from totora import OutcomeUnknown, Service
+from totora.sim import Cluster
+from totora.sqlite import SqlDatabase
+
+NAME = "tests.sqlite.connections.test_dialect"
+URL = f"sqlite+totora:///{NAME}:service"
+
+service = Service(machine=SqlDatabase())
+simulated = None
+
+
+class Base(DeclarativeBase):
+    pass
+
+
+class Note(Base):
+    __tablename__ = "notes"
+    id: Mapped[int] = mapped_column(primary_key=True)
+    text: Mapped[str] = mapped_column(unique=True)
+
+
+@pytest.fixture
+def cluster(monkeypatch):
+    with Cluster(3, machine=SqlDatabase) as cluster:
+        monkeypatch.setitem(globals(), "simulated", cluster.start().settle().attach(SqlDatabase()))
+        yield cluster
+
+
+def simulated_engine(query=""):
+    engine = create_engine(f"sqlite+totora:///{NAME}:simulated{query}")
+    Base.metadata.create_all(engine)
+    return engine
+
+
+def texts(database):
+    return [each for (each,) in database.connect().execute("SELECT text FROM notes ORDER BY id")]
+
+
+@pytest.mark.parametrize(
+    "rest", ["host:7000", "/app.db", "/:memory:", "?begin=immediat", "?mode=ro", "/os:sep", "/os:path"]
+)
+def test_wrong_url_is_refused(rest):
+    with pytest.raises(exc.ArgumentError, match=r"TOTORA_NODES|accepts only|must be an object"):
+        create_engine(f"sqlite+totora://{rest}").connect()
+
+
+def test_listener_that_checks_the_class_turns_foreign_keys_on(cluster):
+    engine = create_engine(f"sqlite+totora:///{NAME}:simulated")
+
+    @event.listens_for(engine, "connect")
+    def set_options(connection, _):
+        if isinstance(connection, sqlite3.Connection):
+            connection.cursor().execute("PRAGMA foreign_keys=ON")
+
+    with engine.connect() as connection:
+        assert connection.scalar(text("PRAGMA foreign_keys")) == 1
+
+
+def test_reflection_omits_the_tables_of_totora(cluster):
+    engine = simulated_engine()
+    simulated.connect().execute("PRAGMA user_version = 1")
+    assert inspect(engine).get_table_names() == inspect(engine).get_table_names("main") == ["notes"]
+
+
+@pytest.mark.parametrize(("query", "is_protected"), [("", False), ("?begin=immediate", True)])
+def test_first_read_excludes_other_writers_only_on_request(query, is_protected, cluster):
+    with Session(simulated_engine(query)) as session, closing(simulated.connect(timeout=0)) as other:
+        session.scalars(select(Note)).all()
+        try:
+            other.execute("BEGIN IMMEDIATE")
+        except sqlite3.OperationalError as error:
+            assert (is_protected, str(error)) == (True, "database is locked")  # noqa: PT017
+        assert other.in_transaction != is_protected
+
+
+def test_unknown_outcome_is_no_error_of_sqlalchemy_and_leaves_a_usable_pool(cluster):
+    engine = simulated_engine()
+    with Session(engine) as session:
+        session.add(Note(text="unknown"))
+        session.flush()
+        cluster.kill(*(followers := {1, 2, 3} - {cluster.leader()}))
+        with pytest.raises(OutcomeUnknown):
+            session.commit()
+    cluster.start(*followers).settle()
+    with Session(engine) as session, session.begin():
+        session.add(Note(text="later"))
+    assert texts(simulated) in (["later"], ["unknown", "later"])
+
+
+def test_failed_commit_leaves_a_usable_pool(cluster):
+    engine = simulated_engine()
+    with engine.connect() as connection:
+        connection.execute(text("INSERT INTO notes (text) VALUES ('idle')"))
+        with simulated.connect() as other:
+            other.execute("INSERT INTO notes (text) VALUES ('other')")
+        with pytest.raises(exc.OperationalError, match="no effect"):
+            connection.commit()
+    with engine.begin() as connection:
+        connection.execute(text("INSERT INTO notes (text) VALUES ('later')"))
+    assert texts(simulated) == ["other", "later"]
+
+
+def with_async_engine(scenario):
+    async def main():
+        engine = create_async_engine(f"{URL}?timeout={HANG_S}")
+        async with engine.begin() as connection:
+            await connection.run_sync(Base.metadata.create_all)
+        await scenario(engine)
+        await engine.dispose()
+
+    with service.testing():
+        run(main())
+        return texts(service.machine)
+
+
+async def add(engine, text):
+    async with AsyncSession(engine) as session, session.begin():
+        session.add(Note(text=text))
+
+
+@pytest.mark.ci
+def test_tasks_share_an_event_loop_and_a_connection():
+    async def scenario(engine):
+        await asyncio.gather(*(add(engine, str(number)) for number in range(8)))
+        async with engine.begin() as connection:
+            await connection.execute(text("DELETE FROM notes WHERE text = '0'"))
+            numbers = await asyncio.gather(*(connection.scalar(text(f"SELECT {each}")) for each in range(8)))
+            assert numbers == list(range(8))
+            assert len([row async for row in await connection.stream(select(Note))]) == 7
+
+    assert sorted(with_async_engine(scenario)) == list("1234567")
+
+
+@pytest.mark.ci
+def test_cancelled_task_frees_its_turn_and_commits_all_or_nothing():
+    """Each task is cancelled at a later one of its waits. A turn that stayed taken would lock out the next writer."""
+
+    class Cancelling:
+        def __init__(self, coroutine, waits):
+            self.coroutine, self.waits = coroutine, waits
+
+        def __await__(self):
+            steps, error = self.coroutine.__await__(), None
+            while True:
+                try:
+                    future = steps.send(None) if error is None else steps.throw(error)
+                except StopIteration:
+                    return
+                self.waits, error = self.waits - 1, None
+                if self.waits == 0:
+                    asyncio.get_running_loop().call_soon(asyncio.current_task().cancel)
+                try:
+                    yield future
+                except asyncio.CancelledError as cancelled:
+                    error = cancelled
+
+    async def add_pair(engine, waits):
+        async with engine.begin() as connection:
+            for letter in "ab":
+                await connection.execute(text(f"INSERT INTO notes (text) VALUES ('{letter}{waits}')"))
+
+    async def scenario(engine):
+        impatient = create_async_engine(f"{URL}?timeout=1.5")
+        for waits in range(1, 20):
+            task = asyncio.ensure_future(Cancelling(add_pair(engine, waits), waits))
+            await asyncio.wait([task])
+            await add(impatient, f"next{waits}")
+            if not task.cancelled():
+                task.result()
+                break
+        assert 3 < waits < 19
+        await impatient.dispose()
+
+    found = with_async_engine(scenario)
+    assert [each[1:] for each in found if each[0] == "a"] == [each[1:] for each in found if each[0] == "b"]
+    assert {"a1", "a2"}.isdisjoint(found)
+
+
+@pytest.mark.ci
+def test_interrupted_statement_or_commit_keeps_the_connection_from_going_on():
+    async def interrupt(use, *arguments):
+        task = asyncio.ensure_future(greenlet_spawn(use, *arguments))
+        await asyncio.sleep(0)
+        task.cancel()
+        await asyncio.wait([task])
+
+    async def scenario(engine):
+        async with engine.connect() as connection:
+            db = (await connection.get_raw_connection()).driver_connection
+            await greenlet_spawn(db.execute, "INSERT INTO notes (text) VALUES ('first')")
+            await interrupt(db.execute, "INSERT INTO notes (text) VALUES ('second')")
+            with pytest.raises(sqlite3.OperationalError, match="no effect"):
+                await greenlet_spawn(db.commit)
+            await greenlet_spawn(db.rollback)
+            await greenlet_spawn(db.execute, "INSERT INTO notes (text) VALUES ('third')")
+            await interrupt(db.commit)
+            with pytest.raises(OutcomeUnknown):
+                await greenlet_spawn(db.commit)
+
+    assert with_async_engine(scenario) in ([], ["third"])
+
+
+@pytest.mark.ci
+def test_blocking_engine_works_within_a_coroutine():
+    async def scenario(_):
+        with Session(create_engine(URL)) as session, session.begin():
+            session.add(Note(text=f"{len(session.scalars(select(Note)).all())}"))
+
+    assert with_async_engine(scenario) == ["0"]
