@@ -309,6 +309,7 @@ def copy_times_s(world, host):
 def test_copies_stay_rare_under_steady_writes_and_the_upgrade_finishes(start, monkeypatch):
     monkeypatch.setattr("totora.sqlite.methods.auditor.PAUSE_MIN_NS", 12_000_000_000)
     monkeypatch.setattr("totora.sqlite.methods.auditor.PAUSE_MAX_NS", 24_000_000_000)
+    monkeypatch.setattr("totora.raft.state.replica.replaced.FILES_MAX", 3)
 
     async def scenario(world):
         *old, new = await start_all(world, start, (OLD, OLD, NEW))
@@ -325,6 +326,7 @@ def test_copies_stay_rare_under_steady_writes_and_the_upgrade_finishes(start, mo
             await write()
         pauses_s = [later - earlier for earlier, later in pairwise(copy_times_s(world, new))]
         assert pauses_s == pytest.approx([12, 24, 24], abs=3)
+        assert len(new.running.status().replaced) == 3
         await write()
         for host in old:
             await host.stop()
@@ -355,6 +357,7 @@ def test_node_that_rejects_records_copies_three_times_after_each_start(start):
         await start(new, NEW)
         await world.until(lambda: len(copy_times_s(world, new)) == 4)
         assert await words(new) == ["a"] * 4
+        assert len(new.running.status().replaced) == 3
 
     World(1, machine=Words, settings=Settings(heartbeat_s=0.4)).run(scenario)
 

@@ -230,7 +230,7 @@ def test_mark_does_not_cancel_the_copy_of_the_own_state():
     world = World(1, settings=SETTINGS)
     world.run(scenario)
     (copy,) = (fields.get("copy") for _, _, event, fields in world.log if event.startswith("repair"))
-    assert copy.endswith(".replaced")
+    assert copy.partition(".")[2] == "replaced", "later deploys may displace it"
 
 
 def test_other_results_of_idempotency_keys_need_no_download():

@@ -1,9 +1,10 @@
 """Checkpoints: snapshots of the state machine that replace no part of the log.
 
-    <index, 20 digits>.checkpoint    a node starts from the newest one, instead of executing earlier commands again
-    <index, 20 digits>.replaced      the state before a repair
+    <index, 20 digits>.checkpoint       a node starts from the newest one, instead of executing earlier commands again
+    <index, 20 digits>.replaced         the state before a routine copy, or before any repair of a release up to 0.8.0
+    <index, 20 digits>.kept.replaced    the state before another repair
 
-Both have the format of a snapshot, with an empty summary. Their first part is a `Label`. Earlier releases ignore them.
+All have the format of a snapshot, with an empty summary. Their first part is a `Label`. Earlier releases ignore them.
 """
 
 from __future__ import annotations
@@ -29,7 +30,8 @@ _NO_SUMMARY: Final = LogSummary(Configuration.unknown()).encode()
 
 
 REPLACED: Final = "replaced"
-"""The end of the name of a state that a repair has replaced. A number precedes it if that name is taken."""
+KEPT: Final = f"kept.{REPLACED}"
+"""The ends of the names of the states that repairs have replaced. A number precedes them if a name is taken."""
 
 JOINED: Final = NUMBER_MAX
 """See `Label.changed_index`."""

@@ -16,7 +16,7 @@ from .scripts import SCRIPTS
 ATTEMPTS: Final = "ATTEMPTS"
 """See `raft.state.supervision.attempts`."""
 
-_STATES: Final = "snapshot|checkpoint|replaced|oldest"
+_STATES: Final = "snapshot|checkpoint|([0-9]+[.])?(kept[.])?replaced|oldest"
 _OF_A_NODE: Final = re.compile(
     rf"({IDENTITY}|{LOCK}|{CLOSED}|{AUDIT}|{SCRIPTS}|{ATTEMPTS}|{RESERVE}|({_STATES}|incoming|rewritten)\.tmp|[0-9]{{12,}}\.(log|{_STATES}))\b"
 )

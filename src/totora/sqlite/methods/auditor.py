@@ -104,7 +104,8 @@ class RecordedAuditor(StoredAuditor):
         if (halt := self._halt) is None:
             return None if self._is_pausing else super().need()
         may_repair = self._halt_repairs < HALT_REPAIRS_MAX and not self.repair.restore_has_failed
-        return Need(Claim("contradicted", halt.index)) if self._is_changed and may_repair else None
+        need = Need(Claim("contradicted", halt.index), is_routine=True)
+        return need if self._is_changed and may_repair else None
 
     @property
     def _is_pausing(self) -> bool:

@@ -512,7 +512,7 @@ class Auditor:
             self.replay.repair_failed(outcome)
             return
         if not is_requested:
-            self.replay.conclude_trial()
+            self.replay.conclude_trial(outcome.copy)
         has_witness = isinstance(self.replay.stage, Mismatch) and self.replay.stage.has_witness
         self._provenance.copied(outcome.source, outcome.index, is_unexplained=has_witness)
         self._reset()

@@ -48,6 +48,7 @@ class Need(NamedTuple):
 
     was_served: callers have seen it. Otherwise only its replay may be wrong, so the node can still go back to an earlier program.
     needs_copy: it is only replaced if its copy succeeds. False: it is empty, or this program cannot use or save it.
+    is_routine: ordinary deploys need this repair, so later ones may displace its copy (`replaced`).
     kept_index: it is original up to this entry, so the snapshots up to there stay in use.
     may_stop: the node must not continue with it, so an error of the restore stops the node.
     refusal: the node then stops with this, if this program cannot read the member's state. None: with that error.
@@ -56,6 +57,7 @@ class Need(NamedTuple):
     claim: Claim
     was_served: bool = True
     needs_copy: bool = True
+    is_routine: bool = False
     kept_index: LogIndex = 0
     may_stop: bool = False
     refusal: ConfigurationError | None = None
@@ -353,10 +355,12 @@ class Repair:
     # -- the stages
 
     def _begin(self, source: NodeId, need: Need) -> None:
+        if self._checkpoints.quarantine is not None or self._checkpoints.is_disputed:
+            need = need._replace(is_routine=False)  # An operator has yet to judge this state.
         self._stage = stage = _Copying(
             _Plan(source, need, () if need.was_served else self._checkpoints.former, self._audit.copied_from)
         )
-        self.replaced.check_room(partial(self._checked_room, stage))
+        self.replaced.make_room(partial(self._checked_room, stage), is_routine=need.is_routine)
 
     def _checked_room(self, stage: _Copying, refusal: str | None) -> None:
         if self._stage is not stage:
@@ -370,7 +374,7 @@ class Repair:
         if self._stage is not stage:
             return
         context, plan, index = self._context, stage.plan, self._progress.applied_index
-        stage.has_begun, plan.copies = True, self.replaced.files_for(index)
+        stage.has_begun, plan.copies = True, self.replaced.files_for(index, is_routine=plan.need.is_routine)
         is_required = plan.need.needs_copy and self._local.state.restore_failure is None
 
         def saved(job: SaveJob) -> None:
@@ -530,7 +534,7 @@ class Repair:
         self.give_up(f"this node cannot use the state of node {self.source}: {failure}")
 
     def _restored(self, plan: _Plan, checkpoint: Snapshot) -> None:
-        path = "no file" if plan.copy_name is None else self.replaced.keep(plan.copy_name)
+        path = "no file" if plan.copy_name is None else self.replaced.add(plan.copy_name)
         status = RepairStatus(source=plan.source, index=checkpoint.last_included_index, copy=path)
         self._stage, self.rounds, self.restore_has_failed = _Idle(), Rounds(), False
         self._asking, self._stall_factor = None, 1

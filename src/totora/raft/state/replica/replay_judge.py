@@ -256,7 +256,7 @@ class ReplayJudge:
         stage, progress = self.stage, self._progress
         if finding.may_differ and not (self.has_mismatch or self._is_outvoted):
             claim = Claim("unconfirmed", finding.view.index)
-            need = Need(claim, was_served=False, kept_index=progress.restored_index)
+            need = Need(claim, was_served=False, is_routine=True, kept_index=progress.restored_index)
             first_need = stage.need if isinstance(stage, _Unconfirmed) else need
             self.stage = _Unconfirmed(progress.replayed_index, self._context.after_timeouts(1), first_need)
             self._on_changed()
@@ -350,12 +350,13 @@ class ReplayJudge:
             self._remember(mismatch)
         return mismatch
 
-    def _concluded_trial(self, mismatch: OnTrial, index: LogIndex, differs: bool) -> None:
+    def _concluded_trial(self, mismatch: OnTrial, index: LogIndex, copy: str, differs: bool) -> None:
         self.awaits_trial = False
         if differs:
             why = f"the replay of the log differed from what was acknowledged: {mismatch.difference}"
             self._context.log("error", "diverged", index=index, why=why)
             self._remember(mismatch)
+            self._repair.replaced.keep(copy)
         self._on_changed()
 
     def may_fetch(self, index: LogIndex) -> bool:
@@ -381,10 +382,12 @@ class ReplayJudge:
         is_broken = is_stuck or stage.cause == "restore"
         # No declaration lets a program read the state of a later one, although the error of the restore suggests that.
         is_later_state = self._start.has_gone_back and not is_stuck
+        raises_no_alarm = isinstance(stage, OnTrial | Stuck) and self._checkpoints.mismatch is None
         return Need(
             Claim("unconfirmed" if is_broken else "contradicted", self._reports.disputed_index, first_index),
             was_served=self.is_reported,
             needs_copy=self.is_reported or not (is_stuck or self._checkpoints.awaits_removal),
+            is_routine=raises_no_alarm or self._is_mismatch_expected,
             may_stop=self.is_fatal,
             refusal=self._refusal(stage) if is_later_state else None,
         )
@@ -405,8 +408,12 @@ class ReplayJudge:
                 f"because {self.stage.difference}"
             )
 
-    def conclude_trial(self) -> None:
-        """An automatic repair has ended."""
+    def conclude_trial(self, copy: str) -> None:
+        """An automatic repair has ended. copy: the path of the state that it has replaced."""
         if isinstance(stage := self.stage, OnTrial):
             self.awaits_trial = True
-            stage.trial.conclude(partial(self._concluded_trial, stage, self._reports.disputed_index))
+            stage.trial.conclude(partial(self._concluded_trial, stage, self._reports.disputed_index, copy))
+        elif (
+            isinstance(stage, Contradicted) and stage.is_remembered
+        ):  # A trial may have ended during the repair.
+            self._repair.replaced.keep(copy)

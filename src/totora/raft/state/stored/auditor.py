@@ -336,17 +336,14 @@ class StoredAuditor(Auditor):
             return super().need() if self.audit.has_history or not self.replay.is_fatal else None
         if not (self._first_index and self._knows_members) or history.unchecked_index:
             return None
-        claim, kept_index = Claim("unconfirmed", first_index=self._first_index), self._first_index - 1
+        claim = Claim("unconfirmed", first_index=self._first_index)
+        need = Need(claim, is_routine=True, kept_index=self._first_index - 1)
         if self._is_holding:
             is_needed = self._expects_state and not self._is_held_in_vain
-            return (
-                Need(claim, was_served=False, needs_copy=not self.awaits_members, kept_index=kept_index)
-                if is_needed
-                else None
-            )
+            return need._replace(was_served=False, needs_copy=not self.awaits_members) if is_needed else None
         # After a restore that has failed, each further one would make calls wait, and fail again.
         may_copy = self._context.clock.now_ns() >= self._evidence_ns and not self.repair.restore_has_failed
-        return Need(claim, kept_index=kept_index) if may_copy and not self._can_compare else None
+        return need if may_copy and not self._can_compare else None
 
     # -- replays
 
