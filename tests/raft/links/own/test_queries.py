@@ -102,3 +102,35 @@ def test_queries_that_block_their_node_run_once(tmp_path, monkeypatch):
     monkeypatch.setattr(InMemory, "probe", probe)
     play(InMemory, tmp_path, scenario)
     assert begun == [2.5, 0.1]
+
+
+@pytest.mark.ci
+def test_query_gets_its_turn_while_local_queries_keep_all_threads_busy(tmp_path, monkeypatch):
+    begun = []
+
+    def probe(duration_s):
+        begun.append(duration_s)
+        time.sleep(duration_s)
+        return 7
+
+    async def keep_asking(node):
+        while True:
+            await node.query(0.03)
+
+    async def main():
+        switch = Switch()
+        async with Node(1, ALONE, machine=InThreads(), data_dir=tmp_path, **switch.options) as node:
+            switch.nodes[NAMES[1]] = node
+            async with Client(ALONE, machine=InThreads, **switch.options) as client:
+                await client.apply(1)
+                askers = [asyncio.create_task(keep_asking(node)) for _ in range(6)]
+                try:
+                    await node.query(0.03)  # All threads are busy when this one has had its turn.
+                    assert await client.query(0) == 7
+                finally:
+                    for asker in askers:
+                        asker.cancel()
+
+    monkeypatch.setattr(InMemory, "probe", probe)
+    run(main())
+    assert begun.index(0) < 40

@@ -22,6 +22,10 @@ EARLIER_ATTEMPT_NS: Final = 1_000_000_000
 EARLIER_TIMEOUT_NS: Final = 30_000_000_000
 """A client of an earlier release sends its timeout only if that is less than the first time. Otherwise the second is assumed."""
 
+LOST_TURNS_MAX: Final = 2
+"""Another query may take the free thread while one waits for its report. After so many such turns in a row, the report stays
+valid, so that the query needs no new one. Once is usual, and clients do not repeat a reported query after the loss of a node."""
+
 _State: TypeAlias = Literal["waiting", "queued", "running"]
 
 
@@ -88,6 +92,7 @@ class ClientQuery:
         "_id",
         "_in_group",
         "_is_safe",
+        "_lost_turns",
         "_needs_report",
         "_report_sent",
         "_reported",
@@ -114,6 +119,8 @@ class ClientQuery:
         self._needs_report = not self._is_safe and (message.is_repeated or not is_short)
         self._reported: _State = "waiting"
         self._report_sent: asyncio.Future[None] | None = None
+        """From a report that the query waits for, until the query gets its turn."""
+        self._lost_turns = 0
         self._in_group = False
 
     @property
@@ -135,13 +142,22 @@ class ClientQuery:
             self.started(in_group=in_group)
             self._report_sent = self.client.sent()
             self._report_sent.add_done_callback(lambda _: resume())
-        return self._report_sent is not None and not self._report_sent.done()
+        if self._report_sent is not None and self._report_sent.done():
+            self._report_sent = None
+            if self._lost_turns < LOST_TURNS_MAX:
+                self._lost_turns = 0
+        return self._report_sent is not None
 
     def queued(self) -> None:
-        self._all.running.pop(self, None)
-        self._report("queued")
+        if self._report_sent is not None:
+            self._lost_turns += 1
+        if self._lost_turns < LOST_TURNS_MAX:
+            self._report_sent = None
+            self._all.running.pop(self, None)
+            self._report("queued")
 
     def parked(self) -> None:
+        self._lost_turns = 0
         self._all.running.pop(self, None)
         if self._reported != "waiting":
             self._report("waiting")
