@@ -41,11 +41,12 @@ class SummaryFiles(SnapshotFiles):
 
     def copy_oldest(self, oldest: Snapshot) -> None:
         """Keep a copy of the snapshot with which followers begin, and of no earlier one. Raises StorageError."""
+        # First, because the new copy may fail, and a start would take the earlier snapshot for a lost one.
+        self._copies.remove_older([oldest])
         if oldest in self._copies.found() or oldest not in self.found() or self._has_parts(oldest):
             return
         self._copies.log_needs_bytes = self.log_needs_bytes
         self._write_to(self._copies, oldest)
-        self._copies.remove_older([oldest])
 
     def _write_to(self, files: SummaryFiles, snapshot: Snapshot) -> None:
         index, term = snapshot.last_included_index, snapshot.last_included_term

@@ -151,6 +151,27 @@ def test_node_starts_with_a_damaged_snapshot_that_no_follower_needs(trimmed, dam
     World(1, size=1, settings=UNTIL_TRIMMED).run(scenario)
 
 
+def test_trimmed_snapshot_does_not_return_if_the_disk_had_no_space_for_the_next_copy():
+    """The trim deletes no segment here, so the log continues the trimmed snapshot after a restart."""
+
+    async def scenario(world):
+        await world.start_all()
+        host = await world.elected()
+        written = await append(world, 70)
+        host.running.trim(written[36].index)
+        await world.sleep(1)
+        host.fill_disk(0)
+        host.running.trim(written[50].index)
+        await world.sleep(1)
+        await host.stop()
+        kept = snapshots_of(host)
+        await host.start()
+        assert snapshots_of(host) == kept
+
+    settings = Settings(segment_bytes=32_768, snapshot_bytes=KEPT_BYTES, keep_until_trimmed=True)
+    World(1, size=1, settings=settings).run(scenario)
+
+
 def test_large_append_is_kept_until_enough_follows_it():
     async def scenario(world):
         await world.start_all()
