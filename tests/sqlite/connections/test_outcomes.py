@@ -97,8 +97,9 @@ def test_commit_without_a_majority_has_an_unknown_outcome_and_is_not_repeated():
             host.pause()
         world.loop.call_later_ns(6_000_000_000, lambda: [host.resume() for host in others])
         for _ in range(2):
-            with pytest.raises(OutcomeUnknown):
+            with pytest.raises((OutcomeUnknown, sqlite3.Error)) as raised:
                 await transaction.commit()
+            assert not isinstance(raised.value, sqlite3.Error), "a retry loop would repeat it"
         await append(leader.machine, 2)
         assert await numbers(leader.machine) == [1, 2]
 
