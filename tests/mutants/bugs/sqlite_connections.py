@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from tests.mutants.bug import Bug, Mistake
-from totora.sim.workloads.sqlite_connections import ANSWERED, CHAINED, COMMITTED, CURRENT, ONCE, UNDONE
+from totora.sim.sqlite_connections import ANSWERED, CHAINED, COMMITTED, CURRENT, ONCE, UNDONE
 from totora.sqlite.connections.transaction import Transaction, _Attempt
 from totora.sqlite.connections.turns import Turns
 from totora.sqlite.methods.data import RecordedData

@@ -1,6 +1,6 @@
 """Runs scenarios with transactions on a simulated cluster."""
 
-from totora.sim.workloads.sqlite_connections import APPEND, LAST, ConnectedCluster, Journal, execute, read
+from totora.sim.sqlite_connections import APPEND, LAST, ConnectedCluster, Journal, execute, read
 from totora.sqlite.connections.transaction import Transaction
 
 

@@ -11,7 +11,7 @@ from totora import OutcomeUnknown
 from totora.raft.core.rules import Rule
 from totora.raft.core.version_numbers import library_of
 from totora.sim import Cluster
-from totora.sim.workloads.sqlite_connections import APPEND, LAST, ConnectedCluster, execute, read
+from totora.sim.sqlite_connections import APPEND, LAST, ConnectedCluster, execute, read
 from totora.sqlite import SqlDatabase
 
 

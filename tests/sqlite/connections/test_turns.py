@@ -8,7 +8,7 @@ import pytest
 from tests.sqlite.connections.play import append, appending, begin, numbers, play
 from totora import ConfigurationError, Overloaded, SqliteMachine, command
 from totora.raft.core import versions
-from totora.sim.workloads.sqlite_connections import APPEND, TABLES, Journal, execute, read
+from totora.sim.sqlite_connections import APPEND, TABLES, Journal, execute, read
 from totora.sim.workloads.sqlite_overload import ENDLESS
 from totora.sqlite import SqlDatabase
 from totora.sqlite.connections import statements, turns

@@ -12,7 +12,6 @@
 - `overload`: a simulated workload with slow commands, and callers that retry or leave.
 - `receipts`: a simulated workload for commands that only the leader executes.
 - `reports`: a simulated workload for slow queries.
-- `sqlite_connections`: concurrent SQL transactions under random faults, with a check of their history.
 - `sqlite_methods`: SQLite commands that only the leader executes, with random values and edited bodies.
 - `sqlite_overload`: SQLite commands that are slow, endless or too many, and write to virtual tables.
 - `sqlite_reports`: slow SQLite queries during commands, migrations, restores and changes of the leader.

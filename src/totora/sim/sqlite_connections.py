@@ -16,20 +16,20 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Any, Final, Literal, NamedTuple, cast
 
-from ...config import Settings
-from ...errors import NodeStopped, NotAppended, OutcomeUnknown
-from ...raft.client.client import Client
-from ...raft.methods.method import command
-from ...sqlite.connections.database import SqlDatabase
-from ...sqlite.connections.statements import Answer, Sql, decode_answer
-from ...sqlite.connections.transaction import Transaction
-from ...types import NodeId
-from ..env.clock import MS
-from ..env.sampling import pick
-from ..faults import FAULTS, Injector, schedule
-from ..faults.membership import is_majority_lost
-from ..world import SEGMENT_BYTES, Host, World
-from .load import run_inside
+from ..config import Settings
+from ..errors import NodeStopped, NotAppended, OutcomeUnknown
+from ..raft.client.client import Client
+from ..raft.methods.method import command
+from ..sqlite.connections.database import SqlDatabase
+from ..sqlite.connections.statements import Answer, Sql, decode_answer
+from ..sqlite.connections.transaction import Transaction
+from ..types import NodeId
+from .env.clock import MS
+from .env.sampling import pick
+from .faults import FAULTS, Injector, schedule
+from .faults.membership import is_majority_lost
+from .workloads.load import run_inside
+from .world import SEGMENT_BYTES, Host, World
 
 SECONDS: Final = 15.0
 SETTLES_S: Final = 60.0
