@@ -180,3 +180,12 @@ def test_only_a_class_that_has_chosen_it_accepts_sql(base, words):
         named = totora("sql", *options, *words, machine=Service(machine=Shop()))
         assert named.exit_code == (base is SqliteMachine)
         assert ("does not accept SQL" in named.stderr) == (base is SqliteMachine)
+
+
+@pytest.mark.ci
+def test_cluster_without_a_majority_is_explained():
+    nodes = free_addresses(2)
+    with Node(1, nodes, machine=SqlDatabase(), settings=QUICK):
+        for words in ["SELECT 1"], ["--write", "CREATE TABLE t (a)"]:
+            result = totora("sql", "--nodes", "1={}:{}".format(*nodes[1]), "--timeout", 0.2, *words)
+            assert (result.exit_code, "no answer in time" in result.stderr) == (1, True), result.stderr

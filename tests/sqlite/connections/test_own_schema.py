@@ -57,6 +57,7 @@ def test_file_comes_back_with_its_schema_and_rows(case, file):
     }[case]
     result = restore(execute(file, script), None, "--write")
     assert result.exit_code == 0, result.output
+    assert "for totora.sqlite.default:service" in result.stdout
     assert ("warning" in result.stdout) == (case in ("statistics", "UTF-16"))
     out = export(file.with_name("1"), file.with_name("out.db"))
     assert select(out, query) == select(file, query) != []
@@ -107,8 +108,11 @@ def test_orphans_pass_through_joins_comparisons_and_backups(file, tmp_path):
     one = Node(1, first, machine=(database := SqlDatabase()), data_dir=tmp_path / "1", settings=QUICK)
     two = Node(2, nodes, machine=SqlDatabase(), data_dir=tmp_path / "2", settings=QUICK, join=True)
     with one, two, closing(database.connect(timeout=HANG_S)) as db:
+        assert db.execute("PRAGMA user_version").fetchall() == [(7,)]
         one.wait(one.members.add, 2, nodes[2])
-        db.executescript(script := "DELETE FROM parents; INSERT INTO children VALUES (3)")
+        db.executescript(
+            script := "DELETE FROM parents; INSERT INTO children VALUES (3); PRAGMA user_version = 8"
+        )
         execute(file, script)
         for words in ["compare"], ["snapshot"], ["backup", tmp_path / "backup"]:
             assert (result := totora(*words, *listed)).exit_code == 0, result.output
