@@ -334,16 +334,28 @@ def test_dev_ends_if_the_node_cannot_start():
     assert "TOTORA_NODES" not in ended.err
 
 
-def test_readme_ignores_the_configured_cluster_and_keeps_its_data():
+def test_readme_moves_an_application():
     page = (ROOT / "README.md").read_text()
-    command = block(page, "sh", "totora run").replace("\\\n", "").replace("python", sys.executable)
+    Path("visits.py").write_text(block(page, "py", "visits.py"))
+    command = block(page, "sh", "totora run").splitlines()[-1].replace("python", sys.executable)
+    for expected in "1\n", "2\n":
+        ended = totora(*shlex.split(command)[1:])
+        assert (ended.code, ended.out) == (0, expected), ended
+
+
+def test_dev_ignores_the_configured_cluster_and_keeps_its_data():
+    command = ["run", "shop:service", "--dev", "--data", "data", "--", sys.executable, "-c"]
+    command.append("from shop import stock; print(stock.add.wait(5))")
     with socket.create_server(("127.0.0.1", 0)) as cluster:
         nodes = f"1=127.0.0.1:{cluster.getsockname()[1]}"
-        arguments = f"(inventory, nodes='{nodes}', settings=Settings(request_timeout_s=60))"
-        code = block(page, "python", "shop.py").replace("(inventory)", arguments)
-        Path("shop.py").write_text(f"from totora import Settings\n{code}")
+        Path("shop.py").write_text(
+            "from totora import Service, Settings\n"
+            "from totora.objects import Counter\n"
+            "stock = Counter('stock')\n"
+            f"service = Service(stock, nodes='{nodes}', settings=Settings(request_timeout_s=60))\n"
+        )
         for expected in "5\n", "10\n":
-            ended = totora(*shlex.split(command)[1:], TOTORA_NODES=nodes, TOTORA_TLS_CA="missing")
+            ended = totora(*command, TOTORA_NODES=nodes, TOTORA_TLS_CA="missing")
             assert (ended.code, ended.out) == (0, expected), ended
         cluster.setblocking(False)
         with pytest.raises(BlockingIOError):
