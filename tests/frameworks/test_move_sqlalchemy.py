@@ -102,5 +102,20 @@ def test_application_moves_in_and_leaves_with_equal_rows():
 
 def test_tests_of_the_guide_pass():
     write_files(Path(), "connections")
+    shutil.copy("test_web.py", "test_again.py")  # It gets the pooled connections of the first test.
     pytest_command = "PYTEST_DISABLE_PLUGIN_AUTOLOAD=1 pytest -p no:cacheprovider"
-    assert "1 passed" in shell(["bash", "-c", f"DATABASE_URL=sqlite+totora:// {pytest_command}"])
+    assert "2 passed" in shell(["bash", "-c", f"DATABASE_URL=sqlite+totora:// {pytest_command}"])
+
+
+def test_failed_revision_changes_nothing_on_a_development_node():
+    Path("migrations/versions/wrong.py").write_text(
+        "from alembic import op\nrevision, down_revision = 'wrong', 'first'\n"
+        "def upgrade(): op.execute('DROP TABLE nothing')\n"
+    )
+    tables = (
+        'python -c "import models, sqlalchemy; print(sqlalchemy.inspect(models.engine).get_table_names())"'
+    )
+    steps = f"! alembic upgrade head && {tables} && alembic upgrade first && {tables}"
+    run = f"DATABASE_URL=sqlite+totora:// totora run totora.sqlite.default:service --dev -- sh -c '{steps}'"
+    printed = [line for line in shell(["bash", "-c", run]).splitlines() if line.startswith("[")]
+    assert printed == ["[]", "['alembic_version', 'bookings', 'events']"]
