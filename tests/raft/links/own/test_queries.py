@@ -9,6 +9,7 @@ from support.waiting import run
 from tests.raft.links.own import connections
 from tests.raft.links.own.connections import NAMES, Switch
 from totora import Client, Node, NotYet, SqliteMachine
+from totora.raft.state.apply.calls import Calls
 from totora.raft.wire import codec
 
 ALONE = {1: NAMES[1]}
@@ -134,3 +135,30 @@ def test_query_gets_its_turn_while_local_queries_keep_all_threads_busy(tmp_path,
     monkeypatch.setattr(InMemory, "probe", probe)
     run(main())
     assert begun.index(0) < 40
+
+
+def test_queries_of_a_stalled_connection_cost_other_queries_nothing(tmp_path, monkeypatch):
+    checked = []
+    awaits_report = Calls.awaits_report
+
+    def recording(calls, query, *, in_group):
+        checked.append(query.caller)
+        return awaits_report(calls, query, in_group=in_group)
+
+    async def scenario(client, switch):
+        async with Client(ALONE, machine=InMemory, **switch.options) as stalled:
+            await stalled.apply(1)
+            switch.ends[-1].fault = "stalls"
+            waiting = [asyncio.ensure_future(stalled.query(0)) for _ in range(20)]
+            while len(set(checked)) < len(waiting):
+                await client.apply(1)
+            checked.clear()
+            assert await client.query(0) == 7
+            assert len(set(checked)) == 1
+            switch.ends[-1].fault = None
+            for query in waiting:
+                query.cancel()
+
+    monkeypatch.setattr(Calls, "awaits_report", recording)
+    monkeypatch.setattr(InMemory, "probe", lambda query: 7)
+    play(InMemory, tmp_path, scenario)

@@ -15,6 +15,7 @@ from typing import Final, Literal, NamedTuple, TypeAlias
 from ....errors import Unavailable
 from ....ports import Clock
 from ...links.interface import Client
+from ...state.apply.parked import Caller
 from ...state.apply.query_scheduler import QueryScheduler
 from ...wire.client import AskMachine, QueryState
 
@@ -68,7 +69,7 @@ class EarlierQuery(NamedTuple):
     def started(self, *, in_group: bool = False) -> None:
         pass
 
-    def awaits_report(self, resume: Callable[[], None], *, in_group: bool) -> bool:
+    def awaits_report(self, resume: Callable[[Caller], None], *, in_group: bool) -> bool:
         return False
 
     def queued(self) -> None:
@@ -137,11 +138,11 @@ class ClientQuery:
             if not in_group:
                 self.client.flush()
 
-    def awaits_report(self, resume: Callable[[], None], *, in_group: bool) -> bool:
+    def awaits_report(self, resume: Callable[[Caller], None], *, in_group: bool) -> bool:
         if self.client.sends_later and self._needs_report and self not in self._all.running:
             self.started(in_group=in_group)
             self._report_sent = self.client.sent()
-            self._report_sent.add_done_callback(lambda _: resume())
+            self._report_sent.add_done_callback(lambda _: resume(self))
         if self._report_sent is not None and self._report_sent.done():
             self._report_sent = None
             if self._lost_turns < LOST_TURNS_MAX:

@@ -145,7 +145,7 @@ class Calls:
         self.parked = Parked(self._make_ready)
         self.ready: deque[Query] = deque()
         self.deferred: list[Query] = []
-        self._unreported: list[Query] = []
+        self._unreported: dict[Caller, Query] = {}
         self._number = 0
         self._earliest_ns = FAR_NS
         """Of the calls that are not parked."""
@@ -215,13 +215,12 @@ class Calls:
             return False
         query.begin_attempt()
         self._next(query.deadline_ns)
-        self._unreported.append(query)
+        self._unreported[query.caller] = query
         return True
 
-    def _reported(self) -> None:
-        if self._unreported:
-            self.ready.extend(self._unreported)
-            self._unreported.clear()
+    def _reported(self, caller: Caller) -> None:
+        if (query := self._unreported.pop(caller, None)) is not None:
+            self.ready.append(query)
             self._wake()
 
     def ask_first(self, query: Query, after: int = 0) -> None:
@@ -310,7 +309,7 @@ class Calls:
             *self._queries,
             *self.ready,
             *self.deferred,
-            *self._unreported,
+            *self._unreported.values(),
         ]
         self._earliest_ns = next_scan_ns([call.deadline_ns for call in waiting], now)
 
@@ -337,7 +336,8 @@ class Calls:
         """
         self.parked.wake_all()
         self.undefer()
-        self._reported()
+        for caller in list(self._unreported):
+            self._reported(caller)
         while self.ready:
             query = self.ready.popleft()
             query.index = max(query.index, former_index)
@@ -373,6 +373,6 @@ class Calls:
         heapify(self._ranges)
         heapify(self._queries)
         self.ready, self.deferred = deque(split(self.ready)), split(self.deferred)
-        self._unreported = split(self._unreported)
+        self._unreported = {caller: query for caller, query in self._unreported.items() if split([query])}
         self.count -= sum((call.count or 1) if isinstance(call, _Range) else 1 for call in taken)
         return taken

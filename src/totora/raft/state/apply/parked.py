@@ -31,7 +31,7 @@ class Caller(Protocol):
         """
         ...
 
-    def awaits_report(self, resume: Callable[[], None], *, in_group: bool) -> bool:
+    def awaits_report(self, resume: Callable[[Caller], None], *, in_group: bool) -> bool:
         """Whether the query must wait, because the report of its start has not left this process. Then `resume` follows."""
         ...
 
