@@ -301,8 +301,8 @@ class ConnectedCluster:
     def _check_history(self, lines: Sequence[Line], orphans: set[int]) -> None:
         by_number = {line.number: line for line in lines}
         assert len(by_number) == len(lines), f"{ONCE}: {[line.number for line in lines]}"
-        for line, before in zip(lines, [0, *by_number], strict=False):
-            assert line.previous in (None, before), f"{CHAINED}: {line} follows {before}"
+        for each, before in zip(lines, [0, *by_number], strict=False):
+            assert each.previous in (None, before), f"{CHAINED}: {each} follows {before}"
         assert self._seen.issubset(lines), f"{COMMITTED}: {self._seen.difference(lines)}"
         for number, write in self._writes.items():
             line = by_number.get(number)
