@@ -94,6 +94,9 @@ def test_unknown_outcome_is_no_error_of_sqlalchemy_and_leaves_a_usable_pool(clus
         cluster.kill(*(followers := {1, 2, 3} - {cluster.leader()}))
         with pytest.raises(OutcomeUnknown):
             session.commit()
+    with pytest.raises(exc.OperationalError) as caught, Session(engine) as session:
+        session.get(Note, 1)
+    assert caught.value.orig.sqlite_errorcode == sqlite3.SQLITE_ERROR
     cluster.start(*followers).settle()
     with Session(engine) as session, session.begin():
         session.add(Note(text="later"))

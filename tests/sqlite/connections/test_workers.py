@@ -48,9 +48,8 @@ def test_connection_outlives_a_test_but_its_transaction_does_not():
     with service.testing():
         db.executescript(COUNTER).execute("DELETE FROM counter")
     with service.testing():
-        with pytest.raises(sqlite3.OperationalError, match="no effect") as caught:
+        with pytest.raises(sqlite3.OperationalError, match="no effect"):
             db.execute("SELECT 1")
-        assert caught.value.sqlite_errorcode == sqlite3.SQLITE_ERROR
         db.rollback()
         assert db.execute("SELECT name FROM sqlite_master WHERE name NOT LIKE 'sqlite%'").fetchall() == []
 

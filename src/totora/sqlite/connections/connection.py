@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import sqlite3
 import threading
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Awaitable, Callable, Iterable, Iterator
 from contextlib import AbstractContextManager
 from functools import partial
 from itertools import islice
-from typing import TYPE_CHECKING, Any, Final, Literal, NoReturn, Self
+from typing import TYPE_CHECKING, Any, Final, Literal, NoReturn, Self, TypeVar
 
 from ...errors import ConfigurationError, OutcomeUnknown
 from ...raft.system.native_threads import unpatched
@@ -27,6 +27,8 @@ from .pragmas import DESCRIBING, Pragmas, describing_select
 from .statements import Answer, Sql, operational_error
 from .steps import encode
 from .transaction import Transaction
+
+T = TypeVar("T")
 
 LEGACY_TRANSACTION_CONTROL: Final = -1
 """That of `sqlite3`, which Python 3.11 lacks."""
@@ -298,7 +300,7 @@ class Connection(_Base):  # type: ignore[misc, valid-type]
         self._last_rowid = answer.last_rowid
         return answer
 
-    def _wait(self, step: Callable[[], Any], doubt: Exception) -> Any:
+    def _wait(self, step: Callable[[], Awaitable[T]], doubt: Exception) -> T:
         """doubt: for later uses, if a signal or a cancellation keeps the outcome of this step from the program."""
         try:
             return self._link.run(step)

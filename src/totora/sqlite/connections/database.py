@@ -49,7 +49,7 @@ class SqlDatabase(SqliteMachine):
         detect_types: int = 0,
         isolation_level: str | None = "",
         check_same_thread: bool = True,
-        factory: type = sqlite3.Connection,
+        factory: object = sqlite3.Connection,
         cached_statements: int = 128,
         uri: bool = False,
         *,

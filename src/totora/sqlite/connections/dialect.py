@@ -64,7 +64,8 @@ class Dialect(SQLiteDialect_pysqlite):
         database = found if isinstance(found, SqlDatabase) else getattr(found, "machine", None)
         if not isinstance(database, SqlDatabase):
             raise exc.ArgumentError(f"{name} must be an object of totora.SqlDatabase, or its Service")
-        return database.connect(**{"factory": self._factory, **options})
+        options.setdefault("factory", self._factory)
+        return database.connect(**options)
 
     def on_connect(self) -> Any:
         """The base class creates the functions `regexp` and `floor` in Python, which the nodes would lack."""

@@ -136,5 +136,5 @@ class Pragmas:
             if in_transaction:
                 empty.execute("BEGIN")
             cursor = empty.execute(text)
-            names = cursor.description and tuple(each[0] for each in cursor.description)
+            names = tuple(each[0] for each in cursor.description or ()) or None
             return Answer(names, cursor.fetchall()), empty.execute(f"PRAGMA {name}").fetchone()[0]
