@@ -10,6 +10,7 @@ from typing import NamedTuple
 HEAD = """
 import sqlite3
 from totora import NotYet, SqliteMachine, Transactional, command, migration, query
+from totora.sqlite import SqlDatabase
 from tests.promises.site import on_call
 
 def price(amount):
@@ -31,6 +32,7 @@ class Kind(NamedTuple):
     """source: defines the class `Account`.
 
     has_methods: callers use the methods of an instance, and not `apply` and `query`.
+    has_connections: callers send SQL, and own the schema.
     runs_at_leader: only the leader executes a command.
     bad_migration: further lines of the class, with a migration that fails once something was added.
     migration: the same with one that succeeds, and keeps the total.
@@ -38,6 +40,7 @@ class Kind(NamedTuple):
 
     source: str
     has_methods: bool = False
+    has_connections: bool = False
     runs_at_leader: bool = False
     bad_migration: str = ""
     migration: str = ""
@@ -142,6 +145,12 @@ class Account(SqliteMachine):
         return checked(self.read(), minimum)
 """
 
+CONNECTIONS = """
+class Account(SqlDatabase):
+    pass
+"""
+"""Its callers have the program: see `SqlCaller`."""
+
 NAMED_FILE = """
     def open(self, directory):
         super().open(directory)
@@ -195,6 +204,7 @@ KINDS = {
         bad_migration=SQLITE_MIGRATION,
         migration=SQLITE_ADDITION,
     ),
+    "connections": Kind(CONNECTIONS, has_methods=True, has_connections=True, runs_at_leader=True),
     "classes": Kind(
         CLASSES,
         has_methods=True,

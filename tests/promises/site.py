@@ -13,6 +13,7 @@ from types import ModuleType
 import pytest
 
 from support.waiting import HANG_S
+from tests.machinery.connections import in_async_transaction
 from tests.promises.kinds import HEAD, KINDS
 from totora import Client, Settings, Transactional
 from totora.machines import Objects
@@ -63,7 +64,9 @@ def procedure(**reasons):
 def _kinds_without(reasons):
     assert reasons.keys() < KINDS.keys()
     assert all(reasons.values())
-    return [name for name in KINDS if name not in reasons]
+    # A transaction of a connection is the call of a method, so each reason for methods applies to it too.
+    excluded = {*reasons, "connections"} if "methods" in reasons else reasons
+    return [name for name in KINDS if name not in excluded]
 
 
 def on_call(call):
@@ -131,6 +134,34 @@ class Caller:
         return await self._account.total.using(**options)(minimum)
 
 
+class SqlCaller(Caller):
+    """Does with SQL what the programs of the other kinds do. It always has the latest release."""
+
+    async def add(self, amount, timeout_s=5):
+        def add(db):
+            db.execute("INSERT INTO payments (cents) VALUES (?)", [amount * Site.current.rate])
+            return db.execute("SELECT sum(cents) FROM payments").fetchone()[0] if amount else 0
+
+        return await in_async_transaction(self._account, add, timeout=timeout_s)
+
+    async def total(self, minimum=0, timeout_s=5):
+        column = "coalesce(sum(cents), 0)" if minimum >= 0 else "[negative minimum]"
+        return (await self.execute(f"SELECT {column} FROM payments", timeout_s))[0][0]
+
+    async def execute(self, sql, timeout_s=5):
+        return await in_async_transaction(
+            self._account, lambda db: db.execute(sql).fetchall(), timeout=timeout_s
+        )
+
+    async def create(self):
+        await self.execute(
+            'CREATE TABLE payments (cents INTEGER NOT NULL CONSTRAINT "negative amount" CHECK (cents >= 0))'
+        )
+
+    async def migrate(self):
+        await self.execute("ALTER TABLE payments ADD COLUMN note")
+
+
 class Site:
     """A scenario begins with node 1 as the leader, and with a total of 10. Host 4 can join.
 
@@ -149,6 +180,7 @@ class Site:
         self.loop_thread = threading.current_thread()
         self.at, self.durations_s, self.errors, self.runs = {}, {}, {}, Counter()
         self._releases = 0
+        self._caller_kind = SqlCaller if kind.has_connections else Caller
         monkeypatch.setattr(Site, "current", self)
         monkeypatch.setattr("totora.sim.world.VirtualMachineThread", SleepingMachineThread)
         self.machine_threads = {id: ThreadPoolExecutor(1) for id in self.hosts}
@@ -158,7 +190,7 @@ class Site:
 
     def edit(self, rate=1, more=""):
         """Give the nodes that start from now on another release."""
-        self._releases += 1
+        self._releases, self.rate = self._releases + 1, rate
         path = self._folder / f"release_{self._releases}.py"
         path.write_text(HEAD.format(rate=rate) + self.kind.source + more)
         module = ModuleType("promised_account")
@@ -175,6 +207,8 @@ class Site:
             await (await world.elected()).running.transfer(1)
             async with AsyncExitStack() as self._clients:
                 self.caller = await self.connect()
+                if self.kind.has_connections:
+                    await self.caller.create()
                 assert await self.caller.add(10) == 10
                 await self.expect_total(10)
                 if is_old:
@@ -197,6 +231,8 @@ class Site:
         await self.node(1).transfer(1)
         if self.kind.migration:
             await self.until(lambda: self.node(1).status().upgrade.version_in_force == 2, 60)
+        if self.kind.has_connections:
+            await self.at[1].migrate()
         for _ in range(2):
             await self.at[1].add(0)
             await self.expect_total(10)
@@ -217,7 +253,7 @@ class Site:
             else {"machine": account or self._program}
         )
         client = Client(self.world.nodes, ports=lambda: ports, **program)
-        return Caller(await self._clients.enter_async_context(client), account)
+        return self._caller_kind(await self._clients.enter_async_context(client), account)
 
     async def start(self, *ids):
         for id in ids:
@@ -227,7 +263,7 @@ class Site:
             node = await self.hosts[id].start()
             if machine is not account:
                 machine.bind(node)
-            self.at[id] = Caller(node, account if self.kind.has_methods else None)
+            self.at[id] = self._caller_kind(node, account if self.kind.has_methods else None)
 
     async def deploy(self):
         for id in self.running:

@@ -36,6 +36,8 @@ ONLY_RESULTS = "Equal states may have different snapshots, so only results are c
 ON_DISK = "A machine on disk cannot have this method."
 IN_MEMORY = "Its state is in memory."
 NO_TABLES = "It has no tables that totora knows."
+NO_CODE = "Its nodes execute only SQL, which takes no simulated time and cannot wait for a change."
+ONLY_CHANGES = "Its entries are the changes of the leader, not the commands of callers."
 ON_LOOP = "Its calls block the event loop, so the node answers nothing meanwhile, and counts as unreachable."
 
 
@@ -64,15 +66,24 @@ async def test_retry_after_the_loss_of_the_leader_takes_effect_once(site):
 
 @promise()
 async def test_error_of_a_call_reaches_its_caller_and_stops_no_node(site):
-    with pytest.raises((CommandFailed, ValueError), match="negative amount"):
+    with pytest.raises((CommandFailed, ValueError, sqlite3.Error), match="negative amount"):
         await site.caller.add(-1)
-    with pytest.raises((QueryFailed, ValueError), match="negative minimum"):
+    with pytest.raises((QueryFailed, ValueError, sqlite3.Error), match="negative minimum"):
         await site.caller.total(-1)
     await site.expect_total(10)
     assert not site.problems()
 
 
 @promise()
+async def test_minority_answers_no_write_and_no_linearizable_read(site):
+    site.world.isolate(1)
+    for call in site.at[1].total(), site.at[1].add(5):
+        with pytest.raises((OutcomeUnknown, Unavailable, sqlite3.OperationalError)):
+            await call
+    assert await site.at[2].add(1) == 11
+
+
+@promise(connections="A connection has only linearizable reads.")
 async def test_minority_answers_only_stale_reads(site):
     await site.at[1].total(read=Stale(60))
     site.world.isolate(1)
@@ -116,7 +127,7 @@ async def test_call_waits_until_a_majority_is_back(site):
     await site.expect_total(11)
 
 
-@promise()
+@promise(connections=NO_CODE)
 async def test_query_has_the_whole_timeout_of_its_caller(site):
     site.durations_s["query"] = 5
     for count, caller in enumerate((site.caller, site.at[2]), 1):
@@ -124,7 +135,7 @@ async def test_query_has_the_whole_timeout_of_its_caller(site):
         assert site.runs["query"] == count
 
 
-@promise()
+@promise(connections=NO_CODE)
 async def test_slow_queries_run_once_beside_other_calls_of_their_client(site):
     site.durations_s["query"] = 4
     calls = [site.world.task(site.caller.total(timeout_s=30)) for _ in range(2)]
@@ -135,7 +146,7 @@ async def test_slow_queries_run_once_beside_other_calls_of_their_client(site):
     assert site.runs["query"] == 3
 
 
-@promise(memory=ON_LOOP)
+@promise(memory=ON_LOOP, connections=NO_CODE)
 async def test_slow_query_outlasts_the_timeout_of_another(site):
     site.durations_s["query"] = 4
     call = site.world.task(site.caller.total(timeout_s=5))
@@ -147,7 +158,7 @@ async def test_slow_query_outlasts_the_timeout_of_another(site):
     assert not site.runs
 
 
-@promise(memory=ON_LOOP)
+@promise(memory=ON_LOOP, connections=NO_CODE)
 async def test_slow_query_does_not_hold_up_other_clients(site):
     other = await site.connect()
     site.durations_s["query"] = 6
@@ -159,7 +170,7 @@ async def test_slow_query_does_not_hold_up_other_clients(site):
     await call
 
 
-@promise()
+@promise(connections=NO_CODE)
 async def test_waiting_query_ends_with_a_change_or_its_timeout(site):
     waiting = site.world.task(site.caller.total(11, timeout_s=30))
     with pytest.raises(NotYet):
@@ -168,7 +179,7 @@ async def test_waiting_query_ends_with_a_change_or_its_timeout(site):
     assert await waiting == 11
 
 
-@promise(classes="Its entries are the changes of the leader, not the commands of callers.")
+@promise(classes=ONLY_CHANGES, connections=ONLY_CHANGES)
 async def test_watch_gets_each_entry_once_across_the_loss_of_the_leader(site):
     first = await site.node(1).read_index() + 1
     watches = [each.watch(first) for each in (site.caller.client, site.node(3))]
@@ -370,7 +381,7 @@ async def test_idle_or_busy_node_is_not_reported_as_stuck(site):
     assert site.logged("no_progress") == site.logged("still_running") == []
 
 
-@promise()
+@promise(connections=NO_CODE)
 async def test_slow_calls_are_named_and_are_no_problem(site):
     site.durations_s.update({1: 0.3, "query": 0.3})
     for count, call in enumerate((site.at[1].add, site.at[1].total), 1):
@@ -381,7 +392,7 @@ async def test_slow_calls_are_named_and_are_no_problem(site):
     assert not site.problems()
 
 
-@promise()
+@promise(connections=NO_CODE)
 async def test_long_calls_are_logged_while_they_run(site):
     site.durations_s.update({1: 4, "query": 4})
     for call in site.at[1].add, site.at[1].total:
@@ -390,7 +401,7 @@ async def test_long_calls_are_logged_while_they_run(site):
         assert 1 in [each["node"] for each in site.logged("still_running")]
 
 
-@promise(memory=ON_LOOP)
+@promise(memory=ON_LOOP, connections=NO_CODE)
 async def test_command_that_does_not_end_fails_the_check(site):
     site.durations_s[1] = 8
     call = site.world.task(site.at[1].add(1, timeout_s=60))
@@ -481,7 +492,10 @@ async def test_each_backup_of_a_new_cluster_can_be_exported(site):
         assert site.export(await site.back_up(3)) == [(10,), (1,)]
         await site.hosts[id].stop()
         await site.start(id)
-    await site.until(lambda: site.node(3).status().upgrade.version_in_force == 2, 60)
+    if site.kind.has_connections:
+        await site.at[3].migrate()
+    else:
+        await site.until(lambda: site.node(3).status().upgrade.version_in_force == 2, 60)
     assert site.export(await site.back_up(3)) == [(10, None), (1, None)]
 
 
@@ -709,7 +723,9 @@ async def test_rolling_deploy_keeps_the_history(site):
 OWN_VERSIONS = "It converts its data in use_version(), which totora cannot take back."
 
 
-@promise(memory=OWN_VERSIONS, stored=OWN_VERSIONS)
+@promise(
+    memory=OWN_VERSIONS, stored=OWN_VERSIONS, connections="Its clients change the schema in a transaction."
+)
 async def test_failed_migration_changes_nothing(site):
     site.edit(more=site.kind.bad_migration)
     await site.deploy()
@@ -816,7 +832,7 @@ async def test_state_that_differs_is_found_without_a_request(site):
     await site.until(lambda: site.node(3).status().quarantined, 120)
 
 
-@pytest.mark.parametrize("kind", ["sqlite", "methods"])
+@pytest.mark.parametrize("kind", ["sqlite", "methods", "connections"])
 @pytest.mark.parametrize("id", [1, 3], ids=["leader", "follower"])
 def test_edited_file_is_found_without_a_request_and_repaired(kind, id, tmp_path, monkeypatch):
     """Wrong code cannot make the replicas of methods differ, but another SQLite or a person can."""
