@@ -1,0 +1,1 @@
+"""What a process needs to run the tests that SQLAlchemy has for dialects."""
