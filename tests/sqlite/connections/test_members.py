@@ -9,7 +9,7 @@ from decimal import Decimal
 
 import pytest
 
-from tests.sqlite.test_like_sqlite3 import ADD, READ, STATES, TABLES, outcomes
+from tests.sqlite.cursor_uses import ADD, READ, STATES, TABLES, outcomes
 from totora.sim import Cluster
 from totora.sqlite import SqlDatabase
 from totora.sqlite.connections import connection, pragmas

@@ -133,13 +133,14 @@ def content(db):
         return [db.execute(f"SELECT rowid, * FROM {table}").fetchall() for table in ("items", "parts")]
 
 
-@pytest.mark.parametrize("seed", range(by_level(quick=1, ci=20)))
-def test_program_has_the_outcomes_that_it_has_with_sqlite3(seed, tmp_path, monkeypatch):
+@pytest.mark.parametrize("detect_types", by_level(quick=[3], ci=range(4)))
+@pytest.mark.parametrize("seed", range(by_level(quick=1, ci=5)))
+def test_program_has_the_outcomes_that_it_has_with_sqlite3(seed, detect_types, tmp_path, monkeypatch):
     monkeypatch.setitem(sqlite3.converters, "MARKED", lambda value: ("marked", value))
-    random = Random(seed)
+    random = Random(f"{seed} {detect_types}")
     with Cluster(1, machine=SqlDatabase) as cluster:
         database = cluster.start().settle().attach(SqlDatabase())
-        file, detect_types = tmp_path / "plain.db", (3 + seed) % 4
+        file = tmp_path / "plain.db"
         with (
             closing(sqlite3.connect(file, detect_types=detect_types, cached_statements=0)) as plain,
             closing(database.connect(detect_types=detect_types)) as ours,
