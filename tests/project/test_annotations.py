@@ -29,6 +29,7 @@ def public_functions(module):
         thing = getattr(module, exported)
         members = inspect.getmembers_static(thing) if inspect.isclass(thing) else [(exported, thing)]
         for name, member in members:
+            member = member.__func__ if inspect.ismethod(member) else member
             function = inspect.unwrap(member.fget if isinstance(member, property) else member)
             is_public = not name.startswith("_") or name.endswith("__")
             if is_public and inspect.isfunction(function) and function.__module__.startswith("totora."):
