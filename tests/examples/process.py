@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import os
+from collections.abc import Generator
+from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
 
-from support.waiting import eventually_in_thread
+from support.waiting import HANG_S, eventually_in_thread
 from tests.cli.shell import environment
 from tests.machinery.programs import Program
 
@@ -54,3 +56,20 @@ class Process:
             return next((line for line in self.lines if what in line), None)
 
         return eventually_in_thread(f"it says {what!r}", found)
+
+
+@contextmanager
+def running(out: Path, *words: str, **variables: str) -> Generator[Process]:
+    process = Process(out, *words, cwd=ROOT, **variables)
+    try:
+        yield process
+    finally:
+        process.end()
+
+
+def printed(*words: str) -> str:
+    """What a program prints that ends by itself."""
+    with Program(["-m", *words], environment(), cwd=ROOT) as program:
+        out, err = program.communicate(timeout=HANG_S)
+    assert program.returncode == 0, err.decode()
+    return out.decode()

@@ -10,7 +10,7 @@ import pytest
 from examples.event_log import SETTINGS, Event, Handled, Ordered, trim_as_reported
 from support.ports import free_addresses
 from support.waiting import eventually_in_thread
-from tests.examples.test_examples import printed, running
+from tests.examples.process import printed, running
 from totora.sim.world import World
 
 

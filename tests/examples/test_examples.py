@@ -2,39 +2,21 @@
 
 from __future__ import annotations
 
-from collections.abc import Generator, Iterator
-from contextlib import ExitStack, contextmanager
+from collections.abc import Iterator
+from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
 
-from support.waiting import HANG_S, eventually_in_thread
-from tests.cli.shell import environment, running_cluster
-from tests.examples.process import ROOT, Process
-from tests.machinery.programs import Program
+from support.waiting import eventually_in_thread
+from tests.cli.shell import running_cluster
+from tests.examples.process import Process, printed, running
 
 
 @pytest.fixture(scope="module")
 def served(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
     with running_cluster(tmp_path_factory.mktemp("served"), command="serve") as cluster:
         yield cluster.node_list
-
-
-@contextmanager
-def running(out: Path, *words: str, **variables: str) -> Generator[Process]:
-    process = Process(out, *words, cwd=ROOT, **variables)
-    try:
-        yield process
-    finally:
-        process.end()
-
-
-def printed(*words: str) -> str:
-    """What a program prints that ends by itself."""
-    with Program(["-m", *words], environment(), cwd=ROOT) as program:
-        out, err = program.communicate(timeout=HANG_S)
-    assert program.returncode == 0, err.decode()
-    return out.decode()
 
 
 def steps(worker: Process) -> list[int]:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import sqlite3
+
 from totora import SqliteMachine
 
 TABLES = "CREATE TABLE items (id INTEGER PRIMARY KEY, name UNIQUE)"
@@ -52,3 +54,10 @@ def add(name):
 
 def names(machine):
     return [name for (name,) in machine.query("SELECT name FROM items ORDER BY id")]
+
+
+def error_of(name):
+    error = sqlite3.OperationalError(name)
+    error.sqlite_errorname = f"SQLITE_{name}"
+    error.sqlite_errorcode = getattr(sqlite3, error.sqlite_errorname)
+    return error

@@ -13,7 +13,19 @@ import pytest
 from support.ports import free_addresses
 from support.waiting import HANG_S, eventually_in_thread
 from tests.machinery.nodes import QUICK
-from tests.sqlite.existing import execute, export, machine_of, restore, schema_of, select, totora
+from tests.sqlite.existing import (
+    COUNTED,
+    KEPT,
+    SIMPLE,
+    WORDS,
+    execute,
+    export,
+    machine_of,
+    restore,
+    schema_of,
+    select,
+    totora,
+)
 from tests.sqlite.machines import run
 from totora import ConfigurationError, Node, StorageError
 from totora.raft.system.disk import RealDisk
@@ -22,50 +34,6 @@ from totora.sqlite.read_only import read_only
 from totora.sqlite.user_version import statements_that_store
 
 LARGEST = 2**63 - 1
-SIMPLE = "CREATE TABLE t (a); INSERT INTO t VALUES (1), (2);"
-WORDS = "INSERT INTO t (rowid, a) VALUES (3, 'red pear'), (9, 'green pear');"
-SEARCH = "SELECT rowid, * FROM t WHERE t MATCH 'pear'"
-COUNTED = "CREATE TABLE t (a INTEGER PRIMARY KEY AUTOINCREMENT); INSERT INTO t VALUES (1), (7); DELETE FROM t WHERE a = 7;"
-
-KEPT = {
-    "values": (
-        "CREATE TABLE t (a); INSERT INTO t VALUES (NULL), (''), (x''), (1.0), (9e999), ('1'), (CAST(x'ff00fe' AS TEXT));",
-        "SELECT a, typeof(a) FROM t",
-    ),
-    "rowids": (SIMPLE + "DELETE FROM t WHERE a = 1;", "SELECT rowid, a FROM t"),
-    "counter": (COUNTED, "SELECT * FROM sqlite_sequence"),
-    "statistics": (SIMPLE + "CREATE INDEX i ON t (a); ANALYZE;", "SELECT a FROM t INDEXED BY i"),
-    "UTF-16": (
-        "PRAGMA encoding = 'UTF-16be'; CREATE TABLE t (a); INSERT INTO t VALUES ('é😀');",
-        "SELECT * FROM t",
-    ),
-    "WAL": ("PRAGMA page_size = 512; PRAGMA journal_mode = WAL;" + SIMPLE, "SELECT * FROM sqlite_master, t"),
-    "names": (
-        'CREATE TABLE [a"; b] ([c d] PRIMARY KEY DESC, e AS (1) STORED) WITHOUT ROWID; INSERT INTO [a"; b] VALUES (1);',
-        'SELECT * FROM [a"; b]',
-    ),
-    "trigger": (
-        SIMPLE
-        + "CREATE VIEW v AS SELECT * FROM t; CREATE TRIGGER r AFTER INSERT ON t BEGIN DELETE FROM t; END;",
-        "SELECT a, sql FROM v, sqlite_master",
-    ),
-    "FTS5": (
-        (
-            f"CREATE VIRTUAL TABLE t USING fts5(a); {WORDS} INSERT INTO t (t, rank) VALUES ('rank', 'bm25(9.0)');"
-            "CREATE VIRTUAL TABLE v USING fts5vocab(t, row); VACUUM;"
-        ),
-        "SELECT t.rowid, a, rank, term FROM t('red'), v",
-    ),
-    "FTS3": (f"CREATE VIRTUAL TABLE t USING fts3(a); {WORDS}", SEARCH),
-    "FTS4": (
-        f"CREATE VIRTUAL TABLE t USING fts4(a, languageid=l); {WORDS} UPDATE t SET l = 2;",
-        SEARCH + " AND l = 2",
-    ),
-    "R*Tree": (
-        "CREATE VIRTUAL TABLE t USING rtree(id, a, b, +c); INSERT INTO t VALUES (4, 0.1, 0.7, 'x');",
-        "SELECT * FROM t",
-    ),
-}
 
 
 @pytest.fixture

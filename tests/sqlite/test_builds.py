@@ -8,7 +8,7 @@ from contextlib import closing
 
 import pytest
 
-from tests.sqlite.machines import add, machine_with, run, run_all
+from tests.sqlite.machines import add, error_of, machine_with, run, run_all
 from tests.sqlite.shop import Ledger
 from totora import ConfigurationError, LocalFailure
 from totora.raft.state.stored.data import StoredData
@@ -174,13 +174,6 @@ def test_temporary_files_go_to_an_open_machine_if_the_host_has_no_place(start, t
         assert directory() == (str(tmp_path / name),)
         machine.close()
     assert directory() is None
-
-
-def error_of(name):
-    error = sqlite3.OperationalError(name)
-    error.sqlite_errorname = f"SQLITE_{name}"
-    error.sqlite_errorcode = getattr(sqlite3, error.sqlite_errorname)
-    return error
 
 
 SHORTAGES = "FULL", "CANTOPEN", "IOERR_GETTEMPPATH", "IOERR_WRITE", "IOERR_NOMEM"

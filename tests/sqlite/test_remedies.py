@@ -12,7 +12,7 @@ from support.ports import free_addresses
 from support.waiting import HANG_S, eventually_in_thread
 from tests.machinery.nodes import QUICK
 from tests.sqlite.existing import execute, machine_of, restore
-from tests.sqlite.test_builds import error_of
+from tests.sqlite.machines import error_of
 from totora import ConfigurationError, LocalFailure, Node, RaftError, SqliteMachine, StorageError, command
 from totora.cli.support.exits import Failed
 from totora.cli.support.supervised import _reporting_mistakes, is_permanent

@@ -12,8 +12,7 @@ from alembic.operations import Operations
 from support.ports import free_addresses
 from support.waiting import HANG_S, eventually_in_thread
 from tests.machinery.nodes import QUICK
-from tests.sqlite.existing import execute, export, restore, schema_of, select, totora
-from tests.sqlite.test_adoption import KEPT, SIMPLE
+from tests.sqlite.existing import KEPT, SIMPLE, execute, export, restore, schema_of, select, totora
 from totora import Client, Node, Service, command
 from totora.sqlite import SqlDatabase
 from totora.sqlite.default import service

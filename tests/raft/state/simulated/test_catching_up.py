@@ -3,7 +3,7 @@
 import pytest
 
 from tests.classes.upgrades.bookings import Service, release
-from tests.raft.state.simulated.test_repairs import quarantined, snapshot
+from tests.raft.state.simulated.quarantines import quarantined, snapshot
 from totora import Replicated, command
 
 

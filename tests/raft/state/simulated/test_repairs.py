@@ -8,6 +8,7 @@ import pytest
 from tests.classes.upgrades.bookings import Extra, Service, release
 from tests.machinery import probe
 from tests.machinery.levels import by_level
+from tests.raft.state.simulated.quarantines import diverging, quarantined, snapshot
 from totora import ConfigurationError, NotYet, Replicated, Unavailable, command, query
 from totora.machines import Objects
 from totora.raft.client.backup import back_up
@@ -18,22 +19,6 @@ from totora.raft.storage.rescue import inspect, rescue
 from totora.sim.env.disk import MemoryDisk
 from totora.sim.simulation import Plan, simulate
 from totora.sim.world import World
-
-
-def diverging(service, **settings):
-    """Node 1 gets [9] instead of [8], and has not noticed yet."""
-    service.deploy(release(), 2, 3, **settings).deploy(release(), 1, skew=1).settle().ask(2, "reserve", 8)
-    return service
-
-
-def quarantined(service, **settings):
-    diverging(service, **settings).expect(lambda: service.status(1).quarantined, "node 1 is quarantined")
-    return service
-
-
-def snapshot(service, id):
-    service.call(lambda node: node.snapshot(), at=id)
-    return probe.raft(service.host(id).running).snapshot
 
 
 def snapshot_in_backup(service, id):

@@ -6,6 +6,12 @@ import json
 import sqlite3
 from contextlib import contextmanager
 
+from totora import (
+    Client,
+    Settings,
+)
+from totora.sim import World
+
 
 class Ledger:
     """Adds a row for each name, and returns their number. calls: what it was asked to do since its start."""
@@ -88,3 +94,19 @@ class FullLedger(SavedLedger):
 
     def forget_results(self, before_index):
         self.db.execute("DELETE FROM results WHERE at < ?", (before_index,))
+
+
+def play(machine, size=1, **settings):
+    """Run the decorated scenario with a started world and a client. Unlike a `Cluster`, a world lets replicas differ."""
+
+    def run(scenario):
+        async def main(world):
+            await world.start_all()
+            ports = world.client_ports(world.fork())
+            async with Client(world.addresses, machine=Ledger, ports=lambda: ports) as client:
+                await scenario(world, client)
+
+        own = Settings(segment_bytes=1 << 16, **settings)
+        World(1, size=size, machine=machine, settings=own).run(main)
+
+    return run

@@ -13,9 +13,8 @@ import pytest
 
 from tests.machinery import probe
 from tests.machinery.levels import by_level
-from tests.raft.state.stored.ledgers import FullLedger, Ledger, SavedLedger
+from tests.raft.state.stored.ledgers import FullLedger, Ledger, SavedLedger, play
 from totora import (
-    Client,
     CommandFailed,
     ConfigurationError,
     LocalFailure,
@@ -24,7 +23,6 @@ from totora import (
     OutcomeUnknown,
     QueryFailed,
     RepairFailed,
-    Settings,
     SnapshotFailed,
     SqliteMachine,
 )
@@ -32,27 +30,11 @@ from totora.raft.client.backup import back_up
 from totora.raft.state.apply import calls
 from totora.raft.storage import restoring
 from totora.raft.storage.backup import BackupWriter, open_backup
-from totora.sim import Cluster, Divergence, Plan, World, simulate
+from totora.sim import Cluster, Divergence, Plan, simulate
 from totora.sim.env.clock import EPOCH_NS, MS, S
 from totora.sim.env.disk import MemoryDisk
 
 FOREIGN = "belongs to another data directory"
-
-
-def play(machine, size=1, **settings):
-    """Run the decorated scenario with a started world and a client. Unlike a `Cluster`, a world lets replicas differ."""
-
-    def run(scenario):
-        async def main(world):
-            await world.start_all()
-            ports = world.client_ports(world.fork())
-            async with Client(world.addresses, machine=Ledger, ports=lambda: ports) as client:
-                await scenario(world, client)
-
-        own = Settings(segment_bytes=1 << 16, **settings)
-        World(1, size=size, machine=machine, settings=own).run(main)
-
-    return run
 
 
 async def add(client, names):

@@ -7,8 +7,7 @@ from statistics import mode
 
 import pytest
 
-from tests.raft.state.stored.ledgers import SavedLedger
-from tests.raft.state.stored.test_simulated import play
+from tests.raft.state.stored.ledgers import SavedLedger, play
 from totora.raft.state.stored.saver import StoredSaver
 from totora.sim.env.clock import MS
 
