@@ -188,6 +188,11 @@ class Statement(NamedTuple):
     refusal_in_command: str | None
 
 
+def first_word_of(sql: str) -> str:
+    """That of `statement_of`, which reads all of the text, and so may take too long for an event loop."""
+    return next((token for token in tokens_of(sql) if token != ";"), "")
+
+
 def statement_of(sql: str) -> Statement:
     return _read_and_remember(sql) if len(sql) <= CHECKED_CHARACTERS_MAX else _read(sql)
 

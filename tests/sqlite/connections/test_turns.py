@@ -10,8 +10,9 @@ from totora import ConfigurationError, Overloaded, SqliteMachine, command
 from totora.raft.core import versions
 from totora.sim.sqlite_connections import APPEND, TABLES, Journal, execute, read
 from totora.sim.workloads.sqlite_overload import ENDLESS
-from totora.sqlite import SqlDatabase
+from totora.sqlite import SqlDatabase, sql_text
 from totora.sqlite.connections import statements, turns
+from totora.sqlite.connections.execution import Execution
 
 
 async def keep_busy(world, transaction, seconds):
@@ -255,6 +256,64 @@ def test_class_with_tables_keeps_its_schema_and_its_foreign_keys():
                 await execute(transaction, text)
         with pytest.raises(sqlite3.IntegrityError):
             await execute(transaction, "INSERT INTO children VALUES (1)")
+
+
+async def delete_parent(transaction, number):
+    for table in "parents", "children":
+        await execute(transaction, f"INSERT INTO {table} VALUES (?)", number)
+    await execute(transaction, "DELETE FROM parents")
+    await transaction.commit()
+
+
+def test_no_cascade_surprises_a_client_without_foreign_keys_when_its_class_gets_migrations():
+    @play()
+    async def _(world, client, leader, follower):
+        earlier = await client()
+        world.machine = type("Journal", (Journal,), {"migrations": {2: "CREATE TABLE more (a)"}})
+        await follower.stop()
+        await follower.start()
+        await numbers(follower.machine)
+        await leader.running.transfer(follower.id)
+        await delete_parent(begin(earlier), 1)
+        for host in world.hosts.values():
+            await host.stop()
+            await host.start()
+        await world.until(lambda: follower.machine.applied_version() == 2)
+        with pytest.raises(sqlite3.NotSupportedError, match=r"no effect.*PRAGMA foreign_keys = ON"):
+            await delete_parent(begin(earlier), 2)
+        await delete_parent(begin(earlier, keys=True), 3)
+        assert await read(earlier, "SELECT * FROM children") == [(1,)]
+
+
+def test_only_the_thread_of_the_machine_reads_all_of_a_long_statement(monkeypatch):
+    """One of 8 MiB takes seconds, so an event loop would lose its leadership or its turn."""
+    real_read, real_execute = sql_text._read, Execution.execute
+    running, read_on_loop = [], []
+
+    def read_text(text):
+        read_on_loop.extend([text[:30]] * (len(text) > sql_text.CHECKED_CHARACTERS_MAX and not running))
+        return real_read(text)
+
+    def execute_in_thread(*arguments):
+        running.append(True)
+        try:
+            return real_execute(*arguments)
+        finally:
+            running.clear()
+
+    monkeypatch.setattr(sql_text, "_read", read_text)
+    monkeypatch.setattr(Execution, "execute", execute_in_thread)
+
+    @play()
+    async def _(world, client, leader, follower):
+        transaction = begin(follower.machine)
+        await execute(
+            transaction,
+            "WITH n(i) AS (VALUES (0)" + ", (1)" * 2_000 + ") INSERT INTO children SELECT i FROM n",
+        )
+        assert read_on_loop == []
+        await transaction.commit()
+        assert await read(leader.machine, "SELECT count(*) FROM children") == [(2_001,)]
 
 
 def release(base, **options):

@@ -42,6 +42,10 @@ class SqlDatabase(SqliteMachine):
         """Whether the class has `tables` or `migrations`."""
         return bool(self.tables.strip() or self.migrations)
 
+    def _needs_foreign_keys(self, version: int) -> bool:
+        """Whether it `owns_schema` with this version in force. Until its first migration, earlier code still serves."""
+        return bool(self.tables.strip()) or any(number <= version for number in self.migrations)
+
     def connect(
         self,
         database: None = None,

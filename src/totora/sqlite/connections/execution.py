@@ -21,7 +21,7 @@ from ..methods.data import Conditions, Group, Opening, RecordedData
 from ..methods.declared import executing
 from ..methods.draws import new_stamp
 from ..methods.recording import NoRoom, Record, RecordingConnection, TransactionLost
-from ..sql_text import statement_of
+from ..sql_text import first_word_of, statement_of
 from .database import SqlDatabase
 from .statements import Failure, Sql, answer_of
 from .steps import Reply, encode
@@ -35,7 +35,7 @@ _OWN_SCHEMA: Final = (
 
 
 def changes_schema(sql: Sql) -> bool:
-    return statement_of(sql.text).first_word in CHANGES_SCHEMA
+    return first_word_of(sql.text) in CHANGES_SCHEMA
 
 
 def failed(why: str, kind: type[sqlite3.Error] = sqlite3.OperationalError) -> Reply:
@@ -72,11 +72,12 @@ class Execution:
         """After a reply with a failure, the transaction must not be committed. Raises LocalFailure."""
         stamp = stamp or executing(self._database, new_stamp)
 
-        def run(connection: RecordingConnection) -> bytes:
-            answer = partial(self._answer, connection, sql, stamp)
-            return connection.continue_command(self._record, answer, self._is_over)
+        def run(connection: RecordingConnection) -> Reply:
+            method = partial(self._answer, connection, sql, stamp)
+            answer = connection.continue_command(self._record, method, self._is_over)
+            return Reply(answer=answer, stamp=stamp, has_written=bool(self._record.steps))
 
-        return self._use_writer(lambda connection: Reply(answer=run(connection), stamp=stamp))
+        return self._use_writer(run)
 
     def _answer(self, connection: RecordingConnection, sql: Sql, stamp: Stamp) -> bytes:
         numbers = count()

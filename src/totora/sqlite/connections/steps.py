@@ -37,7 +37,7 @@ class Reply(msgspec.Struct, array_like=True, frozen=True):
     """Without an answer, a loss or a failure, it only acknowledges the step.
 
     token: None: the transaction waits for its turn. is_behind: other calls wait too, or have the turn.
-    answer: an encoded `Answer`. stamp: the one with which it was made.
+    answer: an encoded `Answer`. stamp: the one with which it was made. has_written: a commit has steps to record.
     loss: why the turn has ended without a commit. The transaction may be repeated.
     failure: the same, but a repetition would fail too.
     """
@@ -46,6 +46,7 @@ class Reply(msgspec.Struct, array_like=True, frozen=True):
     is_behind: bool = False
     answer: bytes = b""
     stamp: Stamp | None = None
+    has_written: bool = False
     loss: str = ""
     failure: Failure | None = None
 

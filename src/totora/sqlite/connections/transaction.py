@@ -17,8 +17,6 @@ from ...errors import ConfigurationError, InvalidRequest, NotAppended, OutcomeUn
 from ...raft.api.backend import Backend
 from ...raft.api.futures import asked
 from ...raft.wire.recorded import Stamp
-from ..methods.recording import only_reads
-from ..sql_text import statement_of
 from .database import SqlDatabase
 from .statements import Answer, Sql, decode_answer, operational_error
 from .steps import POLL_NS, Reply, Step, Token, decode_reply, encode
@@ -161,7 +159,7 @@ class Transaction:
 
     def __init__(self, database: SqlDatabase, *, has_foreign_keys: bool, timeout_s: float) -> None:
         self._database: Final = database
-        self._has_foreign_keys: Final = has_foreign_keys
+        self._has_foreign_keys: Final = has_foreign_keys or database.owns_schema
         self.timeout_s = timeout_s
         self._attempt: _Attempt | None = None
         self._seen: Final[list[_Seen]] = []
@@ -256,7 +254,7 @@ class Transaction:
                 raise _without_effect(error) from error
             else:
                 self._seen.append(_Seen(sql, reply.stamp, _digest(reply.answer)))
-                self.has_written |= not only_reads(statement_of(sql.text))
+                self.has_written |= reply.has_written
                 return reply.answer
         raise self._error
 

@@ -8,6 +8,7 @@ The command is an ordinary one. So it takes effect at most once, and only its co
 
 from __future__ import annotations
 
+import sqlite3
 from collections import OrderedDict
 from collections.abc import Callable
 from functools import partial
@@ -19,7 +20,7 @@ from msgspec.structs import replace
 from ...errors import InvalidRequest, RaftError
 from ...ports import Timer
 from ...raft.core.rules import Rule
-from ...raft.core.version_numbers import library_of, library_version
+from ...raft.core.version_numbers import library_of, library_version, program_of
 from ...raft.node.requests.statements import Respond
 from ...raft.state.replica.context import Context
 from ...raft.state.stored.jobs import Jobs
@@ -50,6 +51,11 @@ ENDED_MAX: Final = 4_096
 
 _NEW_LEADER: Final = Reply(loss="the leader has changed")
 _FULL: Final = failed("database is locked, and too many writers wait for it: try again later")
+_WITHOUT_KEYS: Final = failed(
+    "the class of the nodes has `tables` or `migrations`, so its foreign keys stay on: "
+    "connect with that class, or execute PRAGMA foreign_keys = ON",
+    sqlite3.NotSupportedError,
+)
 
 
 class _Command(msgspec.Struct, array_like=True):
@@ -262,7 +268,10 @@ class Turns:
         self._count += 1
         transaction.token = self._state.current_term, self._count
         turn = self._turn = _Turn(transaction, group, self._clock.awake_ns(), is_current, done)
-        has_keys = command.has_foreign_keys or self._database.owns_schema
+        has_keys, version = command.has_foreign_keys, self._state.log.summary.machine_version
+        if not has_keys and self._database._needs_foreign_keys(max(1, program_of(version))):
+            # Its client has another class, and does not expect that a cascade deletes rows.
+            has_keys, ending = True, _WITHOUT_KEYS
         turn.execution = Execution(
             self._data,
             self._database,
@@ -271,7 +280,7 @@ class Turns:
             lambda: turn.has_ended or self._is_late(turn),
             has_foreign_keys=has_keys,
         )
-        if not has_keys and library_of(self._state.log.summary.machine_version) < Rule.SQL_CONNECTIONS:
+        if not has_keys and library_of(version) < Rule.SQL_CONNECTIONS:
             # No member may return to a release that cannot apply its record. The client repeats it after this entry.
             self._context.engine.keep_time(machine_version=library_version(Rule.SQL_CONNECTIONS))
             ending = Reply(loss="the log does not require release 0.9.0 yet")
