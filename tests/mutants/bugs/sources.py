@@ -131,4 +131,17 @@ BUGS: Final = (
         [(RecordedAuditor._is_pausing.fget, "self.is_foreign", "False")],
         "test_copies_stay_rare_under_steady_writes_and_the_upgrade_finishes",
     ),
+    _bug(
+        "flagged_records_need_no_agreement",
+        "If all members have repeated records of another build, none becomes original while another one differs.",
+        [(RecordedAuditor._is_unanimous, "each.checksum == view.checksum", "True")],
+        "test_operator_chooses_if_the_members_differ",
+    ),
+    _bug(
+        "flagged_records_replace_others",
+        "Only original data replaces that of SQLite methods without an operator.",
+        [(verdict.Claim.accepts, "self.needs_original", "False")],
+        "test_records_of_other_builds_end_in_a_copy_of_acknowledged_values_or_in_a_dispute",
+        "test_copy_ends_if_its_source_repeats_a_record_of_another_build",
+    ),
 )

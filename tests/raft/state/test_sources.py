@@ -5,14 +5,15 @@ both give an entry another effect than the one that was acknowledged.
 """
 
 from collections import deque
+from itertools import product
 from typing import NamedTuple
 
 import pytest
 
 from tests.machinery.levels import by_level
 from totora.raft.core.configuration import Configuration, Member
-from totora.raft.core.messages import Provenance, StateReport, StateView
-from totora.raft.state.replica.verdict import Claim, choose_sources, confirms_copy, decide
+from totora.raft.core.messages import DataReport, Provenance, StateReport, StateView
+from totora.raft.state.replica.verdict import Claim, choose_sources, confirms_copy, decide, disputed_replays
 
 GOOD, DAMAGED, EDITED = range(3)
 INDEX = 2
@@ -154,3 +155,35 @@ def test_changed_replays_do_not_outweigh_an_original():
 
 def test_one_original_does_not_replace_an_unchanged_replay():
     assert not sources((Node(DAMAGED), Node(is_replayed=True), Node(is_up=False)), 0, 1)
+
+
+def repeated(builds, leaders):
+    """The values and reports of members with these builds of SQLite, after one record of each leader and a comparison."""
+    values = [(build,) * len(leaders) for build in builds]
+
+    def report(id):
+        foreign = [at for at, leader in enumerate(leaders) if builds[leader] != builds[id]]
+        index = len(leaders) + 1
+        return StateReport(
+            (StateView(index, builds[id] - builds[leaders[-1]], bool(foreign), index),),
+            is_trusted=True,
+            applied_index=index,
+            data=DataReport(min(foreign, default=index), None, 0, 0, ""),
+            provenance=Provenance(bool(foreign)),
+        )
+
+    return values, {id: report(id) for id in range(len(builds))}
+
+
+@pytest.mark.parametrize("size", [1, 2, 3])
+def test_records_of_other_builds_end_in_a_copy_of_acknowledged_values_or_in_a_dispute(size):
+    for builds, leaders in product(product(range(3), repeat=size), product(range(size), repeat=3)):
+        values, found = repeated(builds, leaders)
+        acknowledged = tuple(builds[leader] for leader in leaders)
+        assert bool(disputed_replays(found)) == (acknowledged not in values)
+        for id in (id for id in found if values[id] != acknowledged):
+            claim = Claim(
+                "contradicted", len(leaders) + 1, found[id].data.original_index + 1, needs_original=True
+            )
+            choice = choose_sources(id, claim, found, found.keys() - {id}, configuration(builds))
+            assert {values[source] for source in choice.sources} == {acknowledged} & set(values)

@@ -1,24 +1,28 @@
 """`RecordedAuditor`: judges the data of a node that repeats records (docs/design/divergence.md#records-of-sqlite-methods).
 
-A record runs no code of the user, so only another build of SQLite makes it a replay.
+A record runs no code of the user, so only another build of SQLite makes it a replay. A leader with a replay flag acknowledges
+records too, so flagged data may have acknowledged values that no other member has. Only original data replaces it.
 """
 
 from __future__ import annotations
 
+from dataclasses import replace
 from typing import Final
 
 from ...errors import RaftError, RepairFailed
 from ...raft.core.batch import Batch
-from ...raft.core.messages import Halt, StateReport
+from ...raft.core.messages import Halt, StateReport, StateView
 from ...raft.state.replica.repair import Need
 from ...raft.state.replica.replay_judge import Contradicted
-from ...raft.state.replica.verdict import Claim, halt_of, halted_majority, outvotes_leader
+from ...raft.state.replica.verdict import Claim, disputed_replays, halt_of, halted_majority, outvotes_leader
 from ...raft.state.stored.auditor import StoredAuditor
 from ...types import NodeId, RepairStatus
 from .data import RecordedData
 
 HALT_REPAIRS_MAX: Final = 3
 """A node that cannot repeat a record of another build takes the state of a member this often after each start."""
+
+_NO_ORIGINAL: Final = "each has repeated statements of another SQLite, so each may lack acknowledged values"
 
 PAUSE_MIN_NS: Final = 60_000_000_000
 PAUSE_MAX_NS: Final = 64 * PAUSE_MIN_NS
@@ -57,6 +61,42 @@ class RecordedAuditor(StoredAuditor):
         """`EngineCheck` reports another build."""
         return self._unconfirmed_warning
 
+    # -- no member has original data
+
+    @property
+    def _has_best_data(self) -> bool:
+        """Whether all members have had this state since its last replay. Reaching furthest does not suffice."""
+        if not self._context.raft.link_peers:
+            return True
+        return not self._lacks_member and any(map(self._is_unanimous, self.reports.views.values()))
+
+    def _is_unanimous(self, view: StateView) -> bool:
+        theirs = (self.reports.view_of(peer, view.index) for peer in self.reports.in_service)
+        is_shared = all(each is not None and each.checksum == view.checksum for each in theirs)
+        return self._comparer.can_confirm(view.point_index) and is_shared
+
+    def _review_unconfirmed(self) -> None:
+        super()._review_unconfirmed()
+        is_undecided = not (self._history.has_vote or self._sees_original or self.majority.dispute)
+        can_compare = (
+            self._knows_members and not self._lacks_member and self._comparer.can_compare_beside_commands
+        )
+        if is_undecided and can_compare:
+            self._ask_for_comparison()
+
+    def _found_no_verdict(self, reports: dict[NodeId, StateReport]) -> None:
+        # A member that has not reported may have original data.
+        has_all = len(reports) > len(self._context.raft.link_peers)
+        voters = {id: each for id, each in reports.items() if not each.is_quarantined}
+        if has_all and (index := disputed_replays(voters)):
+            self.majority.disputed(index, _NO_ORIGINAL)
+        else:
+            super()._found_no_verdict(reports)
+
+    def prepare_backup(self) -> bool:
+        """An operator chooses by the backups of all members."""
+        return bool(self.majority.dispute) or super().prepare_backup()
+
     # -- a majority that cannot repeat a record
 
     @property
@@ -70,6 +110,8 @@ class RecordedAuditor(StoredAuditor):
             self._local.halt_reason = None
             self._context.applier.review_release()
             self._context.applier.wake()
+        if report.was_repaired:  # An operator waits for the end of the difference.
+            self._copy_ns = 0
         super().received(peer, report)
         self._advice = self._advise()
 
@@ -102,9 +144,10 @@ class RecordedAuditor(StoredAuditor):
 
     def need(self) -> Need | None:
         if (halt := self._halt) is None:
-            return None if self._is_pausing else super().need()
+            need = None if self._is_pausing else super().need()
+            return None if need is None else need._replace(claim=replace(need.claim, needs_original=True))
         may_repair = self._halt_repairs < HALT_REPAIRS_MAX and not self.repair.restore_has_failed
-        need = Need(Claim("contradicted", halt.index), is_routine=True)
+        need = Need(Claim("contradicted", halt.index, needs_original=True), is_routine=True)
         return need if self._is_changed and may_repair else None
 
     @property

@@ -12,6 +12,7 @@ from tests.machinery.levels import by_level
 from tests.machinery.sqlite_versions import versioned_start
 from tests.raft.state.simulated.life_cycles import WILL, Applied, InMemory, LifeCycle, Recorded, rows_of
 from totora import Settings
+from totora.raft.session.differences import NO_MAJORITY
 from totora.sim import World
 
 MACHINES = (InMemory, Applied, Recorded)
@@ -194,6 +195,26 @@ def test_random_runs_keep_good_states(seed, monkeypatch):
     run(scenario, seed, monkeypatch, sizes=sizes, edited_share=0)
 
 
+def names_choice(cycle):
+    """Only another build of SQLite may leave no member with original data."""
+    hosts = [member.host for member in cycle.running if isinstance(member.host.machine, Recorded)]
+    return cycle.is_edited and any(NO_MAJORITY in (host.running.status().diverged or "") for host in hosts)
+
+
+def has_rows(cycle, member):
+    return rows_of(member.host).items() >= cycle.acknowledged.items()
+
+
+async def choose_state(cycle):
+    assert not any(has_rows(cycle, member) for member in cycle.members), "a member is original"
+    chosen, *others = cycle.rng.sample(cycle.members, len(cycle.members))
+    cycle.acknowledged = rows_of(chosen.host)
+    for member in others:
+        await cycle.copy(member, chosen)
+    # With several builds, a write before this comparison would need another choice.
+    await cycle.world.sleep(7)
+
+
 async def settle(cycle):
     """Wait as a rolling deploy does, until all members answer and have the acknowledged rows."""
 
@@ -205,7 +226,10 @@ async def settle(cycle):
         return cycle.leader and not any(status.diverged or status.unusable for status in statuses)
 
     await cycle.world.sleep(cycle.rng.choice([1, 6]))
-    await cycle.world.until(is_settled, step_s=0.5)
+    await cycle.world.until(lambda: is_settled() or names_choice(cycle), step_s=0.5)
+    if names_choice(cycle):
+        await choose_state(cycle)
+        await cycle.world.until(is_settled, step_s=0.5)
 
 
 async def ordinary_life(cycle):
@@ -232,17 +256,22 @@ async def ordinary_life(cycle):
     assert await cycle.write()
 
     def have_rows():
-        return all(rows_of(each.host).items() >= cycle.acknowledged.items() for each in cycle.members)
+        return all(has_rows(cycle, member) for member in cycle.members)
 
-    await cycle.world.until(have_rows, step_s=0.5)
+    await cycle.world.until(lambda: have_rows() or names_choice(cycle), step_s=0.5)
     await settle(cycle)
+    assert have_rows()
     if not cycle.is_edited:
         assert not [fields for _, _, event, fields in cycle.world.log if event == "diverged"]
         assert not any(member.host.running.status().unacknowledged for member in cycle.members)
 
 
+NO_ORIGINAL_SEED = 32
+"""Each member repeats a record of another build."""
+
+
 @pytest.mark.ci
-@pytest.mark.parametrize("seed", range(by_level(quick=3, ci=18)))
+@pytest.mark.parametrize("seed", [*range(by_level(quick=3, ci=18)), NO_ORIGINAL_SEED])
 def test_random_deploys_and_joins_need_no_operator(seed, monkeypatch):
     run(ordinary_life, seed, monkeypatch, sizes=[2, 3, 3], edited_share=0.6)
 

@@ -428,7 +428,7 @@ class Auditor:
         if (index := self._copy_view_index) and confirms_copy(raft.id, index, reports, raft.configuration):
             self._provenance.confirmed()
         if (verdict := decide(raft.id, reports, raft.configuration)) is None:
-            majority.cleared()
+            self._found_no_verdict(reports)
             return
         differences = (report.difference for report in reports.values() if report.difference)
         difference = next(differences, f"see entry {verdict.index:,}")
@@ -442,6 +442,9 @@ class Auditor:
             if replay.is_unchecked:  # Calls are refused from now on, so they need not wait.
                 replay.trust()
             majority.outvoted(verdict.index, difference)
+
+    def _found_no_verdict(self, reports: dict[NodeId, StateReport]) -> None:
+        self.majority.cleared()
 
     @property
     def _copy_view_index(self) -> LogIndex:

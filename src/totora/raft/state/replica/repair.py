@@ -414,6 +414,8 @@ class Repair:
         halt = halt_of(report) if stage.download is None else None
         if not self._reports.can_supply(source) or (halt is not None and self._request is None):
             self.give_up(f"node {source} cannot be reached, or cannot supply its state")
+        elif not stage.plan.need.claim.accepts(report):
+            self.give_up(f"the data of node {source} is no longer original")
         elif halt is not None and stage.halt is None:
             # The source must pass all records that this node has made with its former state.
             last_index = raft.log.last_index if raft.role_name == "leader" else raft.commit_index

@@ -70,6 +70,20 @@ def decide(id: NodeId, reports: _Reports, configuration: Configuration) -> Verdi
     return dispute
 
 
+def disputed_replays(reports: _Reports) -> LogIndex:
+    """If all these members have a replay flag, an entry at which two of them have last compared other states. 0: none."""
+    if not all(map(is_flagged, reports.values())):
+        return 0
+    states = (
+        {view.index: view.checksum for view in each.views if view.point_index} for each in reports.values()
+    )
+    for one, other in combinations(states, 2):
+        index = max(one.keys() & other.keys(), default=0)
+        if index and one[index] != other[index]:
+            return index
+    return 0
+
+
 @dataclass(frozen=True, slots=True)
 class Claim:
     """Why a node should get another state.
@@ -77,11 +91,16 @@ class Claim:
     cause: its state is `contradicted` by an entry or `outvoted` by a majority, or nothing shows whether it is right.
     index: the members are compared at this entry, or at a later comparison point.
     first_index: the first command whose original effect its data on disk may lack.
+    needs_original: it may have acknowledged values that data with a replay flag lacks, however far that reaches.
     """
 
     cause: Literal["contradicted", "outvoted", "unconfirmed"]
     index: LogIndex = 0
     first_index: LogIndex = 0
+    needs_original: bool = False
+
+    def accepts(self, source: StateReport) -> bool:
+        return not (self.needs_original and is_flagged(source))
 
 
 class Choice(NamedTuple):
@@ -116,7 +135,9 @@ def choose_sources(
         peer: each for peer, each in members.items() if peer != id and peer in connected and not halt_of(each)
     }
     candidates = [
-        peer for peer in _most_original(better_members(others, claim.first_index)) if others[peer].is_trusted
+        peer
+        for peer in _most_original(better_members(others, claim.first_index))
+        if others[peer].is_trusted and claim.accepts(others[peer])
     ]
     holders = {peer: _holders(states.group(peer), states.replays, reports) for peer in members}
 

@@ -310,7 +310,7 @@ class StoredAuditor(Auditor):
         return len(self.reports.peers) < len(self._context.raft.link_peers)
 
     @property
-    def _reaches_furthest(self) -> bool:
+    def _has_best_data(self) -> bool:
         """Whether no member has more original data. A report from before the first flagged command does not show that."""
         reports = self.reports.in_service.values()
         have_passed = all(report.applied_index >= self._first_index for report in reports)
@@ -455,7 +455,7 @@ class StoredAuditor(Auditor):
         better = self._better_members()
         # Without snapshots, data can be neither compared nor copied, so only the operator can give evidence.
         is_accepted = not self._local.takes_snapshots and self._last_foreign_index <= self._accepted_index
-        if self._reaches_furthest or is_accepted:
+        if self._has_best_data or is_accepted:
             if not history.is_inherited:
                 history.own_index = history.unconfirmed_index - 1
             history.confirm(self._progress.applied_index)
