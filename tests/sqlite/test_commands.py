@@ -33,6 +33,18 @@ def test_failed_command_is_undone_alone(start):
     assert not machine.query("SELECT name FROM sqlite_master WHERE name = 'undone'")
 
 
+@pytest.mark.parametrize("module", ["fts4", "fts5"])
+def test_failed_command_is_undone_with_its_new_full_text_table(module, start):
+    def create_and_fail(db):
+        db.execute(f"CREATE VIRTUAL TABLE texts USING {module}(body)")
+        db.execute("INSERT INTO texts VALUES ('undone')")
+        raise ValueError("no")
+
+    machine = start()
+    assert list(map(type, run(machine, create_and_fail, add("a")))) == [ValueError, int]
+    assert names(machine) == ["a"]
+
+
 def test_rows_index_and_results_are_in_one_transaction(start):
     machine = start()
 

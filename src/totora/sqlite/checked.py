@@ -147,6 +147,9 @@ class CheckedConnection(ABC):
         cursor.close()
 
     def close(self) -> None:
+        # A cursor keeps a statement that has failed. SQLite would then keep the connection with its transaction and its lock.
+        with suppress(sqlite3.ProgrammingError):  # It is closed already.
+            self._own_cursor.close()
         self._connection.close()
 
     def _execute(self, sql: str, parameters: Any, refusal: str | None) -> sqlite3.Cursor:

@@ -317,6 +317,18 @@ class CommandConnection(CheckedConnection):
             self._has_changed_schema = True
             with self._own_statements():
                 self._follow_schema()
+        if statement.first_word == "create" and "virtual" in statement.names:
+            self._show_savepoints()
+
+    def _show_savepoints(self) -> None:
+        """SQLite tells a new virtual table of a rollback only if a savepoint has begun since its creation.
+
+        Otherwise a full-text table whose creation was undone still writes its rows later, and the commit fails on every node.
+        """
+        if self._rules >= Rule.SQLITE_UNDONE_TABLES:
+            with self._own_statements():
+                self._execute_own(_SAVEPOINT)
+                self._execute_own(_RELEASE)
 
     def _follow_schema(self) -> None:
         self._plain.clear()

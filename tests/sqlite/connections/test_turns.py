@@ -13,6 +13,8 @@ from totora.sim.workloads.sqlite_overload import ENDLESS
 from totora.sqlite import SqlDatabase, sql_text
 from totora.sqlite.connections import statements, turns
 from totora.sqlite.connections.execution import Execution
+from totora.sqlite.connections.statements import Sql
+from totora.sqlite.methods import recording
 
 
 async def keep_busy(world, transaction, seconds):
@@ -199,6 +201,34 @@ def test_full_disk_fails_only_the_transaction():
         leader.machine.__totora_store__()._writer.execute("PRAGMA max_page_count = 1")
         with pytest.raises(sqlite3.OperationalError, match=r"no effect.*disk space"):
             await execute(transaction, "INSERT INTO children VALUES (zeroblob(100000))")
+        await append(follower.machine, 2)
+        assert await numbers(leader.machine) == [2]
+
+
+@pytest.mark.parametrize(("undo", "count"), [("ROLLBACK TO part", 0), ("DELETE FROM missing", 1)])
+def test_new_full_text_table_outlasts_a_partial_rollback(undo, count):
+    @play()
+    async def _(world, client, leader, follower):
+        transaction, last_rowid = begin(follower.machine), 0
+        create = "CREATE VIRTUAL TABLE texts USING fts5(body)"
+        for text in "SAVEPOINT part", create, "INSERT INTO texts VALUES ('word')", undo:
+            last_rowid = (await transaction.execute(Sql(text, [[]], last_rowid))).last_rowid
+        await transaction.commit()
+        for host in leader, follower:
+            found = await read(host.machine, "SELECT count(*) FROM sqlite_master WHERE name = 'texts'")
+            assert found == [(count,)]
+
+
+def test_failed_statement_of_totora_ends_only_the_transaction(monkeypatch):
+    """For example, the time limit may interrupt one. The former connection must not keep its lock."""
+
+    @play()
+    async def _(world, client, leader, follower):
+        transaction = await appending(follower.machine, 1)
+        with monkeypatch.context() as patched:
+            patched.setattr(recording, "_LAST_ROWID", "SELECT abs(-9223372036854775807 - 1)")
+            with pytest.raises(sqlite3.OperationalError, match=r"no effect.*overflow"):
+                await execute(transaction, "DELETE FROM lines")
         await append(follower.machine, 2)
         assert await numbers(leader.machine) == [2]
 

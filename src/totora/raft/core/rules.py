@@ -164,6 +164,8 @@ class Rule(IntEnum):
     """Each member of the `db` of a `SqliteMachine` and of its cursors behaves as in `sqlite3`, or says that it is refused."""
     SQLITE_CHANGED_KEYS = 11
     """A migration of a `SqliteMachine` checks only the foreign keys that it can have broken."""
+    SQLITE_UNDONE_TABLES = 11
+    """A rollback in a `SqliteMachine` can undo a new full-text table with rows, without an error in later statements."""
     SQL_CONNECTIONS = 11
     """Nodes know `RunStatement`, and a SQLite record can run without foreign keys."""
 
