@@ -3,6 +3,7 @@
 Comparisons need no step, because the nodes make one 4.5 s after a command, and after a replay.
 """
 
+import itertools
 import random
 from functools import partial
 
@@ -18,10 +19,15 @@ from totora.sim import World
 MACHINES = (InMemory, Applied, Recorded)
 
 
-def run(scenario, seed, monkeypatch, *, sizes, edited_share):
+def with_machines(seeds):
+    """The machines take turns."""
+    return pytest.mark.parametrize(("machine", "seed"), list(zip(itertools.cycle(MACHINES), seeds)))
+
+
+def run(scenario, machine, seed, monkeypatch, *, sizes, edited_share):
     monkeypatch.setattr("totora.sqlite.methods.auditor.PAUSE_MIN_NS", 3_000_000_000)
     rng = random.Random(seed)
-    machine, is_edited = MACHINES[seed % len(MACHINES)], rng.random() < edited_share
+    is_edited = rng.random() < edited_share
     settings = Settings(heartbeat_s=0.4, segment_bytes=1 << 16)
     world = World(seed, size=rng.choice(sizes), joiners=1, settings=settings)
     cycle = LifeCycle(world, rng, machine, versioned_start(monkeypatch), is_edited=is_edited)
@@ -158,8 +164,6 @@ STEPS = (
     join,
     transfer,
 )
-ROUND = len(MACHINES) * len(STEPS)
-"""A damage is soon found, so the first step matters most. This many seeds begin with each step on each machine."""
 
 
 async def damaged_life(cycle, first_step, *, damages_leader):
@@ -183,16 +187,28 @@ async def damaged_life(cycle, first_step, *, damages_leader):
     watching.cancel()
 
 
+DAMAGES = [
+    (machine, step, is_hardest)
+    for is_hardest, steps in ((True, STEPS), (False, STEPS[:5]))
+    for step in steps
+    for machine in MACHINES
+]
+"""A damage is soon found, so the first step matters most.
+
+In the hardest cases, the leader is damaged, and no good member is to spare.
+"""
+
+
 @pytest.mark.ci
-@pytest.mark.parametrize("seed", range(by_level(quick=3, ci=ROUND + 15)))
-def test_random_runs_keep_good_states(seed, monkeypatch):
-    step = STEPS[seed // len(MACHINES) % len(STEPS)]
-    # The first round has the hardest cases: the leader is damaged, and no good member is to spare.
-    is_first_round = seed < ROUND
+@pytest.mark.parametrize(
+    ("machine", "step", "is_hardest", "seed"),
+    [(*case, seed) for seed, case in enumerate(by_level(quick=DAMAGES[:3], ci=DAMAGES))],
+)
+def test_random_runs_keep_good_states(machine, step, is_hardest, seed, monkeypatch):
     hardest_size = 5 if step is restart_good_followers else 3
-    sizes = [hardest_size] if is_first_round else [3, 3, 4, 5]
-    scenario = partial(damaged_life, first_step=step, damages_leader=is_first_round)
-    run(scenario, seed, monkeypatch, sizes=sizes, edited_share=0)
+    sizes = [hardest_size] if is_hardest else [3, 3, 4, 5]
+    scenario = partial(damaged_life, first_step=step, damages_leader=is_hardest)
+    run(scenario, machine, seed, monkeypatch, sizes=sizes, edited_share=0)
 
 
 def names_choice(cycle):
@@ -266,14 +282,16 @@ async def ordinary_life(cycle):
         assert not any(member.host.running.status().unacknowledged for member in cycle.members)
 
 
-NO_ORIGINAL_SEED = 32
-"""Each member repeats a record of another build."""
+@pytest.mark.ci
+@with_machines(range(by_level(quick=3, ci=18)))
+def test_random_deploys_and_joins_need_no_operator(machine, seed, monkeypatch):
+    run(ordinary_life, machine, seed, monkeypatch, sizes=[2, 3, 3], edited_share=0.6)
 
 
 @pytest.mark.ci
-@pytest.mark.parametrize("seed", [*range(by_level(quick=3, ci=18)), NO_ORIGINAL_SEED])
-def test_random_deploys_and_joins_need_no_operator(seed, monkeypatch):
-    run(ordinary_life, seed, monkeypatch, sizes=[2, 3, 3], edited_share=0.6)
+@pytest.mark.regression
+def test_run_in_which_each_member_repeats_a_record_of_another_build(monkeypatch):
+    run(ordinary_life, Recorded, 32, monkeypatch, sizes=[2, 3, 3], edited_share=0.6)
 
 
 async def mistaken_deploy(cycle):
@@ -294,6 +312,6 @@ async def mistaken_deploy(cycle):
 
 
 @pytest.mark.ci
-@pytest.mark.parametrize("seed", range(by_level(quick=3, ci=6)))
-def test_random_edits_outvote_no_original_by_their_replays(seed, monkeypatch):
-    run(mistaken_deploy, seed, monkeypatch, sizes=[3, 3, 5], edited_share=1)
+@with_machines(range(by_level(quick=3, ci=6)))
+def test_random_edits_outvote_no_original_by_their_replays(machine, seed, monkeypatch):
+    run(mistaken_deploy, machine, seed, monkeypatch, sizes=[3, 3, 5], edited_share=1)
