@@ -86,6 +86,36 @@ def test_first_read_excludes_other_writers_only_on_request(query, is_protected, 
         assert other.in_transaction != is_protected
 
 
+def test_url_that_begins_at_once_never_ignores_a_change_of_the_foreign_keys(cluster):
+    """SQLite ignores that PRAGMA within a transaction, so a rebuilt table would lose its children."""
+    engine = simulated_engine("?begin=immediate")
+    with engine.begin() as db:
+        for value in 1, 0:
+            db.execute(text(f"PRAGMA foreign_keys = {value}"))
+            assert db.scalar(text("PRAGMA foreign_keys")) == value
+        db.execute(select(Note))
+        with pytest.raises(exc.NotSupportedError, match="execute it first"):
+            db.execute(text("PRAGMA foreign_keys = ON"))
+
+
+def test_url_that_begins_at_once_accepts_an_explicit_begin(cluster):
+    """The guide has one in its `env.py` for Alembic."""
+    with simulated_engine("?begin=immediate").begin() as db:
+        db.exec_driver_sql("BEGIN IMMEDIATE")
+        db.execute(text("INSERT INTO notes (text) VALUES ('a')"))
+    assert texts(simulated) == ["a"]
+
+
+@pytest.mark.parametrize(
+    "options", [{"isolation_level": "AUTOCOMMIT"}, {"connect_args": {"autocommit": True}}], ids=str
+)
+def test_url_that_begins_at_once_begins_nothing_that_is_never_committed(options, cluster):
+    engine = create_engine(simulated_engine("?begin=immediate").url, **options)
+    with engine.begin() as db:
+        db.execute(text("INSERT INTO notes (text) VALUES ('a')"))
+    assert texts(simulated) == ["a"]
+
+
 def test_unknown_outcome_is_no_error_of_sqlalchemy_and_leaves_a_usable_pool(cluster):
     engine = simulated_engine()
     with Session(engine) as session:

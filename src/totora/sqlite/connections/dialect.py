@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import pkgutil
+import sqlite3
 from contextlib import AbstractContextManager
 from typing import Any, Final
 
@@ -12,7 +13,9 @@ from sqlalchemy.dialects.sqlite.base import SQLiteExecutionContext
 from sqlalchemy.dialects.sqlite.pysqlite import SQLiteDialect_pysqlite
 from sqlalchemy.util import await_only
 
+from ..sql_text import statement_of
 from .connection import Connection
+from .controls import control_of
 from .database import SqlDatabase
 
 _DEFAULT: Final = "totora.sqlite.default:database"
@@ -71,11 +74,31 @@ class Dialect(SQLiteDialect_pysqlite):
         """The base class creates the functions `regexp` and `floor` in Python, which the nodes would lack."""
         return None
 
-    def do_begin(self, dbapi_connection: Any) -> None:
-        # The first statement takes the turn, so IMMEDIATE would only add a round trip.
-        is_wanted = self._begins_at_once and dbapi_connection.isolation_level is not None
-        if is_wanted and not dbapi_connection.in_transaction:
-            dbapi_connection.execute("BEGIN")
+    def do_execute(self, cursor: Any, statement: str, parameters: Any, context: Any = None) -> None:
+        self._begin_before(cursor.connection, statement)
+        cursor.execute(statement, parameters)
+
+    def do_execute_no_params(self, cursor: Any, statement: str, context: Any = None) -> None:
+        self.do_execute(cursor, statement, ())
+
+    def do_executemany(self, cursor: Any, statement: str, parameters: Any, context: Any = None) -> None:
+        self._begin_before(cursor.connection, statement)
+        cursor.executemany(statement, parameters)
+
+    def _begin_before(self, connection: Connection, text: str) -> None:
+        """For `begin=immediate`. `do_begin` would be too early for the statements that must precede a transaction."""
+        if not self._begins_at_once or connection.isolation_level is None or connection.autocommit is True:
+            return
+        statement = statement_of(text)
+        if statement.first_word == "pragma" and "foreign_keys" in statement.names:
+            # SQLite would ignore it, and `ON DELETE CASCADE` could then delete rows.
+            if connection.in_transaction and control_of(text, ()).value is not None:
+                raise sqlite3.NotSupportedError(
+                    "PRAGMA foreign_keys has no effect within a transaction, which begin=immediate has begun: "
+                    "execute it first, or after a commit"
+                )
+        elif statement.first_word != "begin" and not connection.in_transaction:
+            connection.execute("BEGIN")  # The statement takes the turn, so IMMEDIATE would add a round trip.
 
     def do_commit(self, dbapi_connection: Any) -> None:
         """SQLAlchemy assumes that a failed commit has ended the transaction, and may reuse the connection as it is."""
