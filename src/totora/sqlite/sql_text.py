@@ -122,6 +122,7 @@ def select_of_columns(sql: str) -> str:
     kept: list[str] = []
     outer: list[str] = []
     depth = end = 0
+    with_clause: list[str] | None = None
     for token in _TOKEN.finditer(sql):
         text, gap, end = token[0], sql[end : token.start()], token.end()
         depth += (text == "(") - (text == ")")
@@ -131,9 +132,13 @@ def select_of_columns(sql: str) -> str:
             text = "0+0" if sql[end : end + 1].isdigit() else "0+0 "
         elif not depth:
             outer.append(text)
+        if not depth and with_clause is None and text.lower() in COUNTS_ROWS:
+            with_clause = kept.copy()
         kept += gap, text
-        if not depth and text.lower() == "returning":
-            kept = ["SELECT"]
+        if [word.lower() for word in kept[-5:-1:2]] == ["indexed", "by"]:
+            del kept[-6:]  # The tables may lack their indexes.
+        elif not depth and text.lower() == "returning":
+            kept = [*(with_clause or ()), " SELECT"]
         elif not depth and text.lower() in ("union", "intersect", "except") and not _changed_table(outer):
             return "".join(kept[:-1])  # The first part has the types.
     table = _changed_table(outer)

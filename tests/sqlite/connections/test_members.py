@@ -137,6 +137,30 @@ def test_adapters_and_converters_work(database, monkeypatch):
         assert rows == [(Decimal("1.10"), "1.10")]
 
 
+@pytest.mark.parametrize(
+    "sql",
+    [
+        "SELECT price FROM prices INDEXED BY by_price WHERE price > ''",
+        "EXPLAIN QUERY PLAN SELECT price FROM prices",
+        "WITH new AS (SELECT ?1) INSERT INTO prices SELECT * FROM new RETURNING price, (SELECT * FROM new)",
+        "WITH RECURSIVE new(n) AS (VALUES (?1)) UPDATE prices SET price = 3 RETURNING price IN new, price",
+        "INSERT INTO prices WITH new AS (SELECT ?1) SELECT * FROM new RETURNING price",
+    ],
+)
+def test_converters_make_no_statement_fail(sql, database, monkeypatch):
+    """They run after the statement, and so perhaps after its commit."""
+    monkeypatch.setitem(sqlite3.converters, "MONEY", lambda value: Decimal(value.decode()))
+    options = {"detect_types": sqlite3.PARSE_DECLTYPES, "isolation_level": None}
+    found = []
+    for db in sqlite3.connect(":memory:", **options), database.connect(**options):
+        with closing(db):
+            db.execute("CREATE TABLE prices (price MONEY TEXT)")
+            db.execute("CREATE INDEX by_price ON prices (price)")
+            db.execute("INSERT INTO prices VALUES ('1.10')")
+            found.append(db.execute(sql, [2] * sql.count("?")).fetchall())
+    assert repr(found[0]) == repr(found[1])
+
+
 def test_autocommit_works_with_every_python(database):
     with closing(database.connect(autocommit=False)) as db:
         db.execute(ADD, ["e"])

@@ -9,7 +9,7 @@ from functools import lru_cache
 from itertools import islice
 from typing import TYPE_CHECKING, Any, Final, Self
 
-from ..sql_text import CHECKED_STATEMENTS_MAX, quoted, select_of_columns, statements_of
+from ..sql_text import CHECKED_STATEMENTS_MAX, quoted, select_of_columns, statement_of, statements_of
 from .statements import Answer
 
 if TYPE_CHECKING:
@@ -134,7 +134,8 @@ def _converted(sql: str, answer: Answer, detect_types: int, text_factory: Any) -
     assert answer.names is not None, "it has rows"
     columns = [f"c{number}" for number in range(len(answer.names))]
     listed = ", ".join(columns)
-    typed = select_of_columns(sql) if answer.definitions else f"SELECT {', '.join('0' * len(columns))}"
+    has_types = answer.definitions and statement_of(sql).first_word != "explain"
+    typed = select_of_columns(sql) if has_types else f"SELECT {', '.join('0' * len(columns))}"
     with closing(sqlite3.connect(":memory:", detect_types=detect_types, check_same_thread=False)) as local:
         for definition in answer.definitions:
             local.execute(definition)
