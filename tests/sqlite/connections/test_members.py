@@ -3,6 +3,7 @@
 import gc
 import itertools
 import sqlite3
+import sys
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from decimal import Decimal
@@ -10,6 +11,7 @@ from decimal import Decimal
 import pytest
 
 from tests.sqlite.cursor_uses import ADD, READ, STATES, TABLES, outcomes
+from totora import OutcomeUnknown
 from totora.sim import Cluster
 from totora.sqlite import SqlDatabase
 from totora.sqlite.connections import connection, pragmas
@@ -159,6 +161,44 @@ def test_converters_make_no_statement_fail(sql, database, monkeypatch):
             db.execute("INSERT INTO prices VALUES ('1.10')")
             found.append(db.execute(sql, [2] * sql.count("?")).fetchall())
     assert repr(found[0]) == repr(found[1])
+
+
+def is_interrupted(use, lines):
+    """Raise KeyboardInterrupt after so many lines of the connection. False: it has fewer."""
+    numbers, earlier = itertools.count(), sys.gettrace()
+
+    def trace(frame, event, _):
+        if frame.f_code.co_filename != connection.__file__:
+            return None
+        if event == "line" and next(numbers) == lines:
+            raise KeyboardInterrupt
+        return trace
+
+    sys.settrace(trace)
+    try:
+        use()
+    except KeyboardInterrupt:
+        return True
+    finally:
+        sys.settrace(earlier)
+    return False
+
+
+def test_second_commit_tells_the_truth_after_an_interrupt_at_any_line(database):
+    for lines in itertools.count():
+        with closing(database.connect()) as db:
+            db.execute(ADD, [name := f"line {lines}"])
+            if not is_interrupted(db.commit, lines):
+                break
+            try:
+                db.commit()
+            except OutcomeUnknown:
+                continue
+            except sqlite3.Error:
+                assert name not in names(database.connect())
+            else:
+                assert name in names(database.connect())
+    assert lines > 10
 
 
 def test_autocommit_works_with_every_python(database):

@@ -293,6 +293,7 @@ class Connection(_Base):  # type: ignore[misc, valid-type]
                 "the transaction has had no effect: it was interrupted", "SQLITE_INTERRUPT"
             )
             answer = self._wait(partial(self._transaction.execute, sql), interrupted)
+            self._doubt = None
         elif sql.needs_turn:
             answer = self._link.write(sql, has_foreign_keys=has_keys, timeout_s=timeout_s)
         else:
@@ -301,14 +302,18 @@ class Connection(_Base):  # type: ignore[misc, valid-type]
         return answer
 
     def _wait(self, step: Callable[[], Awaitable[T]], doubt: Exception) -> T:
-        """doubt: for later uses, if a signal or a cancellation keeps the outcome of this step from the program."""
+        """doubt: for later uses, if a signal or a cancellation keeps the outcome of this step from the program.
+
+        A signal can also come just after the step. So the doubt is set first, and after a success the caller removes it.
+        """
+        self._doubt = doubt
         try:
             return self._link.run(step)
         except (sqlite3.Error, OutcomeUnknown, ConfigurationError):
+            self._doubt = None
             raise
         except BaseException:
             self._end_turn()
-            self._doubt = doubt
             raise
 
     # -- transactions
