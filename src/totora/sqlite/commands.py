@@ -93,6 +93,8 @@ class CommandConnection(CheckedConnection):
 
     def _end_command(self) -> None:
         self._restore_triggers()
+        if self._has_changed_schema:
+            self._sync_virtual_tables()
         self._execute_own(_RELEASE)
 
     def execute(self, sql: str, parameters: Any) -> sqlite3.Cursor:
@@ -318,12 +320,13 @@ class CommandConnection(CheckedConnection):
             with self._own_statements():
                 self._follow_schema()
         if statement.first_word == "create" and "virtual" in statement.names:
-            self._show_savepoints()
+            # SQLite tells a new virtual table of a rollback only if a savepoint has begun since its creation.
+            self._sync_virtual_tables()
 
-    def _show_savepoints(self) -> None:
-        """SQLite tells a new virtual table of a rollback only if a savepoint has begun since its creation.
+    def _sync_virtual_tables(self) -> None:
+        """A savepoint lets them write what they would write at the commit.
 
-        Otherwise a full-text table whose creation was undone still writes its rows later, and the commit fails on every node.
+        That fails if a table has lost its name since it got rows. At the commit, it would fail on every node.
         """
         if self._rules >= Rule.SQLITE_UNDONE_TABLES:
             with self._own_statements():
@@ -344,6 +347,7 @@ class CommandConnection(CheckedConnection):
         self._execute_own(_RELEASE)
         with self._own_statements():
             if self._has_changed_schema:
+                self._sync_virtual_tables()
                 self._follow_schema()
             if self._late_refusal == REFUSAL_OF_ROWID:  # The last rowid may be a random one.
                 OwnTables(self._connection).set_last_rowid(0)
