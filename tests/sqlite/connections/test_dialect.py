@@ -57,14 +57,14 @@ def test_wrong_url_is_refused(rest):
         create_engine(f"sqlite+totora://{rest}").connect()
 
 
+def turn_keys_on_in_sqlite3(connection, _):
+    if isinstance(connection, sqlite3.Connection):
+        connection.cursor().execute("PRAGMA foreign_keys=ON")
+
+
 def test_listener_that_checks_the_class_turns_foreign_keys_on(cluster):
     engine = create_engine(f"sqlite+totora:///{NAME}:simulated")
-
-    @event.listens_for(engine, "connect")
-    def set_options(connection, _):
-        if isinstance(connection, sqlite3.Connection):
-            connection.cursor().execute("PRAGMA foreign_keys=ON")
-
+    event.listen(engine, "connect", turn_keys_on_in_sqlite3)
     with engine.connect() as connection:
         assert connection.scalar(text("PRAGMA foreign_keys")) == 1
 
@@ -162,6 +162,20 @@ def with_async_engine(scenario):
 async def add(engine, text):
     async with AsyncSession(engine) as session, session.begin():
         session.add(Note(text=text))
+
+
+@pytest.mark.ci
+def test_listener_that_checks_the_class_leaves_foreign_keys_off_as_with_aiosqlite():
+    """Otherwise the new URL would make a cascade delete rows."""
+
+    async def scenario(_):
+        engine = create_async_engine(URL)
+        event.listen(engine.sync_engine, "connect", turn_keys_on_in_sqlite3)
+        async with engine.connect() as connection:
+            assert await connection.scalar(text("PRAGMA foreign_keys")) == 0
+        await engine.dispose()
+
+    with_async_engine(scenario)
 
 
 @pytest.mark.ci

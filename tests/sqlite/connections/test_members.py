@@ -56,7 +56,7 @@ def public(kind):
 def test_each_member_is_offered_or_refused(db):
     """An inherited member would use a closed database. Only the classes of errors do not depend on that."""
     assert public(sqlite3.Cursor) <= public(db.cursor())
-    assert public(sqlite3.Connection) - set(ERRORS) <= vars(type(db)).keys()
+    assert public(sqlite3.Connection) - set(ERRORS) <= vars(connection.Connection).keys()
     assert all(getattr(db, name) is getattr(sqlite3, name) for name in ERRORS)
     assert isinstance(db, sqlite3.Connection)
     for name in REFUSED_BY_CONNECTIONS:

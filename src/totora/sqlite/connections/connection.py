@@ -39,12 +39,8 @@ SETS_PER_MESSAGE_MAX: Final = 10_000
 _HIDDEN_TABLES: Final = (*sorted(OWN_TABLES), user_version.TABLE)
 _thread_id: Final[Callable[[], int]] = unpatched("_thread", "get_ident")
 
-# Programs and libraries test `isinstance(connection, sqlite3.Connection)`, for example before they turn foreign keys on.
-# No member of that class is used, so the type checkers need not compare the signatures.
-_Base = object if TYPE_CHECKING else sqlite3.Connection
 
-
-class Connection(_Base):  # type: ignore[misc, valid-type]
+class Connection:
     """`SqlDatabase.connect` describes it and its arguments.
 
     Public methods and those for the cursor take the lock. It is never held while parameters or rows are converted.
@@ -65,10 +61,6 @@ class Connection(_Base):  # type: ignore[misc, valid-type]
         check_same_thread: bool,
         autocommit: bool | int,
     ) -> None:
-        # Code that bypasses the members of this class finds a closed database, and not an empty one.
-        real: Any = super()
-        real.__init__(":memory:")
-        real.close()
         self._database: Final = database
         self._link: Final = Link(database, self._block)
         self._pragmas: Final = Pragmas(timeout_s, needs_foreign_keys=database.owns_schema)
@@ -430,3 +422,17 @@ def _refused_member(name: str, reason: str) -> property:
 
 for _name, _reason in REFUSED_BY_CONNECTIONS.items():
     setattr(Connection, _name, _refused_member(_name, _reason))
+
+# No member of that class is used, so the type checkers need not compare the signatures.
+_Sqlite3Connection = object if TYPE_CHECKING else sqlite3.Connection
+
+
+class BlockingConnection(Connection, _Sqlite3Connection):  # type: ignore[misc, valid-type]
+    """Programs test `isinstance(connection, sqlite3.Connection)`, for example before they turn foreign keys on."""
+
+    def __init__(self, *arguments: Any) -> None:
+        # Code that bypasses the members of `Connection` finds a closed database, and not an empty one.
+        real: Any = super(Connection, self)
+        real.__init__(":memory:")
+        real.close()
+        super().__init__(*arguments)

@@ -74,9 +74,9 @@ class SqlDatabase(SqliteMachine):
             with database.connect() as connection:
                 connection.execute("INSERT INTO notes VALUES (?)", ("hello",))
         """
-        from .connection import Connection  # It imports this module.
+        from .connection import BlockingConnection, Connection  # It imports this module.
 
-        kind = Connection if factory is sqlite3.Connection else factory
+        kind = BlockingConnection if factory is sqlite3.Connection else factory
         if database is not None:
             raise sqlite3.NotSupportedError(
                 f"a cluster has one database, so connect() takes no file: remove {database!r}, and set TOTORA_NODES"

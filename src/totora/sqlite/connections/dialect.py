@@ -14,7 +14,7 @@ from sqlalchemy.dialects.sqlite.pysqlite import SQLiteDialect_pysqlite
 from sqlalchemy.util import await_only
 
 from ..sql_text import statement_of
-from .connection import Connection
+from .connection import BlockingConnection, Connection
 from .controls import control_of
 from .database import SqlDatabase
 
@@ -35,7 +35,7 @@ class Dialect(SQLiteDialect_pysqlite):
     supports_server_side_cursors = True
     execution_ctx_cls = _ExecutionContext
 
-    _factory: type[Connection] = Connection
+    _factory: type[Connection] = BlockingConnection
     _begins_at_once = False
 
     @classmethod
@@ -128,7 +128,11 @@ class _TaskLock(AbstractContextManager[None]):
 
 
 class AsyncConnection(Connection):
-    """Its methods run in a greenlet of SQLAlchemy, which lets the event loop go on while they wait."""
+    """Its methods run in a greenlet of SQLAlchemy, which lets the event loop go on while they wait.
+
+    Like a connection of aiosqlite, it is no `sqlite3.Connection`. Otherwise a listener that tests for that class would begin
+    to run with the new URL, and might turn foreign keys on.
+    """
 
     _block = staticmethod(await_only)
 
