@@ -2,7 +2,7 @@
 
     python -m bench.tickets [--rounds 5] [--seconds 2] [--workers 12] [--systems connection immediate methods PostgreSQL]
 
-`read` gets one row. `book` reads a row, updates it, and inserts another. `immediate` is a connection with ?begin=immediate.
+`read` gets one row. `book` reads a row, updates it, and inserts another. `immediate` begins each with BEGIN IMMEDIATE.
 One worker alone also runs transactions of 100 and of 1,000 statements through a connection.
 Each line of the output has the figures of one call and system, with a value for each round.
 """

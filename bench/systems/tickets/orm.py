@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from datetime import datetime
 
-from sqlalchemy import ForeignKey, create_engine, func, insert, select, text
+from sqlalchemy import Connection, ForeignKey, create_engine, event, func, insert, select, text
 from sqlalchemy.orm import DeclarativeBase, Mapped, Session, mapped_column
 
 from bench.systems.tickets.methods import EVENTS, SEATS
@@ -29,9 +29,15 @@ class Booking(Base):
     made: Mapped[datetime | None] = mapped_column(server_default=func.now())
 
 
+def _begin_at_once(db: Connection) -> None:
+    db.exec_driver_sql("BEGIN IMMEDIATE")
+
+
 class Orm:
-    def __init__(self, url: str) -> None:
+    def __init__(self, url: str, *, begins_at_once: bool) -> None:
         self._engine = create_engine(url)
+        if begins_at_once:
+            event.listen(self._engine, "begin", _begin_at_once)
 
     def load(self) -> None:
         Base.metadata.create_all(self._engine)

@@ -19,7 +19,7 @@ from support.ports import HOST
 
 URLS: Final = {
     "connection": "sqlite+totora://",
-    "immediate": "sqlite+totora://?begin=immediate",
+    "immediate": "sqlite+totora://",
     "PostgreSQL": "postgresql+psycopg://postgres@{host}:{port}/postgres?sslmode=disable",
 }
 LONG_CALLS: Final = {"100 statements": 100, "1,000 statements": 1_000}
@@ -37,7 +37,7 @@ def _function_finder(system: str, ports: list[int]) -> Callable[[str], Any]:
         return lambda name: getattr(tickets, name).wait
     from bench.systems.tickets.orm import Orm
 
-    orm = Orm(URLS[system].format(host=HOST, port=ports[0]))
+    orm = Orm(URLS[system].format(host=HOST, port=ports[0]), begins_at_once=system == "immediate")
     return lambda name: getattr(orm, name)
 
 

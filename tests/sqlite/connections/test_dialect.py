@@ -39,8 +39,8 @@ def cluster(monkeypatch):
         yield cluster
 
 
-def simulated_engine(query=""):
-    engine = create_engine(f"sqlite+totora:///{NAME}:simulated{query}")
+def simulated_engine():
+    engine = create_engine(f"sqlite+totora:///{NAME}:simulated")
     Base.metadata.create_all(engine)
     return engine
 
@@ -50,7 +50,7 @@ def texts(database):
 
 
 @pytest.mark.parametrize(
-    "rest", ["host:7000", "/app.db", "/:memory:", "?begin=immediat", "?mode=ro", "/os:sep", "/os:path"]
+    "rest", ["host:7000", "/app.db", "/:memory:", "?begin=immediate", "?mode=ro", "/os:sep", "/os:path"]
 )
 def test_wrong_url_is_refused(rest):
     with pytest.raises(exc.ArgumentError, match=r"TOTORA_NODES|accepts only|must be an object"):
@@ -75,9 +75,16 @@ def test_reflection_omits_the_tables_of_totora(cluster):
     assert inspect(engine).get_table_names() == inspect(engine).get_table_names("main") == ["notes"]
 
 
-@pytest.mark.parametrize(("query", "is_protected"), [("", False), ("?begin=immediate", True)])
-def test_first_read_excludes_other_writers_only_on_request(query, is_protected, cluster):
-    with Session(simulated_engine(query)) as session, closing(simulated.connect(timeout=0)) as other:
+def begin_at_once(connection):
+    connection.exec_driver_sql("BEGIN IMMEDIATE")
+
+
+@pytest.mark.parametrize("is_protected", [False, True])
+def test_first_read_excludes_other_writers_only_on_request(is_protected, cluster):
+    engine = simulated_engine()
+    if is_protected:
+        event.listen(engine, "begin", begin_at_once)
+    with Session(engine) as session, closing(simulated.connect(timeout=0)) as other:
         session.scalars(select(Note)).all()
         try:
             other.execute("BEGIN IMMEDIATE")
@@ -86,34 +93,52 @@ def test_first_read_excludes_other_writers_only_on_request(query, is_protected, 
         assert other.in_transaction != is_protected
 
 
-def test_url_that_begins_at_once_never_ignores_a_change_of_the_foreign_keys(cluster):
-    """SQLite ignores that PRAGMA within a transaction, so a rebuilt table would lose its children."""
-    engine = simulated_engine("?begin=immediate")
+def add_note(db, name):
+    db.execute(text("INSERT INTO notes (text) VALUES (:name)"), {"name": name})
+
+
+def roll_back_after_savepoints(engine):
+    with Session(engine) as session:
+        with session.begin_nested():
+            add_note(session, "released")
+        with pytest.raises(exc.IntegrityError), session.begin_nested():
+            add_note(session, "released")
+        add_note(session, "last")
+
+
+def return_a_connection_with_autocommit(engine):
+    for options in {"isolation_level": "AUTOCOMMIT"}, {}:
+        with engine.connect().execution_options(**options) as db:
+            add_note(db, str(options))
+
+
+def write_after_with_and_never_commit(engine):
+    with engine.connect() as db:
+        db.execute(text("WITH new AS (SELECT 'with') INSERT INTO notes (text) SELECT * FROM new"))
+
+
+def turn_keys_on_after_a_read(engine):
     with engine.begin() as db:
-        for value in 1, 0:
-            db.execute(text(f"PRAGMA foreign_keys = {value}"))
-            assert db.scalar(text("PRAGMA foreign_keys")) == value
-        db.execute(select(Note))
-        with pytest.raises(exc.NotSupportedError, match="execute it first"):
-            db.execute(text("PRAGMA foreign_keys = ON"))
+        db.execute(select(Note)).all()
+        db.connection.cursor().execute("PRAGMA foreign_keys = ON")
+        add_note(db, f"keys: {db.scalar(text('PRAGMA foreign_keys'))}")
 
 
-def test_url_that_begins_at_once_accepts_an_explicit_begin(cluster):
-    """The guide has one in its `env.py` for Alembic."""
-    with simulated_engine("?begin=immediate").begin() as db:
-        db.exec_driver_sql("BEGIN IMMEDIATE")
-        db.execute(text("INSERT INTO notes (text) VALUES ('a')"))
-    assert texts(simulated) == ["a"]
-
-
-@pytest.mark.parametrize(
-    "options", [{"isolation_level": "AUTOCOMMIT"}, {"connect_args": {"autocommit": True}}], ids=str
-)
-def test_url_that_begins_at_once_begins_nothing_that_is_never_committed(options, cluster):
-    engine = create_engine(simulated_engine("?begin=immediate").url, **options)
-    with engine.begin() as db:
-        db.execute(text("INSERT INTO notes (text) VALUES ('a')"))
-    assert texts(simulated) == ["a"]
+@pytest.mark.parametrize("has_listener", [False, True])
+def test_transactions_leave_the_same_rows_as_in_a_file(has_listener, cluster, tmp_path):
+    found = []
+    for engine in create_engine(f"sqlite:///{tmp_path}/notes.db"), simulated_engine():
+        Base.metadata.create_all(engine)
+        if has_listener:
+            event.listen(engine, "begin", begin_at_once)
+        roll_back_after_savepoints(engine)
+        return_a_connection_with_autocommit(engine)
+        write_after_with_and_never_commit(engine)
+        turn_keys_on_after_a_read(engine)
+        with engine.connect() as db:
+            found.append(db.execute(select(Note)).all())
+        engine.dispose()
+    assert found[0] == found[1] != []
 
 
 def test_unknown_outcome_is_no_error_of_sqlalchemy_and_leaves_a_usable_pool(cluster):

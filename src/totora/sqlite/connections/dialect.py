@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import pkgutil
-import sqlite3
 from contextlib import AbstractContextManager
 from typing import Any, Final
 
@@ -13,9 +12,7 @@ from sqlalchemy.dialects.sqlite.base import SQLiteExecutionContext
 from sqlalchemy.dialects.sqlite.pysqlite import SQLiteDialect_pysqlite
 from sqlalchemy.util import await_only
 
-from ..sql_text import statement_of
 from .connection import BlockingConnection, Connection
-from .controls import control_of
 from .database import SqlDatabase
 
 _DEFAULT: Final = "totora.sqlite.default:database"
@@ -36,7 +33,6 @@ class Dialect(SQLiteDialect_pysqlite):
     execution_ctx_cls = _ExecutionContext
 
     _factory: type[Connection] = BlockingConnection
-    _begins_at_once = False
 
     @classmethod
     def get_pool_class(cls, url: URL) -> type[pool.Pool]:
@@ -50,14 +46,13 @@ class Dialect(SQLiteDialect_pysqlite):
         name = url.database or _DEFAULT
         if url.username or url.password or url.host or url.port or name.find(":") < 1:
             raise exc.ArgumentError(f"the URL {url} has a host or a file: {_FORMS}")
-        # A misspelled `begin` would silently leave the reads of a transaction unprotected.
+        # Without its `mode=ro`, for example, a connection would silently be able to write.
         for key, value in url.query.items():
-            if key not in _ARGUMENTS and (key, value) != ("begin", "immediate"):
+            if key not in _ARGUMENTS:
                 raise exc.ArgumentError(
-                    f"the URL has {key}={value}, but accepts only begin=immediate and {', '.join(_ARGUMENTS)}"
+                    f"the URL has {key}={value}, but accepts only {', '.join(_ARGUMENTS)}"
                 )
-        self._begins_at_once = "begin" in url.query
-        _, options = super().create_connect_args(url.set(database=name).difference_update_query(["begin"]))
+        _, options = super().create_connect_args(url.set(database=name))
         return [name], options
 
     def connect(self, *arguments: Any, **options: Any) -> Any:
@@ -73,32 +68,6 @@ class Dialect(SQLiteDialect_pysqlite):
     def on_connect(self) -> Any:
         """The base class creates the functions `regexp` and `floor` in Python, which the nodes would lack."""
         return None
-
-    def do_execute(self, cursor: Any, statement: str, parameters: Any, context: Any = None) -> None:
-        self._begin_before(cursor.connection, statement)
-        cursor.execute(statement, parameters)
-
-    def do_execute_no_params(self, cursor: Any, statement: str, context: Any = None) -> None:
-        self.do_execute(cursor, statement, ())
-
-    def do_executemany(self, cursor: Any, statement: str, parameters: Any, context: Any = None) -> None:
-        self._begin_before(cursor.connection, statement)
-        cursor.executemany(statement, parameters)
-
-    def _begin_before(self, connection: Connection, text: str) -> None:
-        """For `begin=immediate`. `do_begin` would be too early for the statements that must precede a transaction."""
-        if not self._begins_at_once or connection.isolation_level is None or connection.autocommit is True:
-            return
-        statement = statement_of(text)
-        if statement.first_word == "pragma" and "foreign_keys" in statement.names:
-            # SQLite would ignore it, and `ON DELETE CASCADE` could then delete rows.
-            if connection.in_transaction and control_of(text, ()).value is not None:
-                raise sqlite3.NotSupportedError(
-                    "PRAGMA foreign_keys has no effect within a transaction, which begin=immediate has begun: "
-                    "execute it first, or after a commit"
-                )
-        elif statement.first_word != "begin" and not connection.in_transaction:
-            connection.execute("BEGIN")  # The statement takes the turn, so IMMEDIATE would add a round trip.
 
     def do_commit(self, dbapi_connection: Any) -> None:
         """SQLAlchemy assumes that a failed commit has ended the transaction, and may reuse the connection as it is."""
