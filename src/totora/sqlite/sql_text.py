@@ -194,7 +194,7 @@ class Statement(NamedTuple):
 
 
 def first_word_of(sql: str) -> str:
-    """That of `statement_of`, which reads all of the text, and so may take too long for an event loop."""
+    """That of `statement_of`, without the time for the rest of the text."""
     return next((token for token in tokens_of(sql) if token != ";"), "")
 
 

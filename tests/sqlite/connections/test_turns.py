@@ -315,9 +315,11 @@ def test_no_cascade_surprises_a_client_without_foreign_keys_when_its_class_gets_
         assert await read(earlier, "SELECT * FROM children") == [(1,)]
 
 
-def test_only_the_thread_of_the_machine_reads_all_of_a_long_statement(monkeypatch):
-    """One of 8 MiB takes seconds, so an event loop would lose its leadership or its turn."""
-    real_read, real_execute = sql_text._read, Execution.execute
+def test_only_the_thread_of_the_machine_reads_a_long_statement(monkeypatch):
+    """One of 8 MiB takes seconds, so an event loop would lose its leadership or its turn. Even its first word
+    may follow a million comments.
+    """
+    real_read, real_execute = sql_text.tokens_of, Execution.execute
     running, read_on_loop = [], []
 
     def read_text(text):
@@ -331,7 +333,7 @@ def test_only_the_thread_of_the_machine_reads_all_of_a_long_statement(monkeypatc
         finally:
             running.clear()
 
-    monkeypatch.setattr(sql_text, "_read", read_text)
+    monkeypatch.setattr(sql_text, "tokens_of", read_text)
     monkeypatch.setattr(Execution, "execute", execute_in_thread)
 
     @play()

@@ -34,17 +34,16 @@ _OWN_SCHEMA: Final = (
 )
 
 
-def changes_schema(sql: Sql) -> bool:
-    return first_word_of(sql.text) in CHANGES_SCHEMA
-
-
 def failed(why: str, kind: type[sqlite3.Error] = sqlite3.OperationalError) -> Reply:
     """The reply that ends a transaction for good."""
     return Reply(failure=Failure.of(kind(f"the transaction has had no effect: {why}")))
 
 
 class Execution:
-    """One turn. Its methods run in the machine's thread. is_over: whether the running statement must end."""
+    """One turn. Its methods run in the machine's thread, and only they read SQL, because that may take seconds.
+
+    is_over: whether the running statement must end.
+    """
 
     def __init__(
         self,
@@ -67,6 +66,8 @@ class Execution:
         )
         self._record: Final = Record(opening.room_bytes - len(encode(self._blank)) - _OUTCOME_BYTES)
         self._is_open = False
+        self.changes_schema = False
+        """Whether one of its statements may do so. Any thread may read it."""
 
     def execute(self, sql: Sql, stamp: Stamp | None) -> Reply:
         """After a reply with a failure, the transaction must not be committed. Raises LocalFailure."""
@@ -81,10 +82,12 @@ class Execution:
 
     def _answer(self, connection: RecordingConnection, sql: Sql, stamp: Stamp) -> bytes:
         numbers = count()
+        changes_schema = first_word_of(sql.text) in CHANGES_SCHEMA
 
         def execute(text: str, parameters: Any) -> sqlite3.Cursor:
-            if changes_schema(sql):
+            if changes_schema:
                 self._require_own_definition(text)
+                self.changes_schema = True
             own = Stamp(stamp.now_ms, stamp.seed + next(numbers).to_bytes(4))
             return connection.execute_pinned(text, parameters, own)
 

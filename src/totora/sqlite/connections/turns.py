@@ -28,7 +28,7 @@ from ...raft.state.supervision.wakeups import Wakeups
 from ...raft.state.supervision.work import Work
 from ..methods.data import Conditions, Group, RecordedData
 from .database import TRANSACT, SqlDatabase
-from .execution import Execution, changes_schema, failed
+from .execution import Execution, failed
 from .steps import POLL_NS, Reply, Step, Token, decode_step, encode
 
 IDLE_NS: Final = 2_000_000_000
@@ -106,7 +106,6 @@ class _Turn:
         self.began_ns: Final = began_ns
         self.is_current: Final = is_current
         self.done: Final = done
-        self.changes_schema = False
         self.is_running = False
         self.has_ended = False
 
@@ -295,7 +294,7 @@ class Turns:
 
     def _limit(self, turn: _Turn) -> tuple[str, int]:
         settings = self._context.settings
-        if turn.changes_schema:
+        if turn.execution.changes_schema:
             return "migration_timeout_s", settings.migration_timeout_ns
         return "command_timeout_s", settings.command_timeout_ns
 
@@ -326,8 +325,6 @@ class Turns:
         if (turn := self._turn) is None:
             return
         transaction, step = turn.transaction, turn.transaction.step
-        if step is not None and step.sql is not None and not self._database.owns_schema:
-            turn.changes_schema |= changes_schema(step.sql)
         if not turn.has_ended and (ending := self._ending(turn)) is not None:
             self._end(transaction, ending)
         self._wakeups.within(LOOK_NS)
