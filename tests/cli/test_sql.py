@@ -101,6 +101,14 @@ def test_changes_are_one_transaction(sql, rows):
     assert (done.exit_code, done.stderr, len(rows())) == (0, "committed; 2 rows changed\n", 3)
 
 
+def test_change_after_with_is_not_reported_as_none(sql, rows):
+    """The operator would repeat the correction."""
+    done = sql("--write", "WITH step AS (SELECT 5) UPDATE t SET a = a + (SELECT * FROM step)")
+    assert (done.stderr, rows()) == ("committed; rows that change after WITH are not counted\n", [[6]])
+    done = sql("--write", "WITH step AS (SELECT 5) SELECT * FROM step")
+    assert done.stderr == "committed; 0 rows changed\n"
+
+
 @pytest.mark.parametrize(("setting", "children"), [("", [[1]]), ("PRAGMA foreign_keys = ON;", [])])
 def test_foreign_keys_can_be_turned_on(setting, children, sql, rows):
     assert sql("--write", setting + "DELETE FROM t").exit_code == 0

@@ -59,7 +59,7 @@ def sql(options: ClusterOptions, text: str | None, write: bool, name: str) -> No
         for setting in script.settings:
             _execute(options, db, setting)
         if write:
-            _print_committed(options, _transact(options, db, script))
+            _print_committed(options, script, _transact(options, db, script))
             return
         for number, statement in enumerate(script.statements, 1):
             _execute(options, db, statement, script.place_of(number)).print(as_json=options.as_json)
@@ -97,7 +97,7 @@ def _execute(options: ClusterOptions, db: sqlite3.Connection, statement: str, pl
         raise Failed(f"{place}{error}") from error
 
 
-def _print_committed(options: ClusterOptions, results: Sequence[Result]) -> None:
+def _print_committed(options: ClusterOptions, script: Script, results: Sequence[Result]) -> None:
     try:
         for result in results:
             result.print(as_json=options.as_json)
@@ -105,5 +105,8 @@ def _print_committed(options: ClusterOptions, results: Sequence[Result]) -> None
     except OSError as error:  # The exit code 1 would say that nothing was changed.
         discard(sys.stdout)
         print(f"warning: the output is incomplete: {why(error)}", file=sys.stderr)
+    if script.writes_after_with:
+        print("committed; rows that change after WITH are not counted", file=sys.stderr)
+        return
     changes = sum(result.changes or 0 for result in results)
     print(f"committed; {count(changes, 'row')} changed", file=sys.stderr)

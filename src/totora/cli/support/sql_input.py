@@ -22,6 +22,12 @@ class Script(NamedTuple):
     settings: list[str]
     statements: list[str]
 
+    @property
+    def writes_after_with(self) -> bool:
+        """`sqlite3` has no `rowcount` for such a statement."""
+        statements = map(statement_of, self.statements)
+        return any(each.first_word == "with" and not only_reads(each) for each in statements)
+
     def place_of(self, number: int) -> str:
         """The beginning of a message about a statement. They count from 1."""
         _, beginning = first_line_of(self.statements[number - 1], 0)
