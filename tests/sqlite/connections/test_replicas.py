@@ -7,7 +7,8 @@ from contextlib import suppress
 import pytest
 
 from tests.sqlite.connections.play import begin, play
-from totora.sim.sqlite_connections import execute, read
+from totora import CommandInterrupted, command
+from totora.sim.sqlite_connections import Journal, read
 from totora.sqlite.connections.statements import Sql
 
 DEFINITIONS = (
@@ -38,6 +39,12 @@ USES = (
     "SELECT * FROM {t}",
 )
 ENDINGS = ([], ["RELEASE part"], ["ROLLBACK TO part"])
+
+MERGING = ("CREATE VIRTUAL TABLE a USING fts4(v)", "INSERT INTO a (a) VALUES ('automerge=2')")
+FILL = (
+    "WITH n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < 1500) "
+    "INSERT INTO {} SELECT hex(randomblob(12)) FROM n"
+)
 
 USED = "SELECT name, sql FROM sqlite_master WHERE length(name) <= 2 OR name = 'sqlite_sequence' ORDER BY name"
 
@@ -101,23 +108,37 @@ def test_random_definitions_and_savepoints_leave_equal_replicas(seed):
 )
 def test_full_text_table_with_a_due_merge_stops_no_node_if_it_loses_its_name(change, is_one_transaction):
     """FTS4 merges at the commit, under the name that the table had when it got its rows."""
-    numbers = "WITH n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < 1500)"
-    fill = f"{numbers} INSERT INTO a SELECT hex(randomblob(12)) FROM n"
 
     @play()
     async def _(world, client, leader, follower):
         world.loop.sql_steps_max = 0
         await follower.stop()
-        transaction = begin(leader.machine)
-        await execute(transaction, "CREATE VIRTUAL TABLE a USING fts4(v)")
-        await execute(transaction, "INSERT INTO a (a) VALUES ('automerge=2')")
-        await transaction.commit()
+        await commit_all(leader.machine, MERGING)
         if is_one_transaction:
             with suppress(sqlite3.OperationalError):  # A later SQLite may be able to commit it.
-                await commit_all(leader.machine, [fill, *change])
+                await commit_all(leader.machine, [FILL.format("a"), *change])
         else:
-            await commit_all(leader.machine, [fill])
+            await commit_all(leader.machine, [FILL.format("a")])
             await commit_all(leader.machine, change)
         await follower.start()
         found = await equal_contents(world)
         assert is_one_transaction or "a" not in found
+
+
+class Renaming(Journal):
+    @command
+    def rename_and_fail(self) -> None:
+        self.db.execute("ALTER TABLE a RENAME TO b")
+        self.db.execute(FILL.format("b"))
+        self.db.execute("SAVEPOINT written")
+        raise ValueError("no")
+
+
+def test_method_that_undoes_the_name_of_such_a_table_stops_no_node():
+    @play(Renaming)
+    async def _(world, client, leader, follower):
+        world.loop.sql_steps_max = 0
+        await commit_all(leader.machine, MERGING)
+        with pytest.raises((ValueError, CommandInterrupted)):
+            await leader.machine.rename_and_fail()
+        assert (await equal_contents(world))["a"] == [MERGING[0]]
