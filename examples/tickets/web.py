@@ -10,8 +10,10 @@ With totora:
     totora run totora.sqlite.default:service --dev -- sh -c 'alembic upgrade head && uvicorn web:app'
 """
 
+from collections.abc import Callable
 from contextlib import suppress
 from functools import wraps
+from typing import Any
 
 from fastapi import FastAPI, HTTPException
 from models import Booking, Event, engine
@@ -22,11 +24,11 @@ from sqlalchemy.orm import Session
 app = FastAPI()
 
 
-def retried(transaction):
+def retried(transaction: Callable[..., Any]) -> Callable[..., Any]:
     """After this error, a transaction has had no effect. A busy database or a new leader can cause it."""
 
     @wraps(transaction)
-    def attempts(*args, **kwargs):
+    def attempts(*args: Any, **kwargs: Any) -> Any:
         for _ in range(3):
             with suppress(OperationalError):
                 return transaction(*args, **kwargs)
