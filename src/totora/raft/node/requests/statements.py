@@ -82,7 +82,7 @@ class Statements:
             self._forget(id)
             take(step.body, step.respond, step.is_gone)
             return
-        if now >= step.deadline_ns:
+        if now >= step.deadline_ns or step.is_gone():
             self._end(id, Unavailable(step.why))
             return
         if isinstance(self._raft.role, Leader):
