@@ -5,6 +5,7 @@ import sqlite3
 
 import pytest
 
+from tests.machinery import probe
 from tests.sqlite.connections.play import append, appending, begin, numbers, play
 from totora import ConfigurationError, Overloaded, SqliteMachine, command
 from totora.raft.core import versions
@@ -103,7 +104,7 @@ def test_status_and_metrics_show_the_open_transaction_and_the_waiting_writers():
     @play()
     async def _(world, client, leader, follower):
         def shown():
-            values = {each.name: each.samples for each in leader.running._started().metrics()}
+            values = {each.name: each.samples for each in probe.runtime(leader.running).metrics()}
             names = "totora_open_transaction_seconds", "totora_waiting_writers"
             return leader.running.status().open_transaction_s, *(values[name][0].value for name in names)
 
