@@ -12,6 +12,7 @@ from typing import Any, Final, NoReturn, TextIO
 
 import click
 
+from ...class_names import encoded_as
 from ...errors import RaftError
 from . import ctrl_c
 from .text import escape, why
@@ -32,6 +33,7 @@ class Unusable(Failed):
     """The input of the command is invalid. The exit code is 2, as for invalid usage."""
 
 
+@encoded_as("totora.cli.support.exits:Undecided")
 class Undecided(Failed):
     """The transaction of `totora sql` may have taken effect. The exit code is 3, so that scripts do not repeat it."""
 

@@ -8,6 +8,7 @@ from contextlib import suppress
 from contextvars import copy_context
 from typing import Any, Final, TypeVar
 
+from ...class_names import encoded_as
 from ...config import Settings
 from ...errors import ConfigurationError, NodeStopped
 from ...ports import Connection, Datagrams, Dial, Listener, Network, StreamHandler
@@ -21,6 +22,7 @@ T = TypeVar("T")
 CAUSE_CHARS_MAX: Final = 200
 
 
+@encoded_as("totora.raft.system.own_network:DialFailed")
 class DialFailed(Exception):
     """Why a connection of `dial` never got an answer. The text continues a sentence that begins with the other node."""
 

@@ -13,6 +13,7 @@ from functools import partial
 from hashlib import blake2b
 from typing import Any, Final, NamedTuple
 
+from ...class_names import encoded_as
 from ...errors import ConfigurationError, InvalidRequest, NotAppended, OutcomeUnknown, RaftError
 from ...raft.api.backend import Backend
 from ...raft.api.futures import asked
@@ -34,10 +35,12 @@ LOSSES_MAX: Final = 2
 """A statement may be the reason why its leader has ended, so it must not reach one leader after another."""
 
 
+@encoded_as("totora.sqlite.connections.transaction:_Lost")
 class _Lost(Exception):
     """An attempt has ended without an effect. The text says why."""
 
 
+@encoded_as("totora.sqlite.connections.transaction:_Differs")
 class _Differs(_Lost):
     """A repeated statement has got another answer."""
 
