@@ -32,6 +32,7 @@ from totora.raft.core.messages import (
     ProposeAccepted,
     ProposeRejected,
     RequestVote,
+    RunStatement,
 )
 from totora.raft.links.streams import BUFFERED_BYTES_MAX
 from totora.raft.links.tcp import CLIENTS_MAX, UNIDENTIFIED_FEW, UNIDENTIFIED_MAX
@@ -482,7 +483,11 @@ def test_garbage_logs_are_rate_limited(caplog: pytest.LogCaptureFixture) -> None
 
 @pytest.mark.parametrize(
     "message",
-    [sample for sample in SAMPLES if isinstance(sample, Message) and not isinstance(sample, Propose)]
+    [
+        sample
+        for sample in SAMPLES
+        if isinstance(sample, Message) and not isinstance(sample, Propose | RunStatement)
+    ]
     + [RangesRead(1, 1, 1, ()), RequestFailed(1, "invalid", "")]
     + [
         ReadRanges(1, 1, bounds) for bounds in ((0, 1), (2, 1), (1,), (1, 1, 2), (1, 1, 0, 1), (1, 1) * 1_025)
