@@ -25,9 +25,27 @@ def test_first_ledger_pays(terminal):
     assert "100" in terminal.run(block(guide("objects"), "sh", "pay.py")).splitlines()
 
 
-@pytest.mark.parametrize("page", ["web-services", "jobs"])
-def test_tests_of_a_recipe_pass(page, terminal, tmp_path):
-    write_files(tmp_path, page)
+def test_repeated_transfer_over_http_pays_once(terminal, tmp_path):
+    write_files(tmp_path, "web-services")
+    (tmp_path / "test_app.py").write_text("""
+from fastapi.testclient import TestClient
+from app import app
+from bank import service
+
+def test_repeated_transfer_pays_once():
+    with service.testing(), TestClient(app) as client:
+        client.put("/accounts/ann?cents=1000")
+        client.put("/accounts/bob")
+
+        def pay(cents, key):
+            body = {"source": "ann", "target": "bob", "cents": cents}
+            return client.post("/transfers", json=body, headers={"Idempotency-Key": key})
+
+        assert [pay(100, "first").status_code for _ in range(2)] == [204, 204]
+        assert client.get("/accounts/bob").json() == 100
+        assert pay(200, "first").status_code == 422
+        assert pay(5000, "second").status_code == 409
+""")
     assert "1 passed" in terminal.run(PYTEST)
 
 

@@ -39,7 +39,8 @@ def test_service_moves_in_and_leaves_with_equal_rows(has_migration, tmp_path, mo
     with ExitStack() as stack:
         network = Network()
         stack.callback(network.remove)
-        page = network.address(with_free_ports(guide("move-sqlite")))
+        variables = block(guide("connections"), "sh", "export TOTORA_ID")  # The page links to them.
+        page = network.address(with_free_ports(f"{guide('move-sqlite')}```sh\n{variables}```\n"))
         write_files(tmp_path, "move-sqlite")
         for word in "CREATE TABLE", " .schema", "--address", "totora certs":
             shell(["bash", "-e", "-c", LOCAL_SCP + block(page, "sh", word)])
@@ -73,16 +74,17 @@ def test_service_moves_in_and_leaves_with_equal_rows(has_migration, tmp_path, mo
 
         if has_migration:
             deploy_migration(hosts, page, load, wait_for_all)
-        first.follow("totora backup notes.backup")
+        first.run("totora backup notes.backup")
         assert first.request("POST", "/notes?text=lost")
         for host in hosts:
             host.stop()
             host.run("mv data before-restore")
-        first.follow("totora restore notes.backup")
+        first.run("totora restore notes.backup --data data --id 1 --write")
         for host in hosts:
             host.start()
         first.wait_for(*load.notes[-1])
-        first.follow("members add")
+        for member in first.run("echo $TOTORA_NODES").strip().split(",")[1:]:
+            first.run(f"totora members add {member.replace('=', ' ')}")
         wait_for_all()
         for host in hosts:
             load.add(host)
