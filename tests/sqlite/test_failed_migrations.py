@@ -77,20 +77,6 @@ def test_trial_that_fills_the_disk_only_fails(start, monkeypatch):
     assert run_all(machine, add("b")) == [2]
 
 
-@pytest.mark.ci
-def test_migration_that_cannot_be_committed_only_fails_its_trial(start):
-    """FTS4 merges at the commit, under the name that the table had when it got its rows."""
-    script = """
-        CREATE VIRTUAL TABLE new USING fts4(name);
-        INSERT INTO new (new) VALUES ('automerge=2');
-        INSERT INTO new SELECT name FROM items;
-        ALTER TABLE new RENAME TO texts;
-    """
-    machine = start(machine_with(TABLES, {2: script}))
-    run_all(machine, add(" ".join(f"word{number}" for number in range(10_000))))
-    assert "SQL logic error" in machine.__totora_try_version__(2, RULES, lambda: False)
-
-
 def test_stop_ends_an_endless_migration(tmp_path):
     addresses = free_addresses(1)
     settings = Settings(request_timeout_s=HANG_S)

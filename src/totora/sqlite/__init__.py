@@ -43,6 +43,7 @@
 - `store`: an open database, with its transactions, its migrations and its connections.
 - `temporary_files`: gives SQLite a place for its temporary files if the host has none.
 - `user_version`: keeps the `PRAGMA user_version` of an application in a table.
+- `automerge`: keeps full-text tables from merging their indexes at a commit.
 - `virtual_tables`: which virtual tables are allowed, and the ordinary tables in which they keep their data.
 - `watchdog`: interrupts the SQL of a query for which nobody waits any more.
 """

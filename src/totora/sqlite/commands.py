@@ -12,6 +12,7 @@ from ..errors import LocalFailure
 from ..raft.core.rules import RULES, Rule
 from .added_columns import last_columns_of, refusal_of_added_column
 from .authorizer import COMMAND_SAVEPOINT
+from .automerge import turn_off_automerge
 from .builds import set_pragmas_of
 from .checked import CheckedConnection
 from .counters import CounterTrial, count_exhausted, counted_tables, may_ignore_rows
@@ -93,8 +94,6 @@ class CommandConnection(CheckedConnection):
 
     def _end_command(self) -> None:
         self._restore_triggers()
-        if self._has_changed_schema:
-            self._sync_virtual_tables()
         self._execute_own(_RELEASE)
 
     def execute(self, sql: str, parameters: Any) -> sqlite3.Cursor:
@@ -320,13 +319,15 @@ class CommandConnection(CheckedConnection):
             with self._own_statements():
                 self._follow_schema()
         if statement.first_word == "create" and "virtual" in statement.names:
-            # SQLite tells a new virtual table of a rollback only if a savepoint has begun since its creation.
-            self._sync_virtual_tables()
+            self._show_savepoints()
+        if self._inner_tables.with_automerge and statement.may_change:
+            with self._own_statements():
+                turn_off_automerge(self._connection, self._inner_tables.with_automerge)
 
-    def _sync_virtual_tables(self) -> None:
-        """A savepoint lets them write what they would write at the commit.
+    def _show_savepoints(self) -> None:
+        """SQLite tells a new virtual table of a rollback only if a savepoint has begun since its creation.
 
-        That fails if a table has lost its name since it got rows. At the commit, it would fail on every node.
+        Otherwise a full-text table whose creation was undone still writes its rows later, and the commit fails on every node.
         """
         if self._rules >= Rule.SQLITE_UNDONE_TABLES:
             with self._own_statements():
@@ -347,7 +348,6 @@ class CommandConnection(CheckedConnection):
         self._execute_own(_RELEASE)
         with self._own_statements():
             if self._has_changed_schema:
-                self._sync_virtual_tables()
                 self._follow_schema()
             if self._late_refusal == REFUSAL_OF_ROWID:  # The last rowid may be a random one.
                 OwnTables(self._connection).set_last_rowid(0)

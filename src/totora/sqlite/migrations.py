@@ -12,7 +12,7 @@ from ..errors import ConfigurationError, LocalFailure
 from ..raft.core.rules import RULES, Rule
 from .commands import CommandConnection
 from .database import Database
-from .failures import code_of, is_local_to_command
+from .failures import code_of
 from .files import DatabaseFile, connect_to_memory
 from .foreign_keys import ScriptEffects
 from .kept_rows import Row
@@ -171,7 +171,5 @@ def try_with_rows(
                     return runner.describe("interrupted")
                 if isinstance(cause, MemoryError) or code_of(cause) == sqlite3.SQLITE_FULL:
                     return runner.describe(failure)
-                if isinstance(cause, sqlite3.Error) and not is_local_to_command(cause):
-                    return runner.describe(cause)  # The next leader would get it too.
                 raise
     return None

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import sqlite3
-from collections.abc import Sequence
+from collections.abc import Generator, Sequence
+from contextlib import contextmanager
 from typing import Final, NamedTuple
 
 KEY_TABLES: Final = ("totora (keys)", "totora (outcomes)", "totora (result types)")
@@ -75,6 +76,14 @@ class OwnTables:
         self.execute("INSERT INTO totora_rowid VALUES (?)", (rowid,))
         self.execute("ROLLBACK TO totora_rowid")
         self.execute("RELEASE totora_rowid")
+
+    @contextmanager
+    def keeping_last_rowid(self) -> Generator[None]:
+        """For inserts of totora. This needs no savepoint, which SQLite refuses during a statement with RETURNING."""
+        last_rowid = self.execute("SELECT last_insert_rowid()").fetchone()
+        yield
+        self.execute("INSERT INTO totora_rowid VALUES (?)", last_rowid)
+        self.execute("DELETE FROM totora_rowid")
 
     def owner(self) -> str | None:
         owner: str | None = self.execute("SELECT owner FROM totora_state").fetchone()[0]

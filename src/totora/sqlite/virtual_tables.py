@@ -35,11 +35,13 @@ class InnerTables(NamedTuple):
     names: those that a module may use.
     indexes: those of them that hold an index.
     with_rowids: the existing ones that have the rowids of a virtual table.
+    with_automerge: the virtual tables themselves that `automerge` concerns.
     """
 
     names: frozenset[str]
     indexes: frozenset[str]
     with_rowids: tuple[str, ...]
+    with_automerge: tuple[str, ...]
 
 
 def inner_tables_of(connection: sqlite3.Connection) -> InnerTables:
@@ -47,18 +49,15 @@ def inner_tables_of(connection: sqlite3.Connection) -> InnerTables:
         f"{OWN}SELECT lower(name), sql, NOT rootpage FROM sqlite_master WHERE type = 'table'"
     ).fetchall()
     existing = {name for name, _, _ in tables}
-    suffixes = {
-        f"{name}_{suffix}": suffix
-        for name, sql, is_virtual in tables
-        if is_virtual
-        for suffix in MODULES[module_of(sql)]
-    }
+    modules = {name: module_of(sql) for name, sql, is_virtual in tables if is_virtual}
+    suffixes = {f"{name}_{suffix}": suffix for name, module in modules.items() for suffix in MODULES[module]}
     return InnerTables(
         names=frozenset(name.lower() for name in suffixes),
         indexes=frozenset(name.lower() for name, suffix in suffixes.items() if suffix in _INDEX_SUFFIXES),
         with_rowids=tuple(
             name for name, suffix in suffixes.items() if suffix in _ROWID_SUFFIXES and name in existing
         ),
+        with_automerge=tuple(name for name, module in modules.items() if module in ("fts3", "fts4")),
     )
 
 

@@ -1,13 +1,11 @@
 """Whatever a leader has accepted, each node can repeat and commit, also one that applies many entries at once."""
 
 import random
-import sqlite3
-from contextlib import suppress
 
 import pytest
 
 from tests.sqlite.connections.play import begin, play
-from totora import CommandInterrupted, command
+from totora import command
 from totora.sim.sqlite_connections import Journal, read
 from totora.sqlite.connections.statements import Sql
 
@@ -107,22 +105,18 @@ def test_random_definitions_and_savepoints_leave_equal_replicas(seed):
     "change", [["ALTER TABLE a RENAME TO b"], ["ALTER TABLE parents ADD more", "DROP TABLE a"]]
 )
 def test_full_text_table_with_a_due_merge_stops_no_node_if_it_loses_its_name(change, is_one_transaction):
-    """FTS4 merges at the commit, under the name that the table had when it got its rows."""
-
     @play()
     async def _(world, client, leader, follower):
         world.loop.sql_steps_max = 0
         await follower.stop()
         await commit_all(leader.machine, MERGING)
         if is_one_transaction:
-            with suppress(sqlite3.OperationalError):  # A later SQLite may be able to commit it.
-                await commit_all(leader.machine, [FILL.format("a"), *change])
+            await commit_all(leader.machine, [FILL.format("a"), *change])
         else:
             await commit_all(leader.machine, [FILL.format("a")])
             await commit_all(leader.machine, change)
         await follower.start()
-        found = await equal_contents(world)
-        assert is_one_transaction or "a" not in found
+        assert "a" not in await equal_contents(world)
 
 
 class Renaming(Journal):
@@ -139,6 +133,6 @@ def test_method_that_undoes_the_name_of_such_a_table_stops_no_node():
     async def _(world, client, leader, follower):
         world.loop.sql_steps_max = 0
         await commit_all(leader.machine, MERGING)
-        with pytest.raises((ValueError, CommandInterrupted)):
+        with pytest.raises(ValueError, match="no"):
             await leader.machine.rename_and_fail()
         assert (await equal_contents(world))["a"] == [MERGING[0]]

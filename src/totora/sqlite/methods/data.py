@@ -156,7 +156,7 @@ class RecordedData(StoredData):
         run = run._replace(batches=list(alike))
         self._store.use_foreign_keys(has_keys)
         if not self._store.confirm([payload for batch in run.batches for payload in batch.commands]):
-            return super().execute(run._replace(must_commit=self._store.must_commit))
+            return super().execute(run)
         executed = super().execute(run._replace(now_ns=lambda: 0))
         assert len(executed) == len(run.batches), "only the last batch of a group can have large results"
         return executed

@@ -290,10 +290,6 @@ class RecordingConnection(CommandConnection):
 
     # -- on any node
 
-    @property
-    def may_merge_at_commit(self) -> bool:
-        return self._settings.may_merge_at_commit
-
     def repeat(self, steps: Sequence[Step], engine: str, accepts: bool = False) -> None:
         """Raises UnrepeatableRecord and LocalFailure.
 

@@ -166,13 +166,6 @@ class RecordedStore(Store):
         self._is_confirmed = self._is_ahead and payloads == self._group
         return self._is_confirmed
 
-    def must_commit(self) -> bool:
-        """Whether the next batch needs a new transaction, because the leader may have committed before it.
-
-        A full-text table may merge its index at the commit. That fails if a later record has renamed or dropped the table.
-        """
-        return self._recording.may_merge_at_commit
-
     def apply_entry(self, payload: bytes, index: int) -> object:
         """Returns the recorded outcome. Raises only LocalFailure, because another error would become the outcome."""
         self._last_index = index

@@ -26,16 +26,15 @@ class TableSettings:
     """Describes the present schema of a connection. Raises sqlite3.Error.
 
     tables: the names of the full-text tables, in lower case.
-    may_merge_at_commit: whether one of them is of FTS3 or FTS4, whose setting `automerge` does that.
     """
 
     def __init__(self, connection: sqlite3.Connection) -> None:
         schema = connection.execute(
             f"{OWN}SELECT type, name, sql FROM sqlite_master WHERE type IN ('table', 'trigger') AND NOT rootpage"
         ).fetchall()
-        modules = {name.lower(): module_of(sql) for kind, name, sql in schema if kind == "table"}
-        self.tables: Final = frozenset(name for name, module in modules.items() if module.startswith("fts"))
-        self.may_merge_at_commit: Final = not {"fts3", "fts4"}.isdisjoint(modules.values())
+        self.tables: Final = frozenset(
+            name.lower() for kind, name, sql in schema if kind == "table" and module_of(sql).startswith("fts")
+        )
         self._may_trigger_change: Final = any(
             self._is_named_as_column(sql) for kind, _, sql in schema if kind == "trigger"
         )

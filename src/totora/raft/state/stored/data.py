@@ -56,14 +56,12 @@ class Run(NamedTuple):
 
     forget_index: the results before it are no longer needed.
     now_ns: a clock that limits the transaction to `RUN_NS`.
-    must_commit: whether the transaction must end after the batch that was executed last.
     """
 
     batches: Sequence[Commands]
     rules: int
     forget_index: LogIndex = 0
     now_ns: Callable[[], int] = lambda: 0
-    must_commit: Callable[[], bool] = lambda: False
 
 
 class Answer(NamedTuple):
@@ -232,7 +230,7 @@ class StoredData:
             for batch in run.batches:
                 executed.append(self._execute_batch(batch, run.rules))
                 large_bytes += executed[-1].large_bytes
-                if run.now_ns() >= until_ns or large_bytes >= KEPT_BYTES_MAX or run.must_commit():
+                if run.now_ns() >= until_ns or large_bytes >= KEPT_BYTES_MAX:
                     break
             if self._forgets_results and run.forget_index > self._forgotten_index:
                 self._call("forget_results", run.forget_index)

@@ -1,0 +1,116 @@
+"""No full-text table merges at a commit, when it may have lost its name. That would fail on every node."""
+
+import random
+import sqlite3
+
+import pytest
+
+from tests.sqlite.machines import TABLES, UP_TO, add, machine_with, run, run_all
+
+CREATE = "CREATE VIRTUAL TABLE {t} USING {module}(v)"
+MERGE = "INSERT INTO {t} ({t}) VALUES ('automerge=2')"
+FILL = (
+    f"{UP_TO.format(600)} INSERT INTO {{t}} SELECT n || ' ' || hex(n * 7919) || printf('%.40c', 'x') FROM up"
+)
+RENAME = "ALTER TABLE {t} RENAME TO {u}"
+OTHERS = (
+    CREATE,
+    MERGE,
+    RENAME,
+    "DROP TABLE {t}",
+    "DELETE FROM {t}",
+    "INSERT INTO {t} ({t}) VALUES ('automerge=0')",
+    "INSERT INTO {t} ({t}) VALUES ('automerge=2'), ('rebuild')",
+    "CREATE TABLE IF NOT EXISTS other (a)",
+    "ALTER TABLE other RENAME a TO a",
+    "SAVEPOINT part",
+    "ROLLBACK TO part",
+)
+LOSSES_OF_NAME = {
+    "renamed": [[CREATE, MERGE, FILL, RENAME]],
+    "renamed by the next command": [[CREATE, MERGE], [FILL], [RENAME]],
+    "renamed without the setting": [[CREATE, MERGE, FILL, "DELETE FROM {t}", RENAME]],
+    "dropped after another change": [[CREATE, MERGE, FILL, "ALTER TABLE items ADD more", "DROP TABLE {t}"]],
+    "creation undone": [["SAVEPOINT part", CREATE, MERGE, FILL, "SAVEPOINT more", "ROLLBACK TO part"]],
+    "command undone": [[CREATE, MERGE, FILL, "SAVEPOINT more", None]],
+}
+
+
+def command_of(texts):
+    """A statement may fail alone. None lets the command fail."""
+
+    def command(db):
+        for text in texts:
+            if text is None:
+                raise ValueError("no")
+            try:
+                db.execute(text)
+            except sqlite3.OperationalError as error:
+                if "SQL logic error" in str(error):
+                    raise
+
+    return command
+
+
+def require_no_failure(machine, commands):
+    outcomes = run(machine, *map(command_of, commands))
+    assert [type(each) for each in outcomes] == [
+        ValueError if None in texts else type(None) for texts in commands
+    ]
+
+
+@pytest.mark.parametrize("module", ["fts3", "fts4"])
+@pytest.mark.parametrize("loss", LOSSES_OF_NAME)
+def test_table_with_a_due_merge_may_lose_its_name(loss, module, start):
+    commands = [
+        [text and text.format(t="a", u="b", module=module) for text in texts]
+        for texts in LOSSES_OF_NAME[loss]
+    ]
+    machine = start()
+    require_no_failure(machine, commands)
+    assert not machine.query("SELECT 1 FROM sqlite_master WHERE name = 'a'")
+
+
+def test_setting_that_an_earlier_release_has_stored_stops_no_node(start, monkeypatch):
+    with monkeypatch.context() as earlier:
+        earlier.setattr("totora.sqlite.commands.turn_off_automerge", lambda *arguments: None)
+        machine = start()
+        run_all(machine, CREATE.format(t="a", module="fts4"), MERGE.format(t="a"))
+        machine.close()
+    machine = start()
+    run_all(machine, FILL.format(t="a"), RENAME.format(t="a", u="b"))
+    assert machine.query("SELECT rowid FROM b WHERE b MATCH '7'") == [(7,)]
+
+
+def test_migration_may_fill_and_rename_such_a_table(start):
+    script = f"{CREATE}; {MERGE}; {FILL}; {RENAME}".format(t="a", u="b", module="fts4")
+    machine = start(machine_with(TABLES, {2: script}))
+    run_all(machine, add("a"))
+    machine.use_version(2)
+    assert machine.query("SELECT count(*) FROM b") == [(600,)]
+
+
+def test_results_of_other_statements_stay_the_same(start):
+    machine = start()
+    run_all(machine, CREATE.format(t="a", module="fts4"), MERGE.format(t="a"))
+    insert = "INSERT INTO items VALUES (7, 'a'), (8, 'b')"
+    returning = "INSERT INTO items VALUES (9, 'c') RETURNING id"
+    last_rowid = "SELECT last_insert_rowid()"
+    outcomes = run_all(machine, lambda db: db.execute(insert).rowcount, last_rowid, returning, last_rowid)
+    assert outcomes == [2, [(8,)], [(9,)], [(9,)]]
+
+
+@pytest.mark.ci
+@pytest.mark.parametrize("seed", range(4))
+def test_random_commands_can_be_committed(seed, start):
+    rng = random.Random(seed)
+
+    def random_texts():
+        names = {"t": rng.choice("ab"), "u": rng.choice("abc"), "module": rng.choice(("fts3", "fts4"))}
+        texts = [*rng.choices(OTHERS, k=2), CREATE, MERGE, FILL, *rng.choices(OTHERS, k=3)]
+        ending = [None] if rng.random() < 0.3 else []
+        return [text.format(**names) for text in texts if rng.random() < 0.8] + ending
+
+    machine = start()
+    for _ in range(20):
+        require_no_failure(machine, [random_texts() for _ in range(rng.randint(1, 3))])
