@@ -19,7 +19,7 @@ from bench.report.recording import new_results, run_case
 from bench.report.results import SPREAD_MAX, Case, Results
 
 RESULTS: Final = ROOT / "bench/results.json"
-MINUTES: Final = 85.0
+MINUTES: Final = 35.0
 
 
 class Plan(NamedTuple):
@@ -41,28 +41,17 @@ class Plan(NamedTuple):
 
 TINY_SHOP: Final = "--rounds 1 --seconds 0.05 --workers 1 --customers 2"
 CASES: Final = {
-    "compare": Plan(
-        750, "--rounds 5 --seconds 5 --only append --without raft-rs", "--rounds 1 --seconds 0.2"
-    ),
+    "compare": Plan(430, "--rounds 5 --seconds 5", "--rounds 1 --seconds 0.2"),
     # Election timeouts are random, so the spread is part of the result.
-    "failover": Plan(75, "--trials 9", "--trials 1", spread_max=0),
-    "steady": Plan(780, "", "--seconds 2 --scale 0.01", spread_max=0),
-    "sqlite_shop": Plan(950, "--seconds 5", TINY_SHOP),
-    "shop": Plan(850, "--seconds 5 --calls order transfer page row mix", TINY_SHOP),
-    "tickets": Plan(150, "", "--rounds 1 --seconds 0.05 --workers 1"),
-    "web_workers": Plan(
-        250,
-        "--seconds 2 --styles blocking --links plain",
-        "--rounds 1 --seconds 0.1 --workers 1,2",
-    ),
-    "etcd_api": Plan(120, "--seconds 2", "--rounds 1 --seconds 0.3"),
-    "transactions": Plan(
-        120, "--parts scans calls large migration", "--rows 2000 --transfers 400 --rounds 1"
-    ),
-    # Its targets hold for its default size, which takes too long here.
-    "sqlite": Plan(160, "--state-mib 512 --no-targets", "--rounds 1 --seconds 0.2 --state-mib 4"),
+    "failover": Plan(60, "--trials 5", "--trials 1", spread_max=0),
+    "steady": Plan(400, "--seconds 120", "--seconds 2 --scale 0.01", spread_max=0),
+    "sqlite_shop": Plan(400, "--rounds 3 --seconds 5", TINY_SHOP),
+    "shop": Plan(265, "--rounds 3 --seconds 5 --calls mix page transfer", TINY_SHOP),
+    "tickets": Plan(130, "--rounds 3 --seconds 2", "--rounds 1 --seconds 0.05 --workers 1"),
+    "web_workers": Plan(115, "--rounds 3 --seconds 2", "--rounds 1 --seconds 0.1 --workers 1,2"),
+    "etcd_api": Plan(110, "--rounds 3 --seconds 2", "--rounds 1 --seconds 0.3"),
 }
-"""The benchmarks whose duration varies most come last, where they get the time that the others have left."""
+"""The figures of the README come first. The last benchmark keeps its finished rounds if the time runs out."""
 
 TARGETS: Final = {
     "startup": "--runs 5",

@@ -1,6 +1,6 @@
 """Measure totora and other systems under the same loads.
 
-    python -m bench.compare [--rounds 3] [--seconds 1] [--only TEXT] [--without SYSTEM]
+    python -m bench.compare [--rounds 3] [--seconds 1] [--all] [--only TEXT] [--without SYSTEM]
 
 The systems take turns in each round, each with a new cluster. Prints one JSON line for each round,
 system and load. Systems that are not installed are skipped, with a message.
@@ -9,7 +9,7 @@ system and load. Systems that are not installed are skipped, with a message.
 from __future__ import annotations
 
 from pathlib import Path
-from typing import Final
+from typing import Final, TypeAlias
 
 from msgspec.structs import asdict
 
@@ -19,7 +19,7 @@ from bench.harness.loads import Load, Session, System, is_installed
 from bench.harness.options import argument_parser
 from bench.harness.output import emit, reporting_failure
 from bench.systems.etcd import Etcd
-from bench.systems.libraries import LIBRARIES
+from bench.systems.libraries import GO_LIBRARIES, RAFT_RS
 from bench.systems.pysyncobj import PySyncObj
 from bench.systems.totora import Totora
 
@@ -27,18 +27,28 @@ __all__ = ["main"]
 
 SINGLE: Final = Load("node", 16, 1)
 BUSY: Final = Load("node", 16, 1024)
-CONCURRENT: Final = (Load("node", 16, 64), BUSY, Load("node", 256, 1024))
+CONCURRENT: Final = (Load("node", 16, 64), BUSY)
+LARGER: Final = Load("node", 256, 1024)
 DICTIONARY: Final = Load("dict", 256, 1024)
 CLIENT: Final = (Load("dict client", 256, 1), Load("dict client", 256, 64), Load("dict reads", 256, 64))
 
-PLAN: Final[list[tuple[System[Session], tuple[Load, ...]]]] = [
-    (Totora(), (SINGLE, *CONCURRENT, Load("node", 64 << 10, 64))),
-    *((library, (SINGLE, *CONCURRENT)) for library in LIBRARIES),
-    (Totora(5, name="five nodes"), (BUSY,)),
-    (Totora(transport="udp", name="JSON over UDP"), (BUSY,)),
+Plan: TypeAlias = list[tuple[System[Session], tuple[Load, ...]]]
+
+PUBLISHED: Final[Plan] = [
+    (Totora(), (SINGLE, *CONCURRENT)),
+    *((library, (SINGLE, *CONCURRENT)) for library in GO_LIBRARIES),
     (Totora(channels=True, name="channels"), (BUSY,)),
     (PySyncObj("nobatch"), (SINGLE,)),
-    (PySyncObj("tuned"), (*CONCURRENT, DICTIONARY)),
+    (PySyncObj("tuned"), CONCURRENT),
+]
+ALL: Final[Plan] = [
+    *PUBLISHED,
+    (RAFT_RS, (SINGLE, *CONCURRENT, LARGER)),
+    (Totora(), (LARGER, Load("node", 64 << 10, 64))),
+    *((library, (LARGER,)) for library in GO_LIBRARIES),
+    (Totora(5, name="five nodes"), (BUSY,)),
+    (Totora(transport="udp", name="JSON over UDP"), (BUSY,)),
+    (PySyncObj("tuned"), (LARGER, DICTIONARY)),
     (Totora(objects=True), (DICTIONARY, *CLIENT)),
     (Etcd(), CLIENT),
 ]
@@ -57,15 +67,16 @@ def main() -> None:
     parser = argument_parser(__doc__, folder=True)
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--seconds", type=float, default=1.0, help="duration of each measurement")
+    parser.add_argument("--all", action="store_true", help="add the loads and systems that no page shows")
     parser.add_argument("--only", default="", metavar="TEXT", help="only loads whose names contain this text")
-    names = list(dict.fromkeys(system.name for system, _ in PLAN))
+    names = list(dict.fromkeys(system.name for system, _ in ALL))
     parser.add_argument("--without", nargs="+", choices=names, default=(), help="leave these systems out")
     options = parser.parse_args()
     if options.rounds < 1 or options.seconds <= 0:
         parser.error("--rounds and --seconds must be positive")
     plan = [
         (system, chosen)
-        for system, loads in PLAN
+        for system, loads in (ALL if options.all else PUBLISHED)
         if system.name not in options.without
         and (chosen := [load for load in loads if options.only in str(load)])
         and is_installed(system)

@@ -1,12 +1,13 @@
 """Measure the shop of `bench.shop` on `SqliteMachine`, PostgreSQL, dqlite and rqlite.
 
-    python -m bench.sqlite_shop [--rounds 5] [--seconds 1] [--workers 12] [--customers 1000] [--round-trip-ms 20]
-        [--calls mix row transfer mix+report]
-        [--systems methods threads apply psycopg dqlite rqlite rqlite-weak]
+    python -m bench.sqlite_shop [--rounds 5] [--seconds 1] [--workers 12] [--customers 1000] [--round-trip-ms 0]
+        [--calls mix row transfer]
+        [--systems methods apply psycopg dqlite rqlite rqlite-weak]
 
 `rqlite` has linearizable reads, and `rqlite-weak` unconfirmed ones. Both need `rqlited`.
-`threads` is `apply` with `query_threads`. `SYSTEM@SOURCE` imports totora from a folder or from a released commit.
-Afterwards, methods and apply repeat the transfers with --round-trip-ms between their nodes.
+The system `threads` is `apply` with `query_threads`. In the call `mix+report`, one more worker repeats a large join.
+`SYSTEM@SOURCE` imports totora from a folder or from a released commit.
+With --round-trip-ms, methods and apply then repeat the transfers with that delay between their nodes.
 The output is that of `bench.shop`.
 """
 
@@ -21,15 +22,15 @@ from bench.systems.shop.workload import BESIDE_REPORT, CALLS
 
 __all__ = ["main"]
 
-SYSTEMS: Final = ("methods", "threads", "apply", "psycopg", "dqlite", *READ_LEVELS)
+SYSTEMS: Final = ("methods", "apply", "psycopg", "dqlite", *READ_LEVELS)
 DISTANT: Final = ("methods", "apply")
 
 
 def main() -> None:
     parser = shop_parser(__doc__, SYSTEMS)
-    calls = ["mix", "row", "transfer", BESIDE_REPORT]
+    calls = ["mix", "row", "transfer"]
     parser.add_argument("--calls", nargs="+", choices=[*CALLS, BESIDE_REPORT], default=calls)
-    parser.add_argument("--round-trip-ms", type=int, default=20, help="0: no run with distant nodes")
+    parser.add_argument("--round-trip-ms", type=int, default=0, help="0: no run with distant nodes")
     options = parser.parse_args()
     if options.round_trip_ms < 0:
         parser.error("--round-trip-ms must not be negative")

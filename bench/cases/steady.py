@@ -1,6 +1,6 @@
 """Measure the latency of writes at a fixed offered rate, through several snapshots and compactions.
 
-    python -m bench.steady [--kinds log memory sqlite] [--seconds 240] [--scale 1]
+    python -m bench.steady [--kinds log memory sqlite] [--seconds 120] [--scale 1]
 
 Three nodes use mutual TLS, and one asyncio client writes orders with ten lines. The state keeps its size.
 Prints one JSON line for each kind of state. Its lists have a value for every two seconds.
@@ -10,12 +10,17 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from itertools import chain
+from typing import Final
 
 from bench.harness.output import emit, reporting_failure
 from bench.systems.steady.load import WINDOW_S, Run, measure
 from bench.systems.steady.options import kinds_of, steady_parser
+from bench.systems.steady.states import KINDS
 
 __all__ = ["main"]
+
+SNAPSHOT_MIB: Final = {"log": 32, "memory": 32, "sqlite": 4}
+"""Smaller than in the soak test, so that each kind compacts its log several times in two minutes."""
 
 
 def _percentile_ms(ordered_s: Sequence[float], share: float) -> float:
@@ -42,9 +47,10 @@ def figures_of(run: Run) -> dict[str, object]:
 
 
 def main() -> None:
-    parser = steady_parser(__doc__, seconds=240)
+    parser = steady_parser(__doc__, seconds=120)
     options = parser.parse_args()
-    for name, kind in kinds_of(parser, options).items():
+    kinds = {name: kind._replace(snapshot_mib=SNAPSHOT_MIB[name]) for name, kind in KINDS.items()}
+    for name, kind in kinds_of(parser, options, kinds).items():
         with reporting_failure(name):
             run = measure(name, kind, options.seconds, options.folder)
             emit(state=kind.title, rate=kind.rate, **figures_of(run))

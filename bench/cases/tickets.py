@@ -1,9 +1,9 @@
 """Measure the same SQLAlchemy code on totora and on PostgreSQL with a synchronous standby, and its SQL in methods.
 
-    python -m bench.tickets [--rounds 5] [--seconds 2] [--workers 12] [--systems connection immediate methods PostgreSQL]
+    python -m bench.tickets [--rounds 5] [--seconds 2] [--workers 12] [--systems connection methods PostgreSQL]
 
-`read` gets one row. `book` reads a row, updates it, and inserts another. `immediate` begins each with BEGIN IMMEDIATE.
-One worker alone also runs transactions of 100 and of 1,000 statements through a connection.
+`read` gets one row. `book` reads a row, updates it, and inserts another. The system `immediate` begins each
+with BEGIN IMMEDIATE. One worker alone also runs transactions of 100 and of 1,000 statements through a connection.
 Each line of the output has the figures of one call and system, with a value for each round.
 """
 
@@ -86,7 +86,9 @@ def main() -> None:
     parser.add_argument("--rounds", type=int, default=5)
     parser.add_argument("--seconds", type=float, default=2.0, help="duration of each measurement")
     parser.add_argument("--workers", type=int, default=12)
-    parser.add_argument("--systems", nargs="+", choices=SYSTEMS, default=SYSTEMS)
+    parser.add_argument(
+        "--systems", nargs="+", choices=SYSTEMS, default=["connection", "methods", "PostgreSQL"]
+    )
     options = parser.parse_args()
     if min(options.rounds, options.seconds, options.workers) <= 0:
         parser.error("all numbers must be positive")

@@ -1,8 +1,7 @@
 """Measure the calls of web workers on totora, PostgreSQL and Redis.
 
     python -m bench.web_workers [--rounds 9] [--seconds 0.5] [--workers 1,12] [--calls write read]
-        [--styles blocking asyncio] [--links plain TLS]
-        [--systems totora 'totora (lease reads)' 'totora (Replicated)' PostgreSQL Redis]
+        [--styles blocking] [--links plain] [--systems totora 'totora (lease reads)' PostgreSQL Redis]
 
 Each worker is a process with one call in flight. A write increments one of 1,000 counters and returns
 its value; a read returns one. The systems take turns for each load of each round. Prints one JSON line
@@ -47,6 +46,11 @@ CHOICES: Final = {
     "styles": ["blocking", "asyncio"],
     "links": ["plain", "TLS"],
     "systems": list(SYSTEMS),
+}
+DEFAULTS: Final = CHOICES | {
+    "styles": ["blocking"],
+    "links": ["plain"],
+    "systems": ["totora", LEASED, "PostgreSQL", "Redis"],
 }
 RATIOS: Final = (
     ("totora", "PostgreSQL"),
@@ -157,7 +161,7 @@ def main() -> None:
     parser.add_argument("--seconds", type=float, default=0.5, help="duration of each measurement")
     parser.add_argument("--workers", type=numbers, default=[1, 12])
     for name, choices in CHOICES.items():
-        parser.add_argument(f"--{name}", nargs="+", choices=choices, default=choices)
+        parser.add_argument(f"--{name}", nargs="+", choices=choices, default=DEFAULTS[name])
     options = parser.parse_args()
     if options.rounds < 1 or options.seconds <= 0:
         parser.error("--rounds and --seconds must be positive")

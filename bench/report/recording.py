@@ -7,6 +7,7 @@ import os
 import platform
 import re
 import signal
+import sqlite3
 import subprocess
 import sys
 import tempfile
@@ -57,7 +58,7 @@ def new_results(is_trial: bool) -> Results:
 def _output(*command: str) -> str:
     """Return the output of a command. Empty: it is not installed, or failed."""
     try:
-        return subprocess.check_output(command, cwd=ROOT, text=True).strip()
+        return subprocess.check_output(command, cwd=ROOT, text=True, stderr=subprocess.STDOUT).strip()
     except (OSError, subprocess.CalledProcessError):
         return ""
 
@@ -72,8 +73,8 @@ def _hardware() -> str:
 
 
 def _software() -> list[str]:
-    found = [f"Python {platform.python_version()}"]
-    for package in ("msgspec", "uvloop", "PySyncObj", "psycopg", "hiredis", "Django", "pydantic"):
+    found = [f"Python {platform.python_version()}", f"SQLite {sqlite3.sqlite_version}"]
+    for package in ("msgspec", "uvloop", "PySyncObj", "psycopg", "hiredis", "Django", "SQLAlchemy"):
         with suppress(metadata.PackageNotFoundError):
             found.append(f"{package} {metadata.version(package)}")
     found += [
@@ -83,4 +84,8 @@ def _software() -> list[str]:
         version = _output(str(folder / "postgres"), "--version")
         found += [f"PostgreSQL {each}" for each in re.findall(r"\(PostgreSQL\) (\S+)", version)]
     found += [f"Redis {each}" for each in re.findall(r" v=(\S+)", _output("redis-server", "--version"))]
+    found += [f"rqlite {each}" for each in re.findall(r"rqlited v?(\S+)", _output("rqlited", "-version"))]
+    # The programs of dqlite do not print the version of its library.
+    packages = _output("dpkg-query", "--show", "libdqlite*")
+    found += [f"dqlite {each}" for each in re.findall(r"libdqlite\d\S*\t([\d.]+)", packages)]
     return found

@@ -82,5 +82,5 @@ def steady_chart(results: Results) -> str:
     for line in _lines(results):
         elements += _panel(line, top)
         top += 2 * ROW + 2 * MARGIN + HEIGHT
-    note = "Blue: p99. Grey: median. Dashed: a snapshot." if elements else NOT_MEASURED
+    note = "Blue: p99. Grey: median. Dashed: a snapshot or a checkpoint." if elements else NOT_MEASURED
     return image(results, "The latency of writes over time", [style, *elements], top, note)

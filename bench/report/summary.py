@@ -9,7 +9,6 @@ from typing import Final, NamedTuple
 from bench.harness.loads import Load
 from bench.report.markdown import listed, paragraph, with_trial_warning
 from bench.report.results import Case, Results, Samples
-from bench.report.shop import usual_size
 from bench.systems.shop.worker import RIVALS
 
 __all__ = ["BUSY", "LIBRARIES", "Comparison", "MainFigures", "headline", "main_figures", "opening"]
@@ -17,7 +16,7 @@ __all__ = ["BUSY", "LIBRARIES", "Comparison", "MainFigures", "headline", "main_f
 BUSY: Final = str(Load("node", 16, 1024))
 MIX: Final = "answers {} mixed reads and writes per second"
 LIBRARIES: Final = ("etcd's raft", "hashicorp/raft", "PySyncObj")
-"""raft-rs is left out, because its rate with concurrent requests varies too much between short rounds."""
+ON_SQLITE: Final = {"rqlite": "rqlite answers {}", "dqlite": "dqlite answers {} with weaker reads"}
 
 
 class Comparison(NamedTuple):
@@ -62,9 +61,7 @@ def main_figures(results: Results) -> MainFigures:
         _compare("Log entries per second", results["compare"], "per_s", ("totora", *LIBRARIES), load=BUSY),
         _compare("Failover after kill -9, ms", results["failover"], "failover_ms", servers),
         _compare("Shop on SQLite, calls/s", results["sqlite_shop"], "per_s", on_sqlite, call="mix"),
-        _compare(
-            "Shop on classes, calls/s", usual_size(results), "per_s", ("dataclasses", *RIVALS), call="mix"
-        ),
+        _compare("Shop on classes, calls/s", results["shop"], "per_s", ("dataclasses", *RIVALS), call="mix"),
     )
 
 
@@ -85,10 +82,14 @@ def _log(results: Results, subject: str, end: str = ".") -> str:
     return f"{_sentence(proposed, subject, text, end)} {channels}"
 
 
-def _on_postgresql(figure: Comparison) -> str:
+def _other_databases(figure: Comparison) -> str:
     """Return the end of a sentence about a shop."""
     rates = [f"{samples.median} with {name}" for name, samples in figure.others.items() if name in RIVALS]
-    return f". Replicated PostgreSQL answers {listed(rates)}." if rates else "."
+    parts = [f"Replicated PostgreSQL answers {listed(rates)}"] if rates else []
+    parts += [
+        text.format(figure.others[name].median) for name, text in ON_SQLITE.items() if name in figure.others
+    ]
+    return f". {listed(parts)}." if parts else "."
 
 
 def _items(*sentences: str) -> str:
@@ -101,12 +102,12 @@ def opening(results: Results) -> str:
     items = _items(
         _log(results, "[The log](#the-log)", log.verdict()),
         _sentence(failover.own, "[Failover](#failover) after `kill -9`", "takes {} ms", failover.verdict()),
-        _sentence(sqlite.own, "[A shop on SQLite](#the-shop-on-sqlite)", MIX, _on_postgresql(sqlite)),
+        _sentence(sqlite.own, "[A shop on SQLite](#the-shop-on-sqlite)", MIX, _other_databases(sqlite)),
         _sentence(
             shop.own,
             "In a separate run, [the shop on transactional classes](#the-shop-on-transactional-classes)",
             MIX,
-            _on_postgresql(shop),
+            _other_databases(shop),
         ),
     )
     image = "![A bar chart of the comparisons in the following list](performance.svg)"
@@ -119,12 +120,12 @@ def headline(results: Results) -> str:
     _, failover, sqlite, shop = main_figures(results)
     items = _items(
         _log(results, "The log"),
-        _sentence(sqlite.own, "A small shop with SQLite methods", MIX, _on_postgresql(sqlite)),
+        _sentence(sqlite.own, "A small shop with SQLite methods", MIX, _other_databases(sqlite)),
         _sentence(
             shop.own,
             "In a separate run, the shop on transactional classes",
             "answers {}",
-            _on_postgresql(shop),
+            _other_databases(shop),
         ),
         _sentence(
             failover.own, "Failover", "takes {} ms after `kill -9`, and 1 to 2 s after a host loses power"

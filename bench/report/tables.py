@@ -8,12 +8,10 @@ from typing import Final, TypeAlias
 
 from bench.report.markdown import NOT_MEASURED, paragraph, table, with_trial_warning
 from bench.report.results import Case, Results
-from bench.report.shop import shop
-from bench.report.sqlite_shop import sqlite_shop
+from bench.report.shop import shop, sqlite_shop
 from bench.report.steady import steady
-from bench.report.summary import BUSY, LIBRARIES, headline, opening
+from bench.report.summary import LIBRARIES, headline, opening
 from bench.report.tickets import tickets
-from bench.report.transactions import COSTS, SCANS
 from bench.report.web_workers import web_workers
 
 __all__ = ["BLOCKS"]
@@ -85,34 +83,12 @@ def machine(results: Results) -> str:
     )
 
 
-def _appends(results: Results) -> Case:
-    """The loads of the log. `bench.compare` can also measure a dictionary."""
-    case = results["compare"]
-    return case.with_lines([line for line in case.lines if line.get("load", "").startswith("append")])
-
-
-def throughput(results: Results) -> str:
-    """The loads of the log, and its variants under one of them."""
-    case = _appends(results)
-    own = case.with_lines(case.select(system="totora"))
-    columns = {
-        "per_s": "entries/s",
-        "p50_ms": "p50, ms",
-        "p99_ms": "p99, ms",
-        "cpu_us": "processor time, µs",
-    }
-    titles = {
-        "totora": "`propose`",
-        "channels": "the channels",
-        "five nodes": "`propose` with five nodes",
-        "JSON over UDP": "`propose` with JSON over UDP",
-    }
-    variants = [[title, case.samples("per_s", system=name, load=BUSY)] for name, title in titles.items()]
-    return "\n\n".join([_columns(own, "load", columns), table([BUSY, "entries/s"], variants)])
-
-
 def libraries(results: Results) -> str:
-    return _comparison(_appends(results), *LIBRARIES)
+    """The rates of all libraries, and totora's latency and processor time."""
+    case = results["compare"]
+    own = case.with_lines(case.select(system="totora"))
+    columns = {"p50_ms": "totora: p50, ms", "p99_ms": "p99, ms", "cpu_us": "processor time, µs"}
+    return f"{_comparison(case, *LIBRARIES)}\n\n{_columns(own, 'load', columns)}"
 
 
 def etcd_api(results: Results) -> str:
@@ -125,49 +101,19 @@ def failover(results: Results) -> str:
     )
 
 
-def sqlite(results: Results) -> str:
-    case = results["sqlite"]
-    rates = _columns(case, "system", {"per_s": "puts per second", "ratio": "relative to SQLite alone"})
-    columns = {"seconds": "time, s", "peak_mib": "memory, MiB", "elections": "elections"}
-    steps = [[step, *(case.samples(field, step=step) for field in columns)] for step in case.distinct("step")]
-    header = [f"with {case.samples('state_mib').median} MiB of rows", *columns.values()]
-    return f"{rates}\n\n{table(header, steps)}" if case.lines else NOT_MEASURED
-
-
-def transactions(results: Results) -> str:
-    case = results["transactions"]
-    rows = case.samples("rows")
-    header = [
-        f"the large table has {rows.median} rows" if rows else "figure",
-        "plain",
-        "transactional",
-        "ratio",
-    ]
-    return table(header, [figure.cells(case) for figure in COSTS if case.lines])
-
-
-def scans(results: Results) -> str:
-    case = results["transactions"]
-    header = ["a scan of all rows, µs for each", "plain", "transactional", "ratio"]
-    return table(header, [figure.cells(case) for figure in SCANS if case.lines])
-
-
 MEASURED_BY: Final[dict[Block, str]] = {
-    throughput: "compare",
     libraries: "compare",
     steady: "steady",
     failover: "failover",
     sqlite_shop: "sqlite_shop",
     tickets: "tickets",
     shop: "shop",
-    sqlite: "sqlite",
     web_workers: "web_workers",
-    transactions: "transactions",
     etcd_api: "etcd_api",
 }
-"""The blocks that begin with a command. The others follow such a block, or name several benchmarks."""
+"""The blocks that begin with a command. The others combine several benchmarks."""
 
 BLOCKS: Final[dict[str, Block]] = {
-    **{block.__name__: block for block in (headline, opening, machine, scans)},
+    **{block.__name__: block for block in (headline, opening, machine)},
     **{block.__name__: _after_command(name, block) for block, name in MEASURED_BY.items()},
 }

@@ -11,7 +11,6 @@ __all__ = ["tickets"]
 
 SYSTEMS: Final = {
     "connection": "SQLAlchemy on totora",
-    "immediate": "the same with `BEGIN IMMEDIATE`",
     "methods": "methods with the same SQL",
     "PostgreSQL": "SQLAlchemy on PostgreSQL",
 }

@@ -14,7 +14,7 @@ from bench.harness.loads import Load, Measurement, run_load
 from support.ports import free_addresses
 from support.waiting import eventually_in_thread
 
-__all__ = ["LIBRARIES"]
+__all__ = ["GO_LIBRARIES", "RAFT_RS"]
 
 
 class Library:
@@ -51,8 +51,8 @@ class _Session:
         return run_load(self._leader, self._pids, load, seconds)
 
 
-LIBRARIES: Final = (
-    Library("raft-rs", "Rust", "release/raft-rs-node"),
+RAFT_RS: Final = Library("raft-rs", "Rust", "release/raft-rs-node")
+GO_LIBRARIES: Final = (
     Library("etcd's raft", "Go", "go-raft-node", "etcd"),
     Library("hashicorp/raft", "Go", "go-raft-node", "hashicorp"),
 )

@@ -15,7 +15,7 @@ from typing import Final
 from bench.harness.output import emit, reporting_failure
 from bench.systems.steady.load import Run, measure
 from bench.systems.steady.options import kinds_of, steady_parser
-from bench.systems.steady.states import Kind
+from bench.systems.steady.states import KINDS, Kind
 
 __all__ = ["main"]
 
@@ -53,7 +53,7 @@ def problems_of(run: Run, kind: Kind) -> list[str]:
 def main() -> int:
     parser = steady_parser(__doc__, seconds=1_800)
     options = parser.parse_args()
-    kinds, passed = kinds_of(parser, options), 0
+    kinds, passed = kinds_of(parser, options, KINDS), 0
     for name, kind in kinds.items():
         with reporting_failure(name):
             run = measure(name, kind, options.seconds, options.folder)

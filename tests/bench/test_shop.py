@@ -6,8 +6,7 @@ import pytest
 
 from bench.report.recording import run_case
 from bench.report.results import Case, Results
-from bench.report.shop import COLUMNS, shop
-from bench.report.sqlite_shop import sqlite_shop
+from bench.report.shop import shop, sqlite_shop
 from bench.report.summary import headline
 from bench.systems.shop.workload import CALLS, PER_CUSTOMER, broken_invariants, check_answer
 from support.waiting import HANG_S
@@ -17,24 +16,20 @@ def results_of(case):
     return Results(False, "commit", "date", "hardware", [], {"shop": case, "sqlite_shop": case})
 
 
-def test_pages_name_the_calls_that_each_kind_of_record_loses():
-    systems = "dataclasses", "pydantic", "Django", "psycopg", "procedures"
-    rates = {"order": (6, 5, 1, 4, 9), "mix": (6, 3, 1, 4, 9)}
+def test_pages_have_the_rate_of_each_system():
+    systems = "dataclasses", "methods", "Django", "psycopg", "dqlite", "rqlite"
+    rates = {"page": (9, 8, 7, 6, 5, 4), "mix": (1, 2, 3, 4, 5, 6)}
     lines = [
-        {"rows": 81, "workers": 12, "python": "3", "call": call, "system": system, "peak_mib": [50]}
-        | {field: [rate] for field in COLUMNS}
+        {"call": call, "system": system, "per_s": [rate]}
         for call in rates
         for system, rate in zip(systems, rates[call], strict=True)
     ]
-    results = results_of(Case(lines=[*lines, lines[5] | {"rows": 810, "per_s": [1], "peak_mib": [200]}]))
-    page = " ".join(shop(results).split())
-    assert "With dataclasses, totora is slower than procedures for every call." in page
-    assert "With pydantic, totora is slower than psycopg for mix; than procedures for every call." in page
-    assert "| totora, dataclasses | 810 | 1.00 | 6.00 | 6.00 | 6.00 | 6.00 | 200 |" in page
+    results = results_of(Case(lines=lines))
+    assert "| totora, transactional classes | 9.00 | 1.00 |" in shop(results)
+    assert "| rqlite, linearizable reads | 4.00 | 6.00 |" in sqlite_shop(results)
     readme = " ".join(headline(results).split())
-    assert "on transactional classes answers 6.00." in readme
-    assert "1.00 with Django, 4.00 with psycopg and 9.00 with procedures." in readme
-    assert "| mix | dataclasses | 6.00 | 6.00 | 1.50 | 0.67 |" in shop(results)
+    assert "4.00 with psycopg, rqlite answers 6.00 and dqlite answers 5.00 with weaker reads." in readme
+    assert "classes answers 1.00. Replicated PostgreSQL answers 3.00 with Django and 4.00 with" in readme
 
 
 @pytest.mark.parametrize(
@@ -57,29 +52,14 @@ def test_small_run_measures_every_call(tmp_path):
     sizes = ["--rounds=1", "--seconds=0.01", "--workers=1", "--customers=2", "--growth=1"]
     case = run_case(["-m", "bench.shop", *sizes, "--systems=pydantic", f"--folder={tmp_path}"], 4 * HANG_S)
     assert (case.errors, case.distinct("call")) == ([], list(CALLS))
-    assert "| totora, pydantic | 282 |" in shop(results_of(case))
-
-
-def test_sqlite_tables_compare_the_right_runs():
-    rates = [
-        ("methods", "mix", 0, 12),
-        ("methods", "mix+report", 0, 9),
-        ("apply@0e73440", "mix", 0, 8),
-        ("methods", "transfer", 0, 9),
-        ("apply", "transfer", 0, 10),
-        ("methods", "transfer", 20, 1),
-        ("apply", "transfer", 20, 2),
-    ]
-    lines = [dict(zip(("system", "call", "round_trip_ms", "per_s"), each, strict=True)) for each in rates]
-    page = " ".join(sqlite_shop(results_of(Case(lines=lines))).split())
-    assert "| methods | 12.0 | not measured | 9.00 | 9.00 |" in page
-    assert "0.90 on loopback and 0.50 with a round trip of 20 ms" in page
+    assert min(case.samples("per_s", system="pydantic")) > 0
 
 
 @pytest.mark.ci
 def test_small_run_on_sqlite_includes_a_report(tmp_path):
-    sizes = ["--rounds=1", "--seconds=0.01", "--workers=1", "--customers=2", "--round-trip-ms=0"]
+    sizes = ["--rounds=1", "--seconds=0.01", "--workers=1", "--customers=2", "--systems=threads"]
+    calls = ["mix", "row", "transfer", "mix+report"]
     case = run_case(
-        ["-m", "bench.sqlite_shop", *sizes, "--systems=threads", f"--folder={tmp_path}"], 4 * HANG_S
+        ["-m", "bench.sqlite_shop", *sizes, "--calls", *calls, f"--folder={tmp_path}"], 4 * HANG_S
     )
-    assert (case.errors, case.distinct("call")) == ([], ["mix", "row", "transfer", "mix+report"])
+    assert (case.errors, case.distinct("call")) == ([], calls)

@@ -4,13 +4,12 @@ import json
 
 import pytest
 
-from bench.cases.sqlite import cluster_and_client, main, report_elections
-from bench.report.results import Case, Results
-from bench.report.tables import sqlite
+from bench.report.results import Case
+from bench.tools.sqlite import cluster_and_client, main, report_elections
 
 
 @pytest.mark.ci
-def test_small_run_fills_the_tables_and_misses_a_target(tmp_path, capsys):
+def test_small_run_has_every_step_and_misses_a_target(tmp_path, capsys):
     """The start of Python alone reads more than 5 % of such a small state."""
     assert main(["--rounds=1", "--seconds=0.05", "--state-mib=1", f"--folder={tmp_path}"]) == 1
     case = Case(lines=[json.loads(line) for line in capsys.readouterr().out.splitlines()])
@@ -19,8 +18,6 @@ def test_small_run_fills_the_tables_and_misses_a_target(tmp_path, capsys):
     assert min(case.samples("per_s")) > 0
     assert len(case.samples("peak_mib")) == 6
     assert case.samples("read_percent")[0] > 5
-    page = sqlite(Results(False, "commit", "date", "hardware", [], {"sqlite": case}))
-    assert "not measured" not in page.lower()
 
 
 @pytest.mark.ci

@@ -4,23 +4,17 @@ import json
 
 import pytest
 
-from bench.cases.transactions import main
-from bench.report.results import Case, Results
-from bench.report.tables import scans, transactions
+from bench.report.results import Case
+from bench.tools.transactions import main
 
-
-def results_of(lines):
-    return Results(False, "commit", "date", "hardware", [], {"transactions": Case(lines=lines)})
+SCANS = [f"{module}_{call}_us" for module in ("ledgers", "model_ledgers") for call in ("query", "command")]
+FIELDS = "service_us", "node_us", "memory_mib", "restart_s", "pause_ms", "migration_s", "elections", *SCANS
 
 
 @pytest.mark.ci
-def test_small_run_fills_the_tables(tmp_path, capsys):
+def test_small_run_has_every_figure(tmp_path, capsys):
     main(["--rows=200", "--transfers=80", "--rounds=1", f"--folder={tmp_path}"])
-    results = results_of([json.loads(line) for line in capsys.readouterr().out.splitlines()])
-    assert results["transactions"].distinct("error") == []
-    assert "not measured" not in (transactions(results) + scans(results)).lower()
-
-
-def test_duration_of_a_migration_is_shown_with_its_ratio():
-    results = results_of([{"kind": "plain", "migration_s": 8}, {"kind": "transactional", "migration_s": 2}])
-    assert "migration on three nodes, s | 8.00 | 2.00 | 0.25 |" in transactions(results)
+    case = Case(lines=[json.loads(line) for line in capsys.readouterr().out.splitlines()])
+    assert case.distinct("error") == []
+    for kind in ("plain", "transactional"):
+        assert [field for field in FIELDS if not case.samples(field, kind=kind)] == []

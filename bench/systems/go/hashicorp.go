@@ -39,8 +39,6 @@ func startHashicorp(id int, dir string, addresses []string) node {
 	config.LocalID = raft.ServerID(strconv.Itoa(id))
 	config.MaxAppendEntries = 1024
 	config.BatchApplyCh = true
-	config.SnapshotThreshold = 1 << 40
-	config.TrailingLogs = 1 << 40
 	config.Logger = hclog.New(&hclog.LoggerOptions{Level: hclog.Error, Output: os.Stderr})
 
 	logs := must(wal.Open(dir))
@@ -48,7 +46,7 @@ func startHashicorp(id int, dir string, addresses []string) node {
 	address := must(net.ResolveTCPAddr("tcp", addresses[id-1]))
 	layer := must(raft.NewTCPTransportWithConfig(address.String(), address, &raft.NetworkTransportConfig{
 		MaxPool: 3, Timeout: 10 * time.Second, Logger: config.Logger}))
-	snapshots := raft.NewDiscardSnapshotStore()
+	snapshots := must(raft.NewFileSnapshotStoreWithLogger(dir, 1, config.Logger))
 	r := must(raft.NewRaft(config, &machine{}, cached, logs, snapshots, layer))
 	if id == 1 {
 		var servers []raft.Server

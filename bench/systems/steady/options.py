@@ -16,10 +16,10 @@ def steady_parser(doc: str | None, seconds: float) -> ArgumentParser:
     return parser
 
 
-def kinds_of(parser: ArgumentParser, options: Namespace) -> dict[str, Kind]:
+def kinds_of(parser: ArgumentParser, options: Namespace, kinds: dict[str, Kind]) -> dict[str, Kind]:
     if not (0 < options.seconds <= 86_400 and 0 < options.scale <= 16):
         parser.error("--seconds must be positive and at most a day, and --scale positive and at most 16")
-    return {name: _scaled(KINDS[name], options.scale) for name in options.kinds}
+    return {name: _scaled(kinds[name], options.scale) for name in options.kinds}
 
 
 def _scaled(kind: Kind, scale: float) -> Kind:

@@ -2,7 +2,12 @@
 
     python -m bench.transactions [--rows 1000000] [--parts scans calls large backlogs migration]
 
-Prints one JSON line for each figure, class and round. docs/performance.md has the method.
+Prints one JSON line for each figure, class and round.
+
+Each row is a dataclass with five fields. Times are processor time, except for pauses and the migration.
+A transfer changes two of 1,000 accounts: through `Service` on three nodes, or with 64 in flight on a single node.
+Memory and restart count from the creation of the node to the answer of its first query.
+A migration changes each row, and counts from the start of the last upgraded node until all three have the result.
 A backlog consists of timers, or of jobs of 300 bytes, which are added without the log.
 """
 
