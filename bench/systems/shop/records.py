@@ -121,12 +121,11 @@ class Serial(int):
 
 
 class Layout(NamedTuple):
-    """The record and the key of a table. is_updated: its rows change after they were added."""
+    """The record and the key of a table."""
 
     record: Any
     key: tuple[str, ...] = ("id",)
     key_type: type = int
-    is_updated: bool = True
 
     @property
     def columns(self) -> dict[str, type]:
@@ -138,11 +137,11 @@ TABLES: Final = {
     "customers": Layout(Customer),
     "items": Layout(Item),
     "stock": Layout(Stock),
-    "orders": Layout(Order, ("district", "number"), is_updated=False),
-    "lines": Layout(Line, ("district", "number", "position"), is_updated=False),
+    "orders": Layout(Order, ("district", "number")),
+    "lines": Layout(Line, ("district", "number", "position")),
     "accounts": Layout(Account),
     "tellers": Layout(Account),
     "branches": Layout(Account),
-    "history": Layout(Entry, key_type=UUID, is_updated=False),
-    "outbox": Layout(Mail, key_type=Serial, is_updated=False),
+    "history": Layout(Entry, key_type=UUID),
+    "outbox": Layout(Mail, key_type=Serial),
 }

@@ -13,7 +13,6 @@ from bench.systems.shop.records import TABLES, Customer, Order, Serial, Summary,
 from bench.systems.shop.workload import REPORT, TELLERS_PER_BRANCH, first_counts, first_row
 from support.ports import HOST
 
-_OPTIONS: Final = "-c plan_cache_mode=force_generic_plan -c random_page_cost=1.1 -c timezone=UTC"
 _TYPES: Final = {int: "bigint", str: "text", datetime: "timestamptz", UUID: "uuid", Serial: "bigserial"}
 
 _LOCK_STOCK: Final = """
@@ -35,7 +34,7 @@ _ROW: Final = "select name, mail, street, city, discount, since from customers w
 
 def connect(port: int, database: str) -> Any:
     return import_module("psycopg").connect(
-        host=HOST, port=port, user="postgres", dbname=database, autocommit=True, options=_OPTIONS
+        host=HOST, port=port, user="postgres", dbname=database, autocommit=True, options="-c timezone=UTC"
     )
 
 
@@ -53,10 +52,7 @@ class Statements:
     def load(self, customers: int) -> None:
         for table, layout in TABLES.items():
             columns = ", ".join(f"{name} {_TYPES[kind]} not null" for name, kind in layout.columns.items())
-            self._db.execute(
-                f"create table {table} ({columns}, primary key ({', '.join(layout.key)})) "
-                f"with (fillfactor = {80 if layout.is_updated else 100})"
-            )
+            self._db.execute(f"create table {table} ({columns}, primary key ({', '.join(layout.key)}))")
         for table, count in first_counts(customers).items():
             with self._db.cursor().copy(f"copy {table} from stdin") as copy:
                 for number in range(count):
