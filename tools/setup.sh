@@ -2,7 +2,8 @@
 # Make .venv with everything that is pinned, and the project in it, editable. `make` calls this; so may you.
 #   tools/setup.sh python     the environment and the pins; `python demo`: only those for `make demo`
 #   tools/setup.sh project    the project itself; needs no network
-#   tools/setup.sh bench      what `make bench` needs besides; with Go or Rust, also the programs for its comparisons
+#   tools/setup.sh bench      what `make bench` needs besides; with Go, also the programs for its comparisons
+#   tools/setup.sh rust       raft-rs, for `python -m bench.compare --all`
 #   tools/setup.sh go         build/etcd and build/etcd-clients: etcd itself, and clients of its API
 #   tools/setup.sh etcd       the same, and further clients for tests/etcd: .venv-etcd and build/kubernetes
 # PYTHON=... names the interpreter; without it the first of python3, python3.15 ... python3.11 that will do is taken.
@@ -63,8 +64,9 @@ bench)
     build_go etcd-clients . &&
         go build -C bench/systems/go -o "$PWD/build/peers/go-raft-node" . ||
         echo 'note: etcd and the libraries for Go are not compared: they need Go 1.26 or newer' >&2
-    cargo build --quiet --release --manifest-path bench/systems/rust/Cargo.toml --target-dir build/peers ||
-        echo 'note: raft-rs is not compared: it needs Rust' >&2
+    ;;
+rust)
+    cargo build --quiet --release --manifest-path bench/systems/rust/Cargo.toml --target-dir build/peers
     ;;
 go)
     if command -v go >/dev/null; then
@@ -92,7 +94,7 @@ etcd)
     fi
     ;;
 *)
-    sed -n '2,8s/^# //p' "$0" >&2
+    sed -n '2,9s/^# //p' "$0" >&2
     exit 2
     ;;
 esac

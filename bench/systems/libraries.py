@@ -23,7 +23,8 @@ class Library:
     def __init__(self, name: str, language: str, program: str, *arguments: str) -> None:
         path = ROOT / "build/peers" / program
         self.name = name
-        self.missing = "" if path.exists() else f"install {language}, and run tools/setup.sh bench"
+        step = "rust" if language == "Rust" else "bench"
+        self.missing = "" if path.exists() else f"install {language}, and run tools/setup.sh {step}"
         self._command = [str(path), *arguments]
 
     @contextmanager
