@@ -47,7 +47,7 @@ CASES: Final = {
     "steady": Plan(400, "--seconds 120", "--seconds 2 --scale 0.01", spread_max=0),
     "sqlite_shop": Plan(400, "--rounds 3 --seconds 5", TINY_SHOP),
     "shop": Plan(265, "--rounds 3 --seconds 5 --calls mix page transfer", TINY_SHOP),
-    "tickets": Plan(130, "--rounds 3 --seconds 2", "--rounds 1 --seconds 0.05 --workers 1"),
+    "tickets": Plan(110, "--rounds 3 --seconds 2", "--rounds 1 --seconds 0.05 --workers 1"),
     "web_workers": Plan(115, "--rounds 3 --seconds 2", "--rounds 1 --seconds 0.1 --workers 1,2"),
     "etcd_api": Plan(110, "--rounds 3 --seconds 2", "--rounds 1 --seconds 0.3"),
 }

@@ -18,8 +18,6 @@ SPREAD_MAX: Final = 2.0
 """If rounds differ by more than this factor, their median says too little."""
 ROUNDS_MIN: Final = 3
 """Fewer rounds say too little about the spread for a comparison."""
-PAIRED_ROUNDS: Final = 9
-"""From this number on, two figures are compared within each round."""
 
 
 def format_number(value: float) -> str:
@@ -67,19 +65,13 @@ class Samples(tuple[float, ...]):  # noqa: SLOT001  A tuple cannot have a slot f
         return ratios.limited_to(self.spread_max)
 
     def differs_from(self, other: Samples) -> bool:
-        """Whether the rounds decide which of the two figures is larger. The systems took turns in them.
+        """Whether the rounds decide which of the two figures is larger.
 
-        With many rounds, the one with the larger median must be larger in eight of nine, which equal
-        systems achieve in 4 % of the comparisons. With few, the gap between the ranges must exceed half
-        of the wider one, on a logarithmic scale. A small gap is not enough: with three rounds, every
-        tenth comparison of equal systems has one.
+        The gap between the ranges must exceed half of the wider one, on a logarithmic scale. A small gap is
+        not enough: with three rounds, every tenth comparison of equal systems has one.
         """
         if min(len(self), len(other)) < ROUNDS_MIN or min(*self, *other) <= 0:
             return False
-        if len(self) == len(other) >= PAIRED_ROUNDS:
-            sign = median(self) - median(other)
-            against = sum((own - theirs) * sign <= 0 for own, theirs in zip(self, other, strict=True))
-            return against <= len(self) // PAIRED_ROUNDS
         gap = max(min(self) / max(other), min(other) / max(self))
         return gap > math.sqrt(max(max(self) / min(self), max(other) / min(other)))
 

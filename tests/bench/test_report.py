@@ -49,13 +49,6 @@ def test_few_rounds_need_separate_ranges(other, differs):
     assert Samples((10, 12, 14)).differs_from(Samples(other)) == differs
 
 
-@pytest.mark.parametrize(("lost", "differs"), [(0, True), (1, True), (2, False), (8, True)])
-def test_nine_rounds_are_compared_in_pairs(lost, differs):
-    own = Samples(range(10, 100, 10))
-    other = Samples(value + (1 if number < lost else -1) for number, value in enumerate(own))
-    assert own.differs_from(other) == other.differs_from(own) == differs
-
-
 def with_systems(**factors):
     """The stored results, but each of these systems has this multiple of one rate, and the inverse time."""
     results = Results.load(RESULTS)
