@@ -71,12 +71,11 @@ def test_table_with_a_due_merge_may_lose_its_name(loss, module, start):
     assert not machine.query("SELECT 1 FROM sqlite_master WHERE name = 'a'")
 
 
-def test_setting_that_an_earlier_release_has_stored_stops_no_node(start, monkeypatch):
-    with monkeypatch.context() as earlier:
-        earlier.setattr("totora.sqlite.commands.turn_off_automerge", lambda *arguments: None)
-        machine = start()
-        run_all(machine, CREATE.format(t="a", module="fts4"), MERGE.format(t="a"))
-        machine.close()
+def test_setting_that_an_earlier_release_has_stored_stops_no_node(start):
+    machine = start()
+    machine.__totora_use_rules__(10)
+    run_all(machine, CREATE.format(t="a", module="fts4"), MERGE.format(t="a"))
+    machine.close()
     machine = start()
     run_all(machine, FILL.format(t="a"), RENAME.format(t="a", u="b"))
     assert machine.query("SELECT rowid FROM b WHERE b MATCH '7'") == [(7,)]
@@ -90,14 +89,25 @@ def test_migration_may_fill_and_rename_such_a_table(start):
     assert machine.query("SELECT count(*) FROM b") == [(600,)]
 
 
-def test_results_of_other_statements_stay_the_same(start):
-    machine = start()
-    run_all(machine, CREATE.format(t="a", module="fts4"), MERGE.format(t="a"))
-    insert = "INSERT INTO items VALUES (7, 'a'), (8, 'b')"
-    returning = "INSERT INTO items VALUES (9, 'c') RETURNING id"
-    last_rowid = "SELECT last_insert_rowid()"
-    outcomes = run_all(machine, lambda db: db.execute(insert).rowcount, last_rowid, returning, last_rowid)
-    assert outcomes == [2, [(8,)], [(9,)], [(9,)]]
+@pytest.mark.parametrize("module", ["fts3", "fts4"])
+@pytest.mark.parametrize("has_setting", [True, False])
+def test_results_and_compared_content_are_those_of_earlier_rules(module, has_setting, start):
+    commands = [
+        CREATE.format(t="a", module=module),
+        *([MERGE.format(t="a")] if has_setting else []),
+        lambda db: db.execute("INSERT INTO items VALUES (7, 'a'), (8, 'b')").rowcount,
+        "SELECT last_insert_rowid()",
+        "INSERT INTO items VALUES (9, 'c') RETURNING id",
+        "SELECT last_insert_rowid(), count(*) FROM sqlite_sequence",
+        "INSERT INTO a VALUES ('word')",
+        "SELECT last_insert_rowid(), hex(matchinfo(a)) FROM a WHERE a MATCH 'word'",
+        "ALTER TABLE a RENAME TO v",  # SQLite cannot open it with the name of its column.
+        add("d"),
+    ]
+    earlier, machine = start(name="earlier"), start()
+    earlier.__totora_use_rules__(10)
+    assert run_all(machine, *commands) == run_all(earlier, *commands)
+    assert list(machine.content()) == list(earlier.content())
 
 
 @pytest.mark.ci

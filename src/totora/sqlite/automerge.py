@@ -10,6 +10,7 @@ from __future__ import annotations
 import sqlite3
 from collections.abc import Iterable
 
+from .failures import code_of
 from .own_tables import OwnTables
 from .sql_text import quoted
 
@@ -22,8 +23,20 @@ def turn_off_automerge(connection: sqlite3.Connection, tables: Iterable[str]) ->
     own = OwnTables(connection)
     with own.keeping_last_rowid():
         for table in tables:
-            # FTS3 has no such table until it gets a setting, and this one would create it.
-            if own.execute(
-                "SELECT 1 FROM sqlite_master WHERE lower(name) = ?", (f"{table}_stat",)
-            ).fetchall():
-                own.execute(f"INSERT INTO {quoted(table)} ({quoted(table)}) VALUES ('automerge=0')")
+            if _has_settings(own, table):
+                _turn_off(own, quoted(table))
+
+
+def _has_settings(own: OwnTables, table: str) -> bool:
+    """FTS3 has no table for them until it gets one, and replicas would compare that new table."""
+    found = own.execute("SELECT 1 FROM sqlite_master WHERE lower(name) = ?", (f"{table}_stat",))
+    return bool(found.fetchall())
+
+
+def _turn_off(own: OwnTables, table: str) -> None:
+    try:
+        own.execute(f"INSERT INTO {table} ({table}) VALUES ('automerge=0')")
+    except sqlite3.Error as error:
+        # SQLite cannot open a table that was renamed to one of its columns, so that table gets no rows either.
+        if code_of(error) != sqlite3.SQLITE_ERROR:
+            raise

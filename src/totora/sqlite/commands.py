@@ -320,7 +320,11 @@ class CommandConnection(CheckedConnection):
                 self._follow_schema()
         if statement.first_word == "create" and "virtual" in statement.names:
             self._show_savepoints()
-        if self._inner_tables.with_automerge and statement.may_change:
+        if (
+            self._inner_tables.with_automerge
+            and statement.may_change
+            and self._rules >= Rule.SQLITE_AUTOMERGE
+        ):
             with self._own_statements():
                 turn_off_automerge(self._connection, self._inner_tables.with_automerge)
 

@@ -84,6 +84,8 @@ class OwnTables:
         yield
         self.execute("INSERT INTO totora_rowid VALUES (?)", last_rowid)
         self.execute("DELETE FROM totora_rowid")
+        # The insert has made a counter, which replicas compare and commands can read.
+        self.execute("DELETE FROM sqlite_sequence WHERE name = 'totora_rowid'")
 
     def owner(self) -> str | None:
         owner: str | None = self.execute("SELECT owner FROM totora_state").fetchone()[0]
