@@ -326,7 +326,8 @@ def test_copies_stay_rare_under_steady_writes_and_the_upgrade_finishes(start, mo
             await write()
         pauses_s = [later - earlier for earlier, later in pairwise(copy_times_s(world, new))]
         assert pauses_s == pytest.approx([12, 24, 24], abs=3)
-        assert len(new.running.status().replaced) == 3
+        are_kept = [path.endswith(".kept.replaced") for path in new.running.status().replaced]
+        assert are_kept == [True, True, True, False], "they may have the only copy of a row, until the limit"
         await write()
         for host in old:
             await host.stop()

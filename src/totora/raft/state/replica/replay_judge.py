@@ -387,7 +387,8 @@ class ReplayJudge:
             Claim("unconfirmed" if is_broken else "contradicted", self._reports.disputed_index, first_index),
             was_served=self.is_reported,
             needs_copy=self.is_reported or not (is_stuck or self._checkpoints.awaits_removal),
-            is_routine=raises_no_alarm or self._is_mismatch_expected,
+            is_routine=raises_no_alarm,
+            may_be_routine=self._is_mismatch_expected,
             may_stop=self.is_fatal,
             refusal=self._refusal(stage) if is_later_state else None,
         )
