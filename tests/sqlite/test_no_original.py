@@ -188,3 +188,22 @@ def test_node_that_cannot_repeat_a_record_takes_no_flagged_data(start):
         assert CHOOSE_A_STATE in problems(world)
 
     run(scenario)
+
+
+def test_each_node_gives_a_backup_for_the_choice_if_the_last_original_halts(start, tmp_path):
+    async def scenario(world):
+        old, new, _ = hosts = await start_all(world, start, (OLD, NEW, NEW))
+        await lasting_leader(world)
+        await add(old, VERSION)
+        await old.stop()
+        await new.machine.remove_if(f"word = '{NEW}'")
+        await start(old, NEW)
+        await world.sleep(15)
+        assert problems(world)
+        for host in hosts:
+            await write_backup(world, host, tmp_path / f"{host.id}.backup")
+        await old.running.repair(new.id)
+        await world.sleep(15)
+        assert not problems(world)
+
+    run(scenario)

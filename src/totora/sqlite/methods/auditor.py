@@ -95,7 +95,13 @@ class RecordedAuditor(StoredAuditor):
 
     def prepare_backup(self) -> bool:
         """An operator chooses by the backups of all members."""
-        return bool(self.majority.dispute) or super().prepare_backup()
+        return bool(self.majority.dispute) or self._are_better_members_halted or super().prepare_backup()
+
+    @property
+    def _are_better_members_halted(self) -> bool:
+        """Then no comparison with them will come."""
+        better = self._better_members().values()
+        return bool(better) and all(map(halt_of, better))
 
     # -- a majority that cannot repeat a record
 
