@@ -49,7 +49,7 @@ CASES: Final = {
     "shop": Plan(265, "--rounds 3 --seconds 5 --calls mix page transfer", TINY_SHOP),
     "tickets": Plan(110, "--rounds 3 --seconds 2", "--rounds 1 --seconds 0.05 --workers 1"),
     "web_workers": Plan(115, "--rounds 3 --seconds 2", "--rounds 1 --seconds 0.1 --workers 1,2"),
-    "etcd_api": Plan(110, "--rounds 3 --seconds 2", "--rounds 1 --seconds 0.3"),
+    "etcd_api": Plan(110, "--rounds 3 --seconds 2", "--rounds 1 --seconds 1"),
 }
 """The figures of the README come first. The last benchmark keeps its finished rounds if the time runs out."""
 
