@@ -2,6 +2,7 @@
 
 import random
 import sqlite3
+from contextlib import contextmanager
 
 import pytest
 
@@ -9,6 +10,7 @@ from tests.sqlite.machines import TABLES, UP_TO, add, machine_with, run, run_all
 
 CREATE = "CREATE VIRTUAL TABLE {t} USING {module}(v)"
 MERGE = "INSERT INTO {t} ({t}) VALUES ('automerge=2')"
+FAILING_MERGE = "INSERT INTO {t} ({t}) VALUES ('automerge=2'), ('nonsense')"
 FILL = (
     f"{UP_TO.format(600)} INSERT INTO {{t}} SELECT n || ' ' || hex(n * 7919) || printf('%.40c', 'x') FROM up"
 )
@@ -17,6 +19,7 @@ OTHERS = (
     CREATE,
     MERGE,
     RENAME,
+    FAILING_MERGE,
     "DROP TABLE {t}",
     "DELETE FROM {t}",
     "INSERT INTO {t} ({t}) VALUES ('automerge=0')",
@@ -29,6 +32,7 @@ OTHERS = (
 LOSSES_OF_NAME = {
     "renamed": [[CREATE, MERGE, FILL, RENAME]],
     "renamed by the next command": [[CREATE, MERGE], [FILL], [RENAME]],
+    "renamed after a failed setting": [[CREATE, FILL, FAILING_MERGE, RENAME]],
     "renamed without the setting": [[CREATE, MERGE, FILL, "DELETE FROM {t}", RENAME]],
     "dropped after another change": [[CREATE, MERGE, FILL, "ALTER TABLE items ADD more", "DROP TABLE {t}"]],
     "creation undone": [["SAVEPOINT part", CREATE, MERGE, FILL, "SAVEPOINT more", "ROLLBACK TO part"]],
@@ -46,10 +50,18 @@ def command_of(texts):
             try:
                 db.execute(text)
             except sqlite3.OperationalError as error:
-                if "SQL logic error" in str(error):
+                if "SQL logic error" in str(error) and "nonsense" not in text:
                     raise
 
     return command
+
+
+@contextmanager
+def as_in_release_0_8(machine, monkeypatch):
+    machine.__totora_use_rules__(10)
+    with monkeypatch.context() as patch:
+        patch.setattr("totora.sqlite.commands.turn_off_automerge", lambda *arguments: None)
+        yield
 
 
 def require_no_failure(machine, commands):
@@ -71,13 +83,20 @@ def test_table_with_a_due_merge_may_lose_its_name(loss, module, start):
     assert not machine.query("SELECT 1 FROM sqlite_master WHERE name = 'a'")
 
 
-def test_setting_that_an_earlier_release_has_stored_stops_no_node(start):
+def test_setting_that_an_earlier_release_has_stored_stops_no_node(start, monkeypatch):
     machine = start()
-    machine.__totora_use_rules__(10)
-    run_all(machine, CREATE.format(t="a", module="fts4"), MERGE.format(t="a"))
+    with as_in_release_0_8(machine, monkeypatch):
+        run_all(machine, CREATE.format(t="a", module="fts4"), MERGE.format(t="a"))
     machine.close()
     machine = start()
     run_all(machine, FILL.format(t="a"), RENAME.format(t="a", u="b"))
+    assert machine.query("SELECT rowid FROM b WHERE b MATCH '7'") == [(7,)]
+
+
+def test_entries_with_earlier_rules_can_be_applied_in_one_transaction(start):
+    machine = start()
+    machine.__totora_use_rules__(10)
+    run_all(machine, *(text.format(t="a", u="b", module="fts4") for text in (CREATE, MERGE, FILL, RENAME)))
     assert machine.query("SELECT rowid FROM b WHERE b MATCH '7'") == [(7,)]
 
 
@@ -91,7 +110,7 @@ def test_migration_may_fill_and_rename_such_a_table(start):
 
 @pytest.mark.parametrize("module", ["fts3", "fts4"])
 @pytest.mark.parametrize("has_setting", [True, False])
-def test_results_and_compared_content_are_those_of_earlier_rules(module, has_setting, start):
+def test_results_and_compared_content_are_those_of_release_0_8(module, has_setting, start, monkeypatch):
     commands = [
         CREATE.format(t="a", module=module),
         *([MERGE.format(t="a")] if has_setting else []),
@@ -105,8 +124,9 @@ def test_results_and_compared_content_are_those_of_earlier_rules(module, has_set
         add("d"),
     ]
     earlier, machine = start(name="earlier"), start()
-    earlier.__totora_use_rules__(10)
-    assert run_all(machine, *commands) == run_all(earlier, *commands)
+    with as_in_release_0_8(earlier, monkeypatch):
+        outcomes = run_all(earlier, *commands)
+    assert run_all(machine, *commands) == outcomes
     assert list(machine.content()) == list(earlier.content())
 
 

@@ -27,6 +27,13 @@ def turn_off_automerge(connection: sqlite3.Connection, tables: Iterable[str]) ->
                 _turn_off(own, quoted(table))
 
 
+def create_settings(connection: sqlite3.Connection, table: str) -> None:
+    """Let this FTS3 table create the table for its settings. Raises sqlite3.Error."""
+    own = OwnTables(connection)
+    with own.keeping_last_rowid():
+        _turn_off(own, quoted(table))
+
+
 def _has_settings(own: OwnTables, table: str) -> bool:
     """FTS3 has no table for them until it gets one, and replicas would compare that new table."""
     found = own.execute("SELECT 1 FROM sqlite_master WHERE lower(name) = ?", (f"{table}_stat",))

@@ -12,7 +12,7 @@ from ..errors import LocalFailure
 from ..raft.core.rules import RULES, Rule
 from .added_columns import last_columns_of, refusal_of_added_column
 from .authorizer import COMMAND_SAVEPOINT
-from .automerge import turn_off_automerge
+from .automerge import create_settings, turn_off_automerge
 from .builds import set_pragmas_of
 from .checked import CheckedConnection
 from .counters import CounterTrial, count_exhausted, counted_tables, may_ignore_rows
@@ -47,6 +47,9 @@ class CommandConnection(CheckedConnection):
     """`call` needs an open transaction. The constructor raises sqlite3.Error."""
 
     def __init__(self, connection: sqlite3.Connection, path: Path) -> None:
+        self._may_create_tables = True
+        self._denied_table: str | None = None
+        """See `_with_settings_tables`."""
         super().__init__(connection, path)
         self._rowids = RowidChecks(connection, self._refuse_rowid)
         self._plain: dict[str, Statement] = {}
@@ -234,12 +237,46 @@ class CommandConnection(CheckedConnection):
             elif statement.first_word == "create":
                 cursor = self._define(sql, parameters, refusal)
             else:
-                cursor = self._execute(sql, parameters, refusal)
+                cursor = self._with_settings_tables(
+                    statement, lambda: self._execute(sql, parameters, refusal)
+                )
         finally:
             # A statement that has failed may have had an effect too, for example with OR FAIL.
             self._inspect_effect(statement)
         self._require_no_late_refusal()
         return cursor
+
+    def _with_settings_tables(self, statement: Statement, run: Callable[[], T]) -> T:
+        """FTS3 creates a table within the statement with its first setting. Deny that, create the table, and run it again.
+
+        Otherwise a failure of that statement would undo the table. SQLite would then open the FTS3 table again, and
+        `turn_off_automerge` could not reach the former instance, which still takes part in the commit.
+        """
+        if (
+            statement.first_word in ("create", "alter", "explain")
+            or self._rules < Rule.SQLITE_SETTINGS_TABLES
+        ):
+            return run()
+        for _ in self._inner_tables.with_automerge:
+            self._may_create_tables, self._denied_table = False, None
+            try:
+                return run()
+            except sqlite3.DatabaseError:
+                if self._denied_table is None:
+                    raise
+            finally:
+                self._may_create_tables = True
+            with self._own_statements():
+                create_settings(self._connection, self._denied_table.removesuffix("_stat"))
+        return run()
+
+    def _authorize(
+        self, action: int, first: str | None, second: str | None, database: str | None, source: str | None
+    ) -> int:
+        if action == sqlite3.SQLITE_CREATE_TABLE and not self._may_create_tables:
+            self._denied_table = first
+            return sqlite3.SQLITE_DENY
+        return super()._authorize(action, first, second, database, source)
 
     def _refusal_of_hidden_tables(self, statement: Statement, sql: str, parameters: Any) -> str | None:
         """See `hidden_tables`. Raises the error of a statement that does not compile."""
@@ -320,11 +357,8 @@ class CommandConnection(CheckedConnection):
                 self._follow_schema()
         if statement.first_word == "create" and "virtual" in statement.names:
             self._show_savepoints()
-        if (
-            self._inner_tables.with_automerge
-            and statement.may_change
-            and self._rules >= Rule.SQLITE_AUTOMERGE
-        ):
+        # This changes no result and no compared row, so it also protects entries with earlier rules.
+        if self._inner_tables.with_automerge and statement.may_change:
             with self._own_statements():
                 turn_off_automerge(self._connection, self._inner_tables.with_automerge)
 

@@ -119,6 +119,17 @@ def test_full_text_table_with_a_due_merge_stops_no_node_if_it_loses_its_name(cha
         assert "a" not in await equal_contents(world)
 
 
+def test_failed_first_setting_of_fts3_stops_no_node():
+    failing = "INSERT INTO a (a, docid) VALUES ('automerge=2', NULL), (NULL, 1)"
+
+    @play()
+    async def _(world, client, leader, follower):
+        world.loop.sql_steps_max = 0
+        await commit_all(leader.machine, ["CREATE VIRTUAL TABLE a USING fts3(v)"])
+        await commit_all(leader.machine, [FILL.format("a"), failing, "ALTER TABLE a RENAME TO b"])
+        assert "b" in await equal_contents(world)
+
+
 class Renaming(Journal):
     @command
     def rename_and_fail(self) -> None:

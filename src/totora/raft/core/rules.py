@@ -166,8 +166,8 @@ class Rule(IntEnum):
     """A migration of a `SqliteMachine` checks only the foreign keys that it can have broken."""
     SQLITE_UNDONE_TABLES = 11
     """A rollback in a `SqliteMachine` can undo a new full-text table with rows, without an error in later statements."""
-    SQLITE_AUTOMERGE = 11
-    """FTS3 and FTS4 ignore their setting `automerge`, so renaming or dropping such a table cannot make a commit fail."""
+    SQLITE_SETTINGS_TABLES = 11
+    """An FTS3 table gets the table for its settings before the first statement that needs it, also if that fails."""
     SQL_CONNECTIONS = 11
     """Nodes know `RunStatement`, and a SQLite record can run without foreign keys."""
 

@@ -323,10 +323,14 @@ class RecordingConnection(CommandConnection):
             OwnTables(self._connection).set_last_rowid(step.last_rowid)
         if statement.first_word == "alter":
             self._rowids.remove_triggers()
-        self._draws.begin(step.now_ms, step.seed)
+
+        def run() -> sqlite3.Cursor:
+            self._draws.begin(step.now_ms, step.seed)
+            return self._own_cursor.execute(sql, step.parameters)
+
         rowcount = None
         try:
-            for _ in self._own_cursor.execute(sql, step.parameters):
+            for _ in run() if is_plain else self._with_settings_tables(statement, run):
                 pass
             rowcount = self._own_cursor.rowcount
         except sqlite3.Error as error:
