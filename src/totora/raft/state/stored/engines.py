@@ -27,23 +27,29 @@ _DECODE: Final = msgspec.msgpack.Decoder(_Announcement).decode
 
 
 class EngineCheck:
-    """engine: empty: the machine describes none. scripts: see `StoredData`. difference: a sentence; None: none is known."""
+    """engine: empty: the machine describes none. scripts: see `StoredData`."""
 
     def __init__(self, node: NodeContext, engine: str, scripts: dict[int, str]) -> None:
         self._scripts = scripts
         self._node, self._raft, self._engine = node, node.engine.raft, engine
         self._announced: tuple[Term, frozenset[NodeId]] = 0, frozenset()
         """The term of the last announcement, and the members that have been connected since."""
-        self.difference: str | None = None
+        self._difference: str | None = None
+        self._difference_term: Term = 0
         self.foreign_term: Term = 0
         """The last term whose leader has announced another engine."""
+
+    @property
+    def difference(self) -> str | None:
+        """A sentence. None: none is known. It ends with its term, because a snapshot may skip the next announcement."""
+        return self._difference if self._difference_term == self._raft.current_term else None
 
     def tick(self) -> None:
         """Announce the engine in each term, and whenever a member connects, because it may have another one now."""
         raft, linked = self._raft, frozenset(self._node.engine.linked)
         if not self._engine or raft.role_name != "leader":
             return
-        self.difference = None
+        self._difference = None
         term, members = self._announced
         if linked and (term != raft.current_term or not linked <= members):
             last_index = raft.log.last_index
@@ -65,8 +71,8 @@ class EngineCheck:
             self.foreign_term = batch.term
         if batch.term != self._raft.current_term:
             return
-        before = self.difference
-        self.difference = None if leader.leader == self._raft.id else self._difference_from(leader)
+        before, self._difference_term = self._difference, batch.term
+        self._difference = None if leader.leader == self._raft.id else self._difference_from(leader)
         if self.difference not in (None, before):
             self._node.log("warning", "engine_differs", why=self.difference)
 
