@@ -13,6 +13,7 @@ import pytest
 from tests.machinery.sqlite_versions import NEW, OLD, versioned_start
 from totora import ConfigurationError, RaftError, Settings, SqliteMachine, Unavailable, command, query
 from totora.errors import RepairFailed
+from totora.raft.client.diagnosis import diagnose
 from totora.raft.state.stored.executors import Executors
 from totora.sim import Cluster, World
 
@@ -309,7 +310,6 @@ def copy_times_s(world, host):
 def test_copies_stay_rare_under_steady_writes_and_the_upgrade_finishes(start, monkeypatch):
     monkeypatch.setattr("totora.sqlite.methods.auditor.PAUSE_MIN_NS", 12_000_000_000)
     monkeypatch.setattr("totora.sqlite.methods.auditor.PAUSE_MAX_NS", 24_000_000_000)
-    monkeypatch.setattr("totora.raft.state.replica.replaced.FILES_MAX", 3)
 
     async def scenario(world):
         *old, new = await start_all(world, start, (OLD, OLD, NEW))
@@ -326,8 +326,6 @@ def test_copies_stay_rare_under_steady_writes_and_the_upgrade_finishes(start, mo
             await write()
         pauses_s = [later - earlier for earlier, later in pairwise(copy_times_s(world, new))]
         assert pauses_s == pytest.approx([12, 24, 24], abs=3)
-        are_kept = [path.endswith(".kept.replaced") for path in new.running.status().replaced]
-        assert are_kept == [True, True, True, False], "they may have the only copy of a row, until the limit"
         await write()
         for host in old:
             await host.stop()
@@ -338,6 +336,35 @@ def test_copies_stay_rare_under_steady_writes_and_the_upgrade_finishes(start, mo
         for host in world.hosts.values():
             assert await words(host) == [*acknowledged, str(NEW)]
             assert (host.running.status().why, host.running.status().unacknowledged) == (None, ())
+
+    World(1, machine=Words, settings=Settings(heartbeat_s=0.4), limit_s=300).run(scenario)
+
+
+@pytest.mark.ci
+@pytest.mark.parametrize("expression", ["minor() || ''", f"iif(minor() = {OLD}, '{OLD}', json('malformed'))"])
+def test_upgrade_waits_for_room_instead_of_deleting_a_replaced_state(expression, start, monkeypatch):
+    """The leader may be the damaged one, so each of these files may have the last copy of a row."""
+    monkeypatch.setattr("totora.sqlite.methods.auditor.PAUSE_MIN_NS", 1_000_000_000)
+    monkeypatch.setattr("totora.sqlite.methods.auditor.PAUSE_MAX_NS", 1_000_000_000)
+    monkeypatch.setattr("totora.raft.state.replica.replaced.FILES_MAX", 3)
+
+    async def scenario(world):
+        *_, new = await start_all(world, start, (OLD, OLD, NEW))
+        leader = await lasting_leader(world)
+        for count in 1, 2, 3:
+            await add(leader, expression)
+            await world.until(lambda count=count: len(copy_times_s(world, new)) == count)
+        kept = new.running.status().replaced
+        await new.stop()
+        await start(new, NEW)
+        await add(leader, expression)
+        await world.sleep(20)
+        assert new.running.status().replaced == kept
+        statuses = {id: host.running.status() for id, host in world.hosts.items()}
+        assert "no room for another replaced state" in str(diagnose(statuses))
+        new.disk.remove(kept[0].rpartition("/")[2])
+        await world.until(lambda: len(copy_times_s(world, new)) == 4)
+        assert await words(new) == [str(OLD)] * 4
 
     World(1, machine=Words, settings=Settings(heartbeat_s=0.4), limit_s=300).run(scenario)
 
@@ -358,7 +385,6 @@ def test_node_that_rejects_records_copies_three_times_after_each_start(start):
         await start(new, NEW)
         await world.until(lambda: len(copy_times_s(world, new)) == 4)
         assert await words(new) == ["a"] * 4
-        assert len(new.running.status().replaced) == 3
 
     World(1, machine=Words, settings=Settings(heartbeat_s=0.4)).run(scenario)
 

@@ -190,11 +190,20 @@ def test_node_that_cannot_repeat_a_record_takes_no_flagged_data(start):
     run(scenario)
 
 
-def test_each_node_gives_a_backup_for_the_choice_if_the_last_original_halts(start, tmp_path):
+@pytest.mark.parametrize("is_node_by_node", [False, True])
+def test_each_node_gives_a_backup_for_the_choice_if_the_last_original_halts(is_node_by_node, start, tmp_path):
     async def scenario(world):
-        old, new, _ = hosts = await start_all(world, start, (OLD, NEW, NEW))
+        old, new, third = hosts = await start_all(world, start, (OLD, OLD if is_node_by_node else NEW, NEW))
         await lasting_leader(world)
         await add(old, VERSION)
+        if is_node_by_node:  # Then one flagged node has better data than the other.
+            await world.until(lambda: copy_count(world) == 1)
+            await add(old, VERSION)
+            await world.sleep(1)
+            await new.stop()
+            await start(new, NEW)
+            await world.sleep(3)
+            await add(old, VERSION)
         await old.stop()
         await new.machine.remove_if(f"word = '{NEW}'")
         await start(old, NEW)
@@ -202,7 +211,8 @@ def test_each_node_gives_a_backup_for_the_choice_if_the_last_original_halts(star
         assert problems(world)
         for host in hosts:
             await write_backup(world, host, tmp_path / f"{host.id}.backup")
-        await old.running.repair(new.id)
+        for host in old, third:
+            await host.running.repair(new.id)
         await world.sleep(15)
         assert not problems(world)
 

@@ -14,7 +14,14 @@ from ...raft.core.batch import Batch
 from ...raft.core.messages import Halt, StateReport, StateView
 from ...raft.state.replica.repair import Need
 from ...raft.state.replica.replay_judge import Contradicted
-from ...raft.state.replica.verdict import Claim, disputed_replays, halt_of, halted_majority, outvotes_leader
+from ...raft.state.replica.verdict import (
+    Claim,
+    disputed_replays,
+    halt_of,
+    halted_majority,
+    is_flagged,
+    outvotes_leader,
+)
 from ...raft.state.stored.auditor import StoredAuditor
 from ...types import NodeId, RepairStatus
 from .data import RecordedData
@@ -99,14 +106,16 @@ class RecordedAuditor(StoredAuditor):
 
     @property
     def _are_better_members_halted(self) -> bool:
-        """Then no comparison with them will come."""
-        better = self._better_members().values()
-        return bool(better) and all(map(halt_of, better))
+        """Then no comparison with them will come. A flagged member waits for the same comparison, so it does not count."""
+        originals = [each for each in self._better_members().values() if not is_flagged(each)]
+        return self._knows_members and bool(originals) and all(map(halt_of, originals))
 
     # -- a majority that cannot repeat a record
 
     @property
     def difference(self) -> str | None:
+        if self._local.halt_reason is not None and self.replay.lack_of_room:
+            return (self._advice or self._local.halt_reason) + self.replay.lack_of_room
         return self._advice or super().difference
 
     def received(self, peer: NodeId, report: StateReport) -> None:
@@ -153,7 +162,7 @@ class RecordedAuditor(StoredAuditor):
             need = None if self._is_pausing else super().need()
             return None if need is None else need._replace(claim=replace(need.claim, needs_original=True))
         may_repair = self._halt_repairs < HALT_REPAIRS_MAX and not self.repair.restore_has_failed
-        need = Need(Claim("contradicted", halt.index, needs_original=True), is_routine=True)
+        need = Need(Claim("contradicted", halt.index, needs_original=True))
         return need if self._is_changed and may_repair else None
 
     @property

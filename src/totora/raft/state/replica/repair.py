@@ -49,7 +49,6 @@ class Need(NamedTuple):
     was_served: callers have seen it. Otherwise only its replay may be wrong, so the node can still go back to an earlier program.
     needs_copy: it is only replaced if its copy succeeds. False: it is empty, or this program cannot use or save it.
     is_routine: ordinary deploys need this repair, so later ones may displace its copy (`replaced`).
-    may_be_routine: its copy is kept while there is room. After that it is routine, because an upgrade must go on.
     kept_index: it is original up to this entry, so the snapshots up to there stay in use.
     may_stop: the node must not continue with it, so an error of the restore stops the node.
     refusal: the node then stops with this, if this program cannot read the member's state. None: with that error.
@@ -59,7 +58,6 @@ class Need(NamedTuple):
     was_served: bool = True
     needs_copy: bool = True
     is_routine: bool = False
-    may_be_routine: bool = False
     kept_index: LogIndex = 0
     may_stop: bool = False
     refusal: ConfigurationError | None = None
@@ -358,7 +356,7 @@ class Repair:
 
     def _begin(self, source: NodeId, need: Need) -> None:
         if self._checkpoints.quarantine is not None or self._checkpoints.is_disputed:
-            need = need._replace(is_routine=False, may_be_routine=False)  # An operator has yet to judge it.
+            need = need._replace(is_routine=False)  # An operator has yet to judge this state.
         self._stage = stage = _Copying(
             _Plan(source, need, () if need.was_served else self._checkpoints.former, self._audit.copied_from)
         )
@@ -369,8 +367,6 @@ class Repair:
             return
         if refusal is None:
             self._applier.at(0, partial(self._save_copy, stage))
-        elif stage.plan.need.may_be_routine:
-            self._begin(stage.plan.source, stage.plan.need._replace(is_routine=True))
         else:
             self.give_up(refusal)
 

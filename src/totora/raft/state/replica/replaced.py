@@ -4,7 +4,6 @@ A state that was contradicted, or that an operator has replaced, is *kept*. It m
 only an operator removes it. If such files take too much room, the node refuses further repairs of that kind instead.
 
 The other copies are *routine*: ordinary deploys cause them, and must need no operator. So each displaces the oldest one.
-A state that another build of SQLite contradicts is kept while there is room, and routine after that.
 """
 
 from __future__ import annotations

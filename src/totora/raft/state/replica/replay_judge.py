@@ -186,11 +186,12 @@ class ReplayJudge:
         if not isinstance(self.stage, Mismatch) or isinstance(self.stage, OnTrial):
             return None
         choice = f"; it keeps its state, because {NO_MAJORITY} on another" * self._repair.rounds.is_disputed
-        difference = self.stage.difference + choice + self._lack_of_room
+        difference = self.stage.difference + choice + self.lack_of_room
         return f"the replay of the log differs from what was acknowledged: {difference}"
 
     @property
-    def _lack_of_room(self) -> str:
+    def lack_of_room(self) -> str:
+        """The end of a sentence about a difference. Empty: there is room for a repair."""
         refusal = self._repair.replaced.refusal
         return "" if refusal is None else f"; it takes no other state, because {refusal}"
 
@@ -331,7 +332,7 @@ class ReplayJudge:
 
     def _refusal(self, mismatch: Mismatch) -> ReplayMismatch:
         choice = f", and {NO_MAJORITY} on a state that it could take" * self._repair.rounds.is_disputed
-        why = mismatch.difference + choice + self._lack_of_room + self._remedy
+        why = mismatch.difference + choice + self.lack_of_room + self._remedy
         return ReplayMismatch(why, self._context.raft.log.last_index)
 
     # -- trials
@@ -388,7 +389,6 @@ class ReplayJudge:
             was_served=self.is_reported,
             needs_copy=self.is_reported or not (is_stuck or self._checkpoints.awaits_removal),
             is_routine=raises_no_alarm,
-            may_be_routine=self._is_mismatch_expected,
             may_stop=self.is_fatal,
             refusal=self._refusal(stage) if is_later_state else None,
         )
