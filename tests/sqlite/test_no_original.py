@@ -217,3 +217,30 @@ def test_each_node_gives_a_backup_for_the_choice_if_the_last_original_halts(is_n
         assert not problems(world)
 
     run(scenario)
+
+
+def test_leader_gives_a_backup_if_the_only_better_member_is_flagged_and_halted(start, tmp_path):
+    async def scenario(world):
+        old, second, first = await start_all(world, start, (OLD, OLD, NEW))
+        await lasting_leader(world)
+        await add(old, VERSION)
+        await world.until(lambda: copy_count(world) == 1)
+        await add(old, VERSION)
+        await world.sleep(1)
+        await second.stop()
+        await start(second, NEW)
+        await world.sleep(3)
+        await add(old, VERSION)
+        await world.until(lambda: copy_count(world) == 2)
+        await add(old, VERSION)
+        await world.sleep(0.5)
+        await old.stop()
+        await world.sleep(3)
+        if (leader := await world.elected()) is not first:
+            await leader.running.transfer(first.id)
+        await first.machine.remove_if(f"word = '{NEW}'")
+        await world.sleep(4)
+        assert "cannot repeat entry" in second.running.status().why
+        await write_backup(world, first, tmp_path / "backup")
+
+    run(scenario)

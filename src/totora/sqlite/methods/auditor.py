@@ -106,9 +106,10 @@ class RecordedAuditor(StoredAuditor):
 
     @property
     def _are_better_members_halted(self) -> bool:
-        """Then no comparison with them will come. A flagged member waits for the same comparison, so it does not count."""
-        originals = [each for each in self._better_members().values() if not is_flagged(each)]
-        return self._knows_members and bool(originals) and all(map(halt_of, originals))
+        """Then no comparison with them will come. Beside an original, a flagged member waits for the same comparison."""
+        better = list(self._better_members().values())
+        awaited = [each for each in better if not is_flagged(each)] or better
+        return self._knows_members and bool(awaited) and all(map(halt_of, awaited))
 
     # -- a majority that cannot repeat a record
 
