@@ -37,7 +37,7 @@ QUICK_S: Final = 130.0
 DETECTOR_MAX_S: Final = 3.0
 """`make test` contains the cheapest test that detects each seeded bug, unless all its cases cost more than this."""
 
-FILE_MAX_S: Final = 2.0
+FILE_MAX_S: Final = 0.5
 """`make test` contains a case of each file, unless the cheapest one costs more than this."""
 
 CI_S: Final = 900.0
