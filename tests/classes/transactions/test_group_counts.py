@@ -69,7 +69,9 @@ def test_plain_write_calls_no_part_without_work(single, place):
     """The leader applies each write at once. A periodic check may fall into the count, but it comes far less often."""
     assert calls(single.leader, "Observers.applied") >= 1
     require_exists(place)
-    assert not [name for name, times in single.leader.calls.items() if place in name and times > 0.25]
+    # Each item of a generator expression counts as a call, so only its function shows how often it is used.
+    functions = {name: times for name, times in single.leader.calls.items() if "<genexpr>" not in name}
+    assert not [name for name, times in functions.items() if place in name and times > 0.25]
 
 
 def test_calls_for_each_further_command(single, many):
