@@ -11,63 +11,18 @@ from itertools import pairwise, product
 import pytest
 
 from tests.machinery.sqlite_versions import NEW, OLD, versioned_start
-from totora import ConfigurationError, RaftError, Settings, SqliteMachine, Unavailable, command, query
+from tests.sqlite.words import Words, add, lasting_leader, start_all, words
+from totora import ConfigurationError, RaftError, Settings, Unavailable
 from totora.errors import RepairFailed
 from totora.raft.client.diagnosis import diagnose
 from totora.raft.state.stored.executors import Executors
 from totora.sim import Cluster, World
 
 
-class Words(SqliteMachine):
-    tables = "CREATE TABLE words (word)"
-
-    @command
-    def add(self, expression: str) -> None:
-        self.db.execute(f"INSERT INTO words VALUES ({expression})")
-
-    @command
-    def remove_if(self, condition: str) -> None:
-        self.db.execute(f"DELETE FROM words WHERE {condition}")
-
-    @command
-    def add_index(self) -> None:
-        self.db.execute("CREATE INDEX newer ON words (word || recent())")
-
-    @command
-    def drop_index(self) -> None:
-        self.db.execute("DROP INDEX newer")
-
-    @query
-    def all(self) -> list[str]:
-        return [word for (word,) in self.db.execute("SELECT word FROM words")]
-
-
-def add(host, expression):
-    return host.machine.add(expression)
-
-
-def words(host):
-    return host.machine.all()
-
-
 @pytest.fixture
 def start(monkeypatch):
     """Starts a host with a minor version of SQLite."""
     return versioned_start(monkeypatch)
-
-
-async def start_all(world, start, minors):
-    for host, minor in zip(world.hosts.values(), minors, strict=True):
-        await start(host, minor)
-    return world.hosts.values()
-
-
-async def lasting_leader(world):
-    await world.sleep(3)
-    term = (await world.elected()).raft.current_term
-    await world.sleep(6)
-    assert world.leader().raft.current_term == term, "the leadership comes to rest"
-    return world.leader()
 
 
 @pytest.mark.ci

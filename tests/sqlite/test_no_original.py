@@ -9,7 +9,7 @@ import pytest
 from tests.cli.in_process import invoke
 from tests.machinery import probe
 from tests.machinery.sqlite_versions import NEW, OLD, versioned_start
-from tests.sqlite.test_engine_versions import Words, add, lasting_leader, start_all, words
+from tests.sqlite.words import Words, add, lasting_leader, start_all, words
 from totora import Settings
 from totora.errors import RepairFailed
 from totora.raft.client.backup import back_up
