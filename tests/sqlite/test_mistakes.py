@@ -106,6 +106,9 @@ HIDDEN_TABLES = {
     "with quotes in its name": """CREATE VIRTUAL TABLE "a'b" USING fts5(a); DELETE FROM 'a''b_data'""",
     "with a sign in its name": "CREATE VIRTUAL TABLE a€ USING fts5(a); DELETE FROM a€_data",
     "taken by a new table": "CREATE TABLE docs_stat (a); CREATE VIRTUAL TABLE docs USING fts4(a)",
+    "taken with its constraint": (
+        "CREATE TABLE docs_stat (a, b CHECK (b)); CREATE VIRTUAL TABLE docs USING fts4(a)"
+    ),
     "taken by a renamed table": (
         "CREATE TABLE docs_stat (a); CREATE VIRTUAL TABLE old USING fts3(a); ALTER TABLE old RENAME TO docs"
     ),

@@ -357,8 +357,10 @@ class CommandConnection(CheckedConnection):
                 self._follow_schema()
         if statement.first_word == "create" and "virtual" in statement.names:
             self._show_savepoints()
+        # A definition adds no rows. It may also be refused, for taking a table of the user as an inner one.
+        is_definition = statement.first_word in ("create", "alter")
         # This changes no result and no compared row, so it also protects entries with earlier rules.
-        if self._inner_tables.with_automerge and statement.may_change:
+        if self._inner_tables.with_automerge and statement.may_change and not is_definition:
             with self._own_statements():
                 turn_off_automerge(self._connection, self._inner_tables.with_automerge)
 
