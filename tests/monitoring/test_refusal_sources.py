@@ -13,10 +13,11 @@ COUNTED_AS = {
     "client_connection": ["raft/links/tcp.py"],
     "client_read": [
         "raft/node/requests/requests.py",
+        "raft/node/requests/statements.py",
         "raft/state/replica/snapshots.py",
         "raft/state/apply/reading.py",
     ],
-    "deadline": ["classes/effects/recorder.py"],
+    "deadline": ["raft/session/expiry.py"],
     "etcd_request": [
         "etcd/server/admission.py",
         "etcd/server/auth/passwords.py",
