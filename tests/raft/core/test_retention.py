@@ -59,6 +59,15 @@ def test_commit_compacts_the_log_once_enough_follows_a_snapshot():
     assert c.nodes[1].log.base_index == first.last_included_index
 
 
+def test_limit_keeps_entries_until_it_rises():
+    c = plain()
+    c.step(1, ev.CompactionLimited(0))
+    append(c, *[400] * 12)
+    assert c.nodes[1].log.base_index == 0
+    c.step(1, ev.CompactionLimited(c.nodes[1].log.last_index))
+    assert c.nodes[1].log.base_index > 0
+
+
 def test_follower_gets_the_oldest_snapshot():
     c = plain()
     c.crash(3)

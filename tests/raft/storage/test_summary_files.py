@@ -49,3 +49,34 @@ def test_shortage_is_no_damage():
     with pytest.raises(StorageError):
         files.check(snapshot, damages.append)
     assert (damages, files.found()) == ([], [snapshot])
+
+
+def with_a_later_snapshot(*, has_copy):
+    """A disk whose log begins after the oldest of two snapshots, and the name and the bytes of that one."""
+    disk, files, oldest = written()
+    files.begin(9, 1, LogSummary(Configuration.unknown()).encode()).write_all(())
+    if has_copy:
+        files.copy_oldest(oldest)
+    return disk, files.name_of(oldest), files.read(oldest, 0, 1_000)
+
+
+@pytest.mark.parametrize("is_missing", [True, False])
+def test_lost_oldest_snapshot_is_written_again_from_its_copy(is_missing):
+    disk, name, before = with_a_later_snapshot(has_copy=True)
+    if is_missing:
+        disk.remove(name)
+    else:
+        disk.flip(name, 40)
+    files = SummaryFiles(disk)
+    files.inspect()
+    assert "written again from its copy" in files.recover_oldest(5)
+    assert files.read(files.oldest(5, ()), 0, 1_000) == before
+
+
+def test_damaged_oldest_snapshot_without_a_copy_is_reported():
+    disk, name, _ = with_a_later_snapshot(has_copy=False)
+    disk.flip(name, 40)
+    files = SummaryFiles(disk)
+    files.inspect()
+    with pytest.raises(StorageError, match="would lack the entries up to 9"):
+        files.recover_oldest(5)
