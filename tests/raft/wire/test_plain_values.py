@@ -60,7 +60,7 @@ TYPES = [
     list[bytes],
     list[str | None],
     list[set[int]],
-    list[Literal[1, "a"]],
+    list[Literal[1, 2] | str],
     list[Annotated[int, msgspec.Meta(ge=1)]],
     list[Decimal],
     list[uuid.UUID],
