@@ -102,6 +102,7 @@ class StoredData:
         self._transaction = self._new_transaction if isinstance(machine, stored.Transacting) else nullcontext
         self._keeps_results = isinstance(machine, stored.KeepsResults)
         self._forgets_results = isinstance(machine, stored.ForgetsResults)
+        self._stores_version = isinstance(machine, stored.StoresVersion)
         judges_errors = isinstance(machine, stored.JudgesErrors)
         self._judge = partial(self._call, "is_storage_failure") if judges_errors else None
         self._watch_query = getattr(machine, "__totora_watch_query__", None)
@@ -184,7 +185,7 @@ class StoredData:
 
     def applied_version(self) -> int:
         """0: the machine stores none."""
-        return self._call("applied_version") if isinstance(self._machine, stored.StoresVersion) else 0
+        return self._call("applied_version") if self._stores_version else 0
 
     def use_rules(self, rules: int) -> None:
         if rules != self._rules and self._use_rules is not None:
