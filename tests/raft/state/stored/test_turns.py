@@ -22,17 +22,23 @@ class SlowSnapshot(SavedLedger):
         return (spend(1) or b"" for _ in range(100))  # Commands would wait for a generator function.
 
 
+@pytest.mark.parametrize("place", ["thread", "event loop"])
 @pytest.mark.parametrize(("others_ms", "turn_ms"), [(0, 2), (10, 10), (50, 20)])
-def test_turn_of_a_snapshot_is_long_only_beside_much_other_work(monkeypatch, others_ms, turn_ms):
-    lengths, next_group = [], StoredSaver._next_group
+def test_turn_of_a_snapshot_is_long_only_beside_much_other_work(monkeypatch, others_ms, turn_ms, place):
+    lengths, next_group, has_read = [], StoredSaver._next_group, StoredSaver._has_read
+
+    def has_read_late(*arguments):
+        spend(others_ms if place == "event loop" else 0)
+        has_read(*arguments)
 
     def after_other_work(*arguments):
-        spend(others_ms)
+        spend(others_ms if place == "thread" else 0)
         group = next_group(*arguments)
         lengths.append(len(group.pieces))
         return group
 
     monkeypatch.setattr(StoredSaver, "_next_group", after_other_work)
+    monkeypatch.setattr(StoredSaver, "_has_read", has_read_late)
 
     @play(SlowSnapshot)
     async def _(world, client):

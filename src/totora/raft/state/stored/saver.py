@@ -18,7 +18,7 @@ from .local import LocalStored
 GROUP_BYTES: Final = 1 << 20
 GROUP_NS_MIN: Final = 2_000_000
 GROUP_NS_MAX: Final = 20_000_000
-"""The thread reads pieces up to this size, or for as long as the group has waited for its other work.
+"""The thread reads pieces up to this size, or for as long as the group has waited for the event loop and for other jobs.
 
 A command needs several turns of the thread, and each waits for a group. So groups are long only beside much other work.
 """
@@ -29,7 +29,8 @@ PAUSING_NS: Final = 1_000_000_000
 class _Group(NamedTuple):
     pieces: list[Piece]
     is_last: bool
-    duration_ns: int
+    began_ns: int
+    ended_ns: int
 
 
 class StoredSaver(StateSaver):
@@ -46,6 +47,8 @@ class StoredSaver(StateSaver):
         self._applied_index = 0
         """At the end of the last group."""
         self._pausing_until_ns = 0
+        self._due_ns = 0
+        """When the next group could begin if nothing else ran."""
 
     def _turn(self, job: SaveJob) -> None:
         job.is_scheduled = False
@@ -60,12 +63,12 @@ class StoredSaver(StateSaver):
         if job.state is None:
             self._capture(job)
         self._reading = job
-        read = partial(self._read, job.pieces, self._clock.awake_ns())
-        self._state.thread.submit(read, partial(self._has_read, job))
+        self._state.thread.submit(partial(self._read, job.pieces, self._due_ns), partial(self._has_read, job))
 
     def _capture(self, job: SaveJob) -> None:
         index = self._applied_index = self._progress.applied_index
         self._pausing_until_ns = 0  # Commands may have to wait for the end of this job.
+        self._due_ns = self._clock.awake_ns()
         if job.is_temporary:
             job.state = self._state.capture_content(index)
         else:
@@ -74,10 +77,10 @@ class StoredSaver(StateSaver):
         if not self._data.reads_lazily("content" if job.is_temporary else "snapshot"):
             self._resume(job)
 
-    def _read(self, pieces: Iterator[Piece], submitted_ns: int) -> _Group:
+    def _read(self, pieces: Iterator[Piece], due_ns: int) -> _Group:
         """Runs in the thread. Raises LocalFailure if the storage has failed."""
         try:
-            return self._next_group(pieces, submitted_ns)
+            return self._next_group(pieces, due_ns)
         except (SnapshotFailed, LocalFailure):
             raise
         except Exception as error:
@@ -85,18 +88,18 @@ class StoredSaver(StateSaver):
                 raise LocalFailure(f"the data of the state machine cannot be read: {error!r:.200}") from error
             raise
 
-    def _next_group(self, pieces: Iterator[Piece], submitted_ns: int) -> _Group:
+    def _next_group(self, pieces: Iterator[Piece], due_ns: int) -> _Group:
         began_ns = self._clock.awake_ns()
-        until_ns = began_ns + min(max(began_ns - submitted_ns, GROUP_NS_MIN), GROUP_NS_MAX)
+        until_ns = began_ns + min(max(began_ns - due_ns, GROUP_NS_MIN), GROUP_NS_MAX)
         group: list[Piece] = []
         size_bytes = 0
         for piece in pieces:
             group.append(piece)
             size_bytes += len(piece.data)
             if size_bytes >= self._group_bytes or self._clock.awake_ns() >= until_ns:
-                return _Group(group, is_last=False, duration_ns=self._clock.awake_ns() - began_ns)
+                return _Group(group, is_last=False, began_ns=began_ns, ended_ns=self._clock.awake_ns())
         self._data.end_reading()
-        return _Group(group, is_last=True, duration_ns=self._clock.awake_ns() - began_ns)
+        return _Group(group, is_last=True, began_ns=began_ns, ended_ns=self._clock.awake_ns())
 
     def _has_read(self, job: SaveJob, group: _Group | None, error: BaseException | None) -> None:
         if isinstance(error, LocalFailure):
@@ -116,19 +119,23 @@ class StoredSaver(StateSaver):
             self._resume(job)
             self._worker.submit(job.finish, partial(self._finished, job))
         else:
-            self._continue(job, min(group.duration_ns, GROUP_NS_MAX))
+            self._continue(job, group)
 
-    def _continue(self, job: SaveJob, pause_ns: int) -> None:
-        """Pause if commands are being applied.
+    def _continue(self, job: SaveJob, group: _Group) -> None:
+        """Pause for as long as this group has taken, if commands are being applied.
 
         The thread is idle while a command waits for the event loop or the disk. Without the pause, groups would take all
         of that time, and delay each turn of the command.
         """
-        now_ns = self._clock.now_ns()
+        now_ns = self._clock.awake_ns()
         if self._progress.applied_index > self._applied_index:
             self._applied_index, self._pausing_until_ns = self._progress.applied_index, now_ns + PAUSING_NS
-        if pause_ns and now_ns < self._pausing_until_ns:
-            self._pause = self._clock.call_at(now_ns + pause_ns, partial(self._end_pause, job))
+        self._due_ns = group.ended_ns
+        if now_ns < self._pausing_until_ns:
+            self._due_ns += min(group.ended_ns - group.began_ns, GROUP_NS_MAX)
+        if self._due_ns > now_ns:
+            when_ns = self._clock.now_ns() + self._due_ns - now_ns
+            self._pause = self._clock.call_at(when_ns, partial(self._end_pause, job))
         else:
             self._turn(job)
 
