@@ -360,6 +360,10 @@ class Engine:
         """The snapshot that `EffectHandler.take_snapshot` requested failed."""
         self._snapshot_requests.failed(why)
 
+    def snapshot_postponed(self) -> None:
+        """The snapshot that `EffectHandler.take_snapshot` requested was not begun. Request one of all committed entries."""
+        self._step(ev.SnapshotRequested((self._id, 0)))  # No caller has this number.
+
     def _fetched(self, snapshot: Snapshot, summary: LogSummary) -> None:
         self._step(ev.SnapshotFetched(snapshot, summary))
         self._reached(snapshot)

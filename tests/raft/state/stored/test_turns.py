@@ -3,13 +3,17 @@
 from __future__ import annotations
 
 import asyncio
+from functools import partial
 from statistics import mode
 
 import pytest
 
 from tests.raft.state.stored.ledgers import SavedLedger, play
+from totora.raft.client.backup import back_up
 from totora.raft.state.stored.saver import StoredSaver
+from totora.raft.storage.backup import BackupWriter
 from totora.sim.env.clock import MS
+from totora.sim.env.disk import MemoryDisk
 
 
 def spend(duration_ms):
@@ -41,3 +45,56 @@ def test_turn_of_a_snapshot_is_long_only_beside_much_other_work(monkeypatch, oth
         await world.hosts[1].running.snapshot()
 
     assert turn_ms <= mode(lengths) <= turn_ms + 1
+
+
+class LargeLedger(SavedLedger):
+    """Commands continue during its snapshot, which takes a second."""
+
+    def snapshot(self):
+        return (spend(20) or b"" for _ in range(50))
+
+
+async def make_backup(world):
+    ports = world.client_ports(world.fork())
+    await back_up([world.hosts[1].address], ports, partial(BackupWriter, MemoryDisk(), "backup"), 30)
+
+
+@pytest.mark.parametrize("backup_count", [1, 3])
+@pytest.mark.parametrize(
+    ("snapshot_s", "pause_s"),
+    [pytest.param(0.01, 0.001, marks=pytest.mark.ci), (0.4, 0.25), (1.5, 0.25), (6, 0.25)],
+)
+def test_backups_and_snapshots_do_not_starve_each_other(snapshot_s, pause_s, backup_count):
+    @play(LargeLedger, snapshot_bytes=1 << 30, snapshot_s=snapshot_s)
+    async def _(world, client):
+        async def write():
+            while True:
+                await client.apply("a")
+                await asyncio.sleep(pause_s)
+
+        async def repeat_backups():
+            snapshot_indexes = set()
+            while len(snapshot_indexes) < 3:
+                await make_backup(world)
+                snapshot_indexes.add(world.hosts[1].running.status().snapshot_index)
+
+        writing = asyncio.ensure_future(write())
+        await asyncio.sleep(snapshot_s)
+        async with asyncio.timeout(120):
+            await asyncio.gather(*(repeat_backups() for _ in range(backup_count)))
+        writing.cancel()
+
+
+def test_requested_snapshot_follows_the_checkpoint_of_a_backup():
+    @play(LargeLedger)
+    async def _(world, client):
+        node = world.hosts[1].running
+        await client.apply("a")
+        backup = asyncio.ensure_future(make_backup(world))
+        await asyncio.sleep(0.3)
+        await client.apply("b")
+        index = node.status().commit_index
+        await node.snapshot()
+        assert backup.done()
+        await backup
+        assert node.status().snapshot_index >= index

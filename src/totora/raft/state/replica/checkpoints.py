@@ -352,6 +352,22 @@ class Checkpoints:
             self._requests.append(_Request(index, resolve, may_reuse, on_progress))
             self.tick()
 
+    @property
+    def is_requested(self) -> bool:
+        """Whether the oldest request waits only for the saver."""
+        return bool(self._requests) and self._requests[0].last_index <= self._progress.applied_index
+
+    def after_request(self, then: Callable[[], None]) -> None:
+        """Call `then` soon after the oldest request has got its answer."""
+        request = self._requests[0]
+        resolve = request.resolve
+
+        def resolved(checkpoint: Snapshot | None) -> None:
+            resolve(checkpoint)
+            self._context.clock.call_soon(then)
+
+        request.resolve = resolved
+
     def request_stored(self, resolve: Callable[[Snapshot | None], None]) -> None:
         """Provide the checkpoint that a restart would use, without writing. None: there is no readable one."""
         newest = self.newest

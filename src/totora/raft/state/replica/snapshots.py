@@ -46,6 +46,8 @@ class Snapshots:
         self._machine = None if replica is None else replica.context.applier
         self._saver = StateSaver(node, None) if replica is None else replica.context.saver
         self._taking: fx.SnapshotDue | None = None
+        self._has_waited = False
+        """Whether the next snapshot has waited for a checkpoint. It waits for only one, or backups could prevent compaction."""
         self._incoming: Incoming | None = None
         self._pieces = 0
         self._checking: set[Snapshot] = set()
@@ -82,13 +84,23 @@ class Snapshots:
             self._give_up(at, "the state was replaced")
         elif self._replica is not None and not self._replica.auditor.may("save"):
             self._give_up(at, "the state is being verified or repaired")
+        elif self._replica is not None and self._replica.checkpoints.is_requested and not self._has_waited:
+            # The job would cancel the checkpoint for a backup or a repair, which might then never end.
+            self._replica.checkpoints.after_request(partial(self._guard, self._take_postponed, at))
         else:
+            self._has_waited = False
             job = SaveJob(
                 lambda: self._files.begin(at.index, at.term, at.summary.encode()),
                 partial(self._finished, at),
                 must_be_compatible=self._engine.raft.log.summary.rules < Rule.MARKS,
             )
             self._saver.start(job)
+
+    def _take_postponed(self, at: fx.SnapshotDue) -> None:
+        """The state has changed since, so the snapshot gets a later index."""
+        if self._taking is at:
+            self._taking, self._has_waited = None, True
+            self._engine.snapshot_postponed()
 
     def _give_up(self, at: fx.SnapshotDue, why: str) -> None:
         self._taking = None
