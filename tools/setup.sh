@@ -61,6 +61,7 @@ bench)
     $pip install --quiet --no-deps --require-hashes --only-binary :all: --no-binary pysyncobj \
         --requirement requirements/bench.txt
     printf '%-9s %s\n' setup 'build/peers, programs for the comparisons'
+    rm -f build/peers/go-raft-node # After a failed build, an outdated one would be measured.
     build_go etcd-clients . &&
         go build -C bench/systems/go -o "$PWD/build/peers/go-raft-node" . ||
         echo 'note: etcd and the libraries for Go are not compared: they need Go 1.26 or newer' >&2

@@ -49,9 +49,9 @@ def _group(figure: Comparison, top: int) -> Iterator[str]:
     for name, samples in systems.items():
         top += ROW
         low, high = (BARS_LEFT + scale * value for value in (min(samples), max(samples)))
+        bar = _bar(top, scale * median(samples), "own" if name == "totora" else "other")
         yield (
-            f"{text(MARGIN, top, name)}"
-            f"{_bar(top, scale * median(samples), 'own' if name == 'totora' else 'other')}"
+            f"{text(MARGIN, top, name)}{'' if samples.varies else bar}"
             f'<path d="M{low:.1f} {top + 9.5}H{high:.1f}" class="range"/>'
             f"{text(WIDTH - MARGIN, top, VARIES if samples.varies else samples.median, 'end')}"
         )

@@ -16,6 +16,7 @@ __all__ = ["BUSY", "LIBRARIES", "Comparison", "MainFigures", "headline", "main_f
 BUSY: Final = str(Load("node", 16, 1024))
 MIX: Final = "answers {} mixed reads and writes per second"
 LIBRARIES: Final = ("etcd's raft", "hashicorp/raft", "PySyncObj")
+AFTER_POWER_FAILURE: Final = "If a host loses power, the others wait for the election timeout of 1 to 2 s."
 ON_SQLITE: Final = {"rqlite": "rqlite answers {}", "dqlite": "dqlite answers {} with weaker reads"}
 
 
@@ -85,7 +86,7 @@ def _log(results: Results, subject: str, end: str = ".") -> str:
 def _other_databases(figure: Comparison) -> str:
     """Return the end of a sentence about a shop."""
     rates = [f"{samples.median} with {name}" for name, samples in figure.others.items() if name in RIVALS]
-    parts = [f"Replicated PostgreSQL answers {listed(rates)}"] if rates else []
+    parts = [f"Replicated PostgreSQL, whose reads are weaker, answers {listed(rates)}"] if rates else []
     parts += [
         text.format(figure.others[name].median) for name, text in ON_SQLITE.items() if name in figure.others
     ]
@@ -127,9 +128,7 @@ def headline(results: Results) -> str:
             "answers {}",
             _other_databases(shop),
         ),
-        _sentence(
-            failover.own, "Failover", "takes {} ms after `kill -9`, and 1 to 2 s after a host loses power"
-        ),
+        _sentence(failover.own, "Failover", "takes {} ms after `kill -9`", f". {AFTER_POWER_FAILURE}"),
     )
     method = (
         "`make bench` measures [these figures](docs/performance.md). Three nodes sync every write to disk, "

@@ -62,7 +62,7 @@ def _comparison(case: Case, *others: str) -> str:
         measured = [each for each in cells if each]
         best = max(measured, key=median, default=None)
         rest = [each for each in measured if each is not best]
-        is_clear = best and rest and all(map(best.differs_from, rest))
+        is_clear = best and not best.varies and rest and all(map(best.differs_from, rest))
         return [load, *(f"**{each}**" if is_clear and each is best else each or "" for each in cells)]
 
     return table(["requests per second", *systems], map(row, loads)) if loads else NOT_MEASURED

@@ -132,6 +132,16 @@ def test_rounds_that_differ_too_much_have_a_range_but_no_median(rates, cell, sen
     assert f"| {BUSY} | {cell} | {cell} |" in BLOCKS["libraries"](results)
     assert f"commits {sentence} small" in items_of(headline(results))[0]
     assert (">varies<" in chart(results)) == cell.startswith("varies")
+    assert ('class="own"' in chart(results).split("Shop")[0]) != cell.startswith("varies")
+
+
+@pytest.mark.parametrize(("highest", "is_bold"), [(2_000, True), (2_001, False)])
+def test_best_figure_is_bold_only_if_it_has_a_median(highest, is_bold):
+    results = with_systems()
+    rates = {"totora": [1_000, 1_500, highest], "PySyncObj": [10, 11, 12]}
+    lines = [{"system": name, "load": BUSY, "per_s": each} for name, each in rates.items()]
+    results.cases["compare"] = Case(lines=lines, spread_max=CASES["compare"].spread_max)
+    assert (f"| {BUSY} | **" in BLOCKS["libraries"](results)) == is_bold
 
 
 @pytest.mark.parametrize("name", ["compare", "sqlite_shop", "shop"])

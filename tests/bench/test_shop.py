@@ -29,7 +29,10 @@ def test_pages_have_the_rate_of_each_system():
     assert "| rqlite, linearizable reads | 4.00 | 6.00 |" in sqlite_shop(results)
     readme = " ".join(headline(results).split())
     assert "4.00 with psycopg, rqlite answers 6.00 and dqlite answers 5.00 with weaker reads." in readme
-    assert "classes answers 1.00. Replicated PostgreSQL answers 3.00 with Django and 4.00 with" in readme
+    assert (
+        "classes answers 1.00. Replicated PostgreSQL, whose reads are weaker, answers 3.00 with Django"
+        in readme
+    )
 
 
 @pytest.mark.parametrize(

@@ -102,10 +102,16 @@ func (n *etcdNode) take(p proposal) {
 	n.waiting = append(n.waiting, p.answer)
 }
 
-// handleReady follows etcd: a leader sends before it writes, and a follower after its sync.
+// handleReady follows etcd: a leader answers and sends before it writes, and a follower sends after its sync.
 func (n *etcdNode) handleReady() {
 	ready := n.raw.Ready()
 	leader := n.raw.BasicStatus().RaftState == raft.StateLeader
+	for _, entry := range ready.CommittedEntries {
+		if leader && len(entry.Data) > 0 {
+			n.waiting[0] <- nil
+			n.waiting = n.waiting[1:]
+		}
+	}
 	if leader {
 		n.peers.send(ready.Messages)
 	}
@@ -113,12 +119,6 @@ func (n *etcdNode) handleReady() {
 	check(n.storage.Append(ready.Entries))
 	if !leader {
 		n.peers.send(ready.Messages)
-	}
-	for _, entry := range ready.CommittedEntries {
-		if leader && len(entry.Data) > 0 {
-			n.waiting[0] <- nil
-			n.waiting = n.waiting[1:]
-		}
 	}
 	n.raw.Advance(ready)
 	applied := n.raw.BasicStatus().Applied

@@ -38,7 +38,6 @@ func startHashicorp(id int, dir string, addresses []string) node {
 	config := raft.DefaultConfig()
 	config.LocalID = raft.ServerID(strconv.Itoa(id))
 	config.MaxAppendEntries = 1024
-	config.BatchApplyCh = true
 	config.Logger = hclog.New(&hclog.LoggerOptions{Level: hclog.Error, Output: os.Stderr})
 
 	logs := must(wal.Open(dir))
