@@ -13,7 +13,6 @@ from bench.report.results import Results, format_number
 __all__ = ["steady", "steady_chart"]
 
 COLUMNS: Final = {
-    "rate": "writes/s",
     "p50_ms": "p50, ms",
     "p99_ms": "p99, ms",
     "p999_ms": "p99.9, ms",
@@ -32,7 +31,7 @@ def _lines(results: Results) -> list[dict[str, Any]]:
 def steady(results: Results) -> str:
     rows = [
         [
-            line["state"],
+            f"{line['state']}, {format_number(line['rate'])} writes/s",
             *(format_number(line[field]) for field in COLUMNS),
             len(line["compactions"]),
             line["elections"],

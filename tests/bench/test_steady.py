@@ -41,7 +41,7 @@ def results_of(case):
 def test_table_and_chart_show_a_stall():
     line = json.loads(json.dumps({"state": "a log", "rate": 26.0, **figures_of(run_with())}))
     results = results_of(Case(lines=[line, {"error": "memory: RuntimeError"}]))
-    assert "| a log | 26.0 | 10.0 | 10.0 | 1,000 | 990 | 0 | 6 | 0 |" in steady(results)
+    assert "| a log, 26.0 writes/s | 10.0 | 10.0 | 1,000 | 990 | 0 | 6 | 0 |" in steady(results)
     median, tail = (
         [float(point.split(",")[1]) for point in each.attrib["points"].split()]
         for each in ET.fromstring(steady_chart(results)).findall("{*}polyline")
