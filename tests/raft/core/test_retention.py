@@ -98,7 +98,9 @@ def test_lost_snapshot_is_no_longer_offered():
 def test_snapshot_waits_until_its_entries_are_durable():
     c = plain()
     c.hold(1)
-    append(c, 10, 1_000, 1_000)
+    for size in (10, 1_000, 1_000):
+        c.propose(1, b"x" * size)
+        c.deliver()
     assert c.nodes[1].commit_index == c.nodes[1].log.last_index
     c.write(1)
     assert not c.found(1, fx.SnapshotDue)
