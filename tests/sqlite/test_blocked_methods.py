@@ -15,12 +15,14 @@ from support.waiting import HANG_S, eventually, run
 from tests.machinery import probe
 from totora import Client, Node, RaftError, Settings, SqliteMachine, command
 from totora.errors import CommandInterrupted
+from totora.ports import CallInterrupted
 from totora.raft.state.stored import call_watch
 from totora.raft.state.supervision import supervisor
 from totora.raft.storage.file_names import ATTEMPTS
 
 SETTINGS = Settings(command_timeout_s=0.5, request_timeout_s=HANG_S)
 begun = []
+late_errors = []
 released = threading.Event()
 
 
@@ -60,7 +62,11 @@ class Mill(SqliteMachine):
         if blocks:
             begun.append(self)
             released.wait()
-            self.db.execute("INSERT INTO rows VALUES (2)")
+            try:
+                self.db.execute("INSERT INTO rows VALUES (2)")
+            except BaseException as error:
+                late_errors.append(type(error))
+                raise
         return self.db.execute("SELECT count(*) FROM rows").fetchone()[0]
 
     @command
@@ -87,6 +93,7 @@ def new_client(addresses):
 def _reset(monkeypatch):
     monkeypatch.setattr(supervisor, "LINGERING_NS", 1)
     begun.clear()
+    late_errors.clear()
     released.clear()
 
 
@@ -117,6 +124,8 @@ def test_blocking_methods_are_abandoned_without_an_effect(tmp_path, size):
             released.set()
             await eventually("the calls end", lambda: not problems())
             assert await mill.work(False) == 7
+            # They must not even reach their connection, which another thread gives up.
+            assert set(late_errors) == {CallInterrupted}
 
     run(scenario())
 

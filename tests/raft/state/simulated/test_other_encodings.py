@@ -29,7 +29,8 @@ def test_replay_with_another_type_of_result_is_not_reported_as_agreeing(run, rat
         site.edit(rate, AS_TEXT)
         await site.deploy()
         for id in site.running:
-            assert "from entry 3 on were executed again without a comparison" in site.node(id).status().why
+            why = site.node(id).status().why or ""
+            assert "from entry 3 on were executed again without a comparison" in why
             assert await site.probe(id) == 200
         assert {each["node"] for each in site.logged("replay_unverified")} == {1, 2, 3}
         await site.at[1].add(1)
