@@ -9,7 +9,9 @@ from statistics import mode
 import pytest
 
 from tests.raft.state.stored.ledgers import SavedLedger, play
+from totora.errors import SnapshotFailed
 from totora.raft.client.backup import back_up
+from totora.raft.state.replica.replica import Replica
 from totora.raft.state.stored.saver import StoredSaver
 from totora.raft.storage.backup import BackupWriter
 from totora.sim.env.clock import MS
@@ -98,3 +100,52 @@ def test_requested_snapshot_follows_the_checkpoint_of_a_backup():
         assert backup.done()
         await backup
         assert node.status().snapshot_index >= index
+
+
+def record_replicas(monkeypatch):
+    replicas, initialize = [], Replica.__init__
+
+    def record(replica, *arguments, **options):
+        initialize(replica, *arguments, **options)
+        replicas.append(replica)
+
+    monkeypatch.setattr(Replica, "__init__", record)
+    return replicas
+
+
+def test_snapshot_waits_for_only_one_of_many_checkpoints(monkeypatch):
+    replicas = record_replicas(monkeypatch)
+
+    @play(LargeLedger)
+    async def _(world, client):
+        node, answers = world.hosts[1].running, []
+
+        def request_another(checkpoint):
+            answers.append(checkpoint)
+            asyncio.get_running_loop().call_soon(replicas[0].checkpoints.request, 0, request_another)
+
+        await client.apply("a")
+        replicas[0].checkpoints.request(0, request_another)
+        await asyncio.sleep(0.3)
+        await node.snapshot()
+        assert len(answers) == 1
+
+
+def test_waiting_snapshot_fails_when_the_state_may_no_longer_be_saved(monkeypatch):
+    replicas = record_replicas(monkeypatch)
+
+    @play(LargeLedger)
+    async def _(world, client):
+        await client.apply("a")
+        replicas[0].checkpoints.request(0, lambda checkpoint: None)
+        await asyncio.sleep(0.3)
+        snapshot = asyncio.ensure_future(world.hosts[1].running.snapshot())
+        await asyncio.sleep(0.1)
+        auditor = replicas[0].auditor
+        may = auditor.may
+        with monkeypatch.context() as patch:
+            patch.setattr(auditor, "may", lambda right: right != "save" and may(right))
+            replicas[0].context.saver.cancel()
+            with pytest.raises(SnapshotFailed, match="being verified or repaired"):
+                await snapshot
+        await world.hosts[1].running.snapshot()

@@ -101,6 +101,7 @@ class Checkpoints:
         self._recent_indexes = deque([0], maxlen=RESULTS_CHECKPOINTS)
         self._pinned: dict[Snapshot, int] = {}
         self._requests = deque[_Request]()
+        self._after_request: Callable[[], None] | None = None
         self._changed_ns = FAR_NS
         self._batches = self._retry_ns = 0
         self._version = program_of(context.local.time.version)
@@ -185,6 +186,8 @@ class Checkpoints:
     def tick(self) -> None:
         """Take a checkpoint if one is due."""
         self._report_progress()
+        if self._after_request is not None and not self.may_save():
+            self._end_wait()
         if (self._requests or self._is_due()) and not self._is_waiting:
             self._is_waiting = True
             self._applier.at(self._requests[0].last_index if self._requests else 0, self._take_due)
@@ -238,7 +241,7 @@ class Checkpoints:
             if checkpoint is None:
                 self.request(request.last_index, request.resolve, on_progress=request.on_progress)
             else:
-                request.resolve(checkpoint)
+                self._answer(request, checkpoint)
 
         self.request_stored(verified)
 
@@ -289,7 +292,7 @@ class Checkpoints:
         elif self._warning_limit.allows("failed", self._context.clock.now_ns()):
             self._context.log("warning", "checkpoint_failed", index=index, cause=job.failure)
         while self._requests and self._requests[0].last_index <= index:
-            self._requests.popleft().resolve(job.snapshot and self.pin(job.snapshot))
+            self._answer(self._requests.popleft(), job.snapshot and self.pin(job.snapshot))
 
     def _remove_older(self, newest: Snapshot) -> None:
         context, now = self._context, self._context.clock.now_ns()
@@ -358,15 +361,20 @@ class Checkpoints:
         return bool(self._requests) and self._requests[0].last_index <= self._progress.applied_index
 
     def after_request(self, then: Callable[[], None]) -> None:
-        """Call `then` soon after the oldest request has got its answer."""
-        request = self._requests[0]
-        resolve = request.resolve
+        """Call `then` soon after the next answer to a request, or when the state may no longer be saved.
 
-        def resolved(checkpoint: Snapshot | None) -> None:
-            resolve(checkpoint)
+        It replaces an earlier `then`, because only one snapshot waits at a time.
+        """
+        self._after_request = then
+
+    def _answer(self, request: _Request, checkpoint: Snapshot | None) -> None:
+        request.resolve(checkpoint)
+        self._end_wait()
+
+    def _end_wait(self) -> None:
+        then, self._after_request = self._after_request, None
+        if then is not None:
             self._context.clock.call_soon(then)
-
-        request.resolve = resolved
 
     def request_stored(self, resolve: Callable[[Snapshot | None], None]) -> None:
         """Provide the checkpoint that a restart would use, without writing. None: there is no readable one."""
