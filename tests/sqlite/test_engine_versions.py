@@ -13,7 +13,7 @@ import pytest
 from tests.machinery.sqlite_versions import NEW, OLD, versioned_start
 from tests.sqlite.words import Words, add, lasting_leader, start_all, words
 from totora import ConfigurationError, RaftError, Settings, Unavailable
-from totora.errors import RepairFailed
+from totora.errors import RepairFailed, SnapshotFailed
 from totora.raft.client.diagnosis import diagnose
 from totora.raft.state.stored.executors import Executors
 from totora.sim import Cluster, World
@@ -105,9 +105,12 @@ def test_nodes_that_cannot_repeat_a_record_vote_until_they_are_repaired(start, m
             assert part in old.running.status().why
         with pytest.raises(Unavailable, match="cannot repeat"):
             await words(old)
+        with pytest.raises(SnapshotFailed, match="cannot repeat"):
+            await old.running.snapshot()
         await add(leader, "'b'")
         assert await lasting_leader(world) is leader
         await old.running.repair()
+        await old.running.snapshot()
         assert await words(old) == ["a", "new", "b"]
         assert await lasting_leader(world) is old
 

@@ -148,4 +148,10 @@ def test_waiting_snapshot_fails_when_the_state_may_no_longer_be_saved(monkeypatc
             replicas[0].context.saver.cancel()
             with pytest.raises(SnapshotFailed, match="being verified or repaired"):
                 await snapshot
+        await asyncio.sleep(2)
+        await client.apply("b")
+        backup = asyncio.ensure_future(make_backup(world))
+        await asyncio.sleep(0.3)
         await world.hosts[1].running.snapshot()
+        assert backup.done(), "the next snapshot must wait again"
+        await backup

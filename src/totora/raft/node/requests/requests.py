@@ -421,6 +421,8 @@ class Requests:
             raise SnapshotFailed(
                 "the state machine of this node has no snapshot() and restore(): give it both"
             )
+        if (halt_reason := self._replica.context.local.halt_reason) is not None:
+            raise SnapshotFailed(halt_reason)  # The node will not reach its commit index.
 
         def taken(outcome: Snapshot | RaftError) -> None:
             if isinstance(outcome, RaftError):

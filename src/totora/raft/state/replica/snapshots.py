@@ -103,7 +103,7 @@ class Snapshots:
             self._engine.snapshot_postponed()
 
     def _give_up(self, at: fx.SnapshotDue, why: str) -> None:
-        self._taking = None
+        self._taking, self._has_waited = None, False
         self._log("warning", "snapshot_failed", index=at.index, cause=why)
         self._guard(self._engine.snapshot_failed, why)
 
