@@ -16,6 +16,11 @@ from totora.types import RoleName
 
 NODES = {1: ("127.0.0.1", 7001), 2: ("127.0.0.1", 7002), 3: ("node-three.example.org", 7003)}
 REFUSED = Unavailable("connection refused")
+MARGINS = (
+    "the cluster stops if another voter fails",
+    "the cluster survives 1 more failure",
+    "the cluster survives 2 more failures",
+)
 
 
 def status(id: int, role: RoleName = "follower", **more: Any) -> NodeStatus:
@@ -227,7 +232,7 @@ def test_margin_and_unfinished_replacement(roles, removed, spare, remedy):
         for id, role in enumerate(roles.split(), 2)
     )
     found = {1: status(1, "leader", peers=peers, removed=removed)}
-    assert describe_margins(found)[0].startswith(f"the cluster survives {spare} more")
+    assert describe_margins(found)[0] == MARGINS[spare]
     assert [remedy in each for each in diagnose(found)] == ([True] if remedy else [])
 
 
@@ -248,7 +253,7 @@ def test_only_voters_that_can_answer_count_for_the_margin(size):
                     id, unusable="it cannot repeat entry 7" * (each == "halted") or None, **role
                 )
         spare = conditions.count("well") - (size // 2 + 1)
-        expected = f"the cluster survives {spare} more" if spare >= 0 else "no majority is known to work"
+        expected = MARGINS[spare] if spare >= 0 else "no majority is known to work"
         assert describe_margins(found)[0].startswith(expected), conditions
         names_stopped = any(": start node" in line for line in diagnose(found))
         assert names_stopped == (0 < conditions.count("stopped") < size / 2), conditions
@@ -263,7 +268,7 @@ def test_two_voters_are_a_problem_while_a_third_node_is_listed():
 
 def test_longest_history_is_shown():
     found = HEALTHY | {id: status(id, history_index=3_000 // id, history_time_s=60.5) for id in (1, 3)}
-    assert describe_margins(found)[1] == "the history reaches back to entry 1,000 of 1970-01-01T00:01:01Z"
+    assert describe_margins(found)[1] == "the history reaches back to entry 1,000 (1970-01-01T00:01:01Z)"
 
 
 # -- the table

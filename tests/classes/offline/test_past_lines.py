@@ -72,7 +72,7 @@ def test_procedure_of_the_manual_under_traffic_and_across_a_snapshot():
         finally:
             is_done.set()
         writing.result()
-        assert f"the history reaches back to entry {earliest} of 20" in printed
+        assert f"the history reaches back to entry {earliest} (20" in printed
         assert site.names() == expected
     with running(data_dir="restored") as site:
         assert set(range(-1_500, 0)) <= site.names().keys() <= expected.keys()
@@ -272,7 +272,7 @@ def test_point_that_is_not_kept_is_refused_with_the_earliest_one(site):
             site.run("export", f"--at={at}", code=1),
             restore(at),
         ):
-            assert f"the earliest one is entry {earliest} of 20" in result.stderr
+            assert f"the earliest one is entry {earliest} (20" in result.stderr
     site.run("state", f"--at={earliest}")
     for at in "noon", "9999-01-01", "0", "12:00":
         site.run("export", f"--at={at}", code=2)

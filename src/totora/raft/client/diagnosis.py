@@ -37,9 +37,9 @@ def format_nodes(ids: list[NodeId]) -> str:
 
 
 def format_point(index: int, time_s: float) -> str:
-    """`entry 1,200 of 2027-01-31T14:05:09Z`. The time is rounded up, so that it includes the entry as a value of --at."""
+    """`entry 1,200 (2027-01-31T14:05:09Z)`. The time is rounded up, so that it includes the entry as a value of --at."""
     return f"entry {index:,}" + (
-        time.strftime(" of %Y-%m-%dT%H:%M:%SZ", time.gmtime(math.ceil(time_s))) if time_s else ""
+        time.strftime(" (%Y-%m-%dT%H:%M:%SZ)", time.gmtime(math.ceil(time_s))) if time_s else ""
     )
 
 
@@ -300,6 +300,8 @@ def describe_margins(found: Statuses) -> list[str]:
         return []
     if (spare := spare_voters(found)) is None:
         lines = ["no majority is known to work, so the cluster may survive no more failures"]
+    elif spare == 0:
+        lines = ["the cluster stops if another voter fails"]
     else:
         lines = [f"the cluster survives {spare} more {'failure' if spare == 1 else 'failures'}"]
     for each in list(by_history(found).values())[:1]:
