@@ -93,6 +93,14 @@ def _other_databases(figure: Comparison) -> str:
     return f". {listed(parts)}." if parts else "."
 
 
+def _connection(results: Results) -> str:
+    ours, theirs = (
+        results["tickets"].samples("per_s", system=name, call="book") for name in ("connection", "PostgreSQL")
+    )
+    end = f", and replicated PostgreSQL {theirs.median}." if theirs else "."
+    return _sentence(ours, "Through SQLAlchemy, totora", "commits {} small transactions per second", end)
+
+
 def _items(*sentences: str) -> str:
     return "\n".join(paragraph(f"* {sentence}", indent="  ") for sentence in sentences)
 
@@ -118,16 +126,11 @@ def opening(results: Results) -> str:
 
 def headline(results: Results) -> str:
     """The main figures for the README."""
-    _, failover, sqlite, shop = main_figures(results)
+    _, failover, sqlite, _ = main_figures(results)
     items = _items(
         _log(results, "The log"),
         _sentence(sqlite.own, "A small shop with SQLite methods", MIX, _other_databases(sqlite)),
-        _sentence(
-            shop.own,
-            "In a separate run, the shop on transactional classes",
-            "answers {}",
-            _other_databases(shop),
-        ),
+        _connection(results),
         _sentence(failover.own, "Failover", "takes {} ms after `kill -9`", f". {AFTER_POWER_FAILURE}"),
     )
     method = (

@@ -10,7 +10,7 @@ from bench.report.markdown import NOT_MEASURED, paragraph, table, with_trial_war
 from bench.report.results import Case, Results
 from bench.report.shop import shop, sqlite_shop
 from bench.report.steady import steady
-from bench.report.summary import LIBRARIES, headline, opening
+from bench.report.summary import BUSY, LIBRARIES, headline, opening
 from bench.report.tickets import tickets
 from bench.report.web_workers import web_workers
 
@@ -88,7 +88,10 @@ def libraries(results: Results) -> str:
     case = results["compare"]
     own = case.with_lines(case.select(system="totora"))
     columns = {"p50_ms": "totora: p50, ms", "p99_ms": "p99, ms", "cpu_us": "processor time, µs"}
-    return f"{_comparison(case, *LIBRARIES)}\n\n{_columns(own, 'load', columns)}"
+    parts = [_comparison(case, *LIBRARIES), _columns(own, "load", columns)]
+    if sent := case.samples("per_s", system="channels", load=BUSY):
+        parts.insert(1, f"With 1,024 in flight, the rate of totora's channels is {sent}.")
+    return "\n\n".join(parts)
 
 
 def etcd_api(results: Results) -> str:

@@ -32,11 +32,13 @@ def tickets(results: Results) -> str:
             ours.relative_to(theirs)
             for ours, theirs in zip(rates["connection"], rates["PostgreSQL"], strict=True)
         )
-        sentences.append(f"Relative to PostgreSQL, the rate of reads is {read}, and that of writes {book}.")
+        sentences.append(
+            f"totora's rate is {read} times that of PostgreSQL for reads, and {book} times for writes."
+        )
     short, long = (case.samples("p50_ms", call=f"{count:,} statements") for count in (100, 1_000))
     if short and long:
         sentences.append(
-            f"A transaction of 1,000 statements takes {long.median} ms, {long.relative_to(short)} times as long as one of 100."
+            f"A transaction of 1,000 statements takes {long.median} ms, and one of 100 takes {short.median} ms."
         )
     rows = [[SYSTEMS[system], *each] for system, each in rates.items()]
     return "\n\n".join(

@@ -91,6 +91,14 @@ def test_readme_has_both_ways_to_call_the_log_and_sqlite():
     assert re.search(r"SQLite methods answers 1,000 .* 3,000 with psycopg", sqlite)
 
 
+def test_readme_has_the_rate_of_a_connection():
+    results = with_systems()
+    rates = {"connection": 40, "methods": 300, "PostgreSQL": 150}
+    lines = [{"system": name, "call": "book", "per_s": [rate]} for name, rate in rates.items()]
+    results.cases["tickets"] = Case(lines=lines)
+    assert re.search(r"SQLAlchemy, totora commits 40.0 .* PostgreSQL 150", items_of(headline(results))[2])
+
+
 def test_bars_are_proportional_to_the_figures():
     image = ET.fromstring(chart(with_systems(totora=1, PySyncObj=2, etcd=4)))
     _, *widths = (float(each.attrib["width"]) for each in image.findall("{*}rect"))

@@ -7,7 +7,7 @@ import pytest
 from bench.report.recording import run_case
 from bench.report.results import Case, Results
 from bench.report.shop import shop, sqlite_shop
-from bench.report.summary import headline
+from bench.report.summary import headline, opening
 from bench.systems.shop.workload import CALLS, PER_CUSTOMER, broken_invariants, check_answer
 from support.waiting import HANG_S
 
@@ -30,8 +30,8 @@ def test_pages_have_the_rate_of_each_system():
     readme = " ".join(headline(results).split())
     assert "4.00 with psycopg, rqlite answers 6.00 and dqlite answers 5.00 with weaker reads." in readme
     assert (
-        "classes answers 1.00. Replicated PostgreSQL, whose reads are weaker, answers 3.00 with Django"
-        in readme
+        "answers 1.00 mixed reads and writes per second. Replicated PostgreSQL, whose reads are weaker, answers 3.00 with Django"
+        in " ".join(opening(results).split())
     )
 
 
