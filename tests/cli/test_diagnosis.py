@@ -17,7 +17,7 @@ from totora.types import RoleName
 NODES = {1: ("127.0.0.1", 7001), 2: ("127.0.0.1", 7002), 3: ("node-three.example.org", 7003)}
 REFUSED = Unavailable("connection refused")
 MARGINS = (
-    "the cluster stops if another voter fails",
+    "the cluster may stop if a voter fails",
     "the cluster survives 1 more failure",
     "the cluster survives 2 more failures",
 )

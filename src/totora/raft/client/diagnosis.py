@@ -301,7 +301,7 @@ def describe_margins(found: Statuses) -> list[str]:
     if (spare := spare_voters(found)) is None:
         lines = ["no majority is known to work, so the cluster may survive no more failures"]
     elif spare == 0:
-        lines = ["the cluster stops if another voter fails"]
+        lines = ["the cluster may stop if a voter fails"]
     else:
         lines = [f"the cluster survives {spare} more {'failure' if spare == 1 else 'failures'}"]
     for each in list(by_history(found).values())[:1]:
