@@ -97,7 +97,7 @@ def _connection(results: Results) -> str:
     ours, theirs = (
         results["tickets"].samples("per_s", system=name, call="book") for name in ("connection", "PostgreSQL")
     )
-    end = f", and replicated PostgreSQL {theirs.median}." if theirs else "."
+    end = f", and replicated PostgreSQL {theirs.median}, with weaker isolation." if theirs else "."
     return _sentence(ours, "Through SQLAlchemy, totora", "commits {} small transactions per second", end)
 
 

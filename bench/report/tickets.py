@@ -33,7 +33,7 @@ def tickets(results: Results) -> str:
             for ours, theirs in zip(rates["connection"], rates["PostgreSQL"], strict=True)
         )
         sentences.append(
-            f"totora's rate is {read} times that of PostgreSQL for reads, and {book} times for writes."
+            f"SQLAlchemy on totora has {read} times PostgreSQL's rate for reads, and {book} times for writes."
         )
     short, long = (case.samples("p50_ms", call=f"{count:,} statements") for count in (100, 1_000))
     if short and long:
