@@ -24,8 +24,8 @@ def test_table_compares_the_right_runs():
     lines = [dict(zip(("system", "call", "per_s", "p50_ms"), each, strict=True)) for each in figures]
     page = page_of(Case(lines=lines))
     assert "| SQLAlchemy on totora | 12.0 | 3.00 |" in page
-    assert "reads is 1.20, and that of writes 0.50" in page
-    assert "220 ms, 11.0 times" in page
+    assert "1.20 times PostgreSQL's rate for reads, and 0.50 times for writes" in page
+    assert "220 ms, and one of 100 takes 20.0 ms" in page
 
 
 @pytest.mark.ci
