@@ -11,3 +11,10 @@ ROWS = "SELECT * FROM rows ORDER BY id"
 def rows_in(directory):
     with closing(sqlite3.connect(f"{directory.as_uri()}/machine/state.sqlite?mode=ro", uri=True)) as db:
         return db.execute(ROWS).fetchall()
+
+
+def damage_rows(machine, statement):
+    """Change the rows of an open `SqliteMachine` as a fault of its disk would: it notices nothing. Returns the result."""
+    store = machine._SqliteMachine__store
+    with closing(sqlite3.connect(store.file.path)) as db, db:
+        return db.execute(statement).fetchall()
