@@ -27,7 +27,7 @@ from ..fingerprint.program import fingerprint_of_method
 from ..supervision.naming import Kind
 from .failures import may_be_of_storage
 from .outcomes import KEPT_BYTES_MAX, BatchOutcomes, Executed
-from .readers import QueryThreads
+from .sqlite_hooks import hooks_of
 
 __totora_calls_user__ = True  # `place_in` looks for the user's line only inside the calls of this module.
 
@@ -105,11 +105,7 @@ class StoredData:
         self._stores_version = isinstance(machine, stored.StoresVersion)
         judges_errors = isinstance(machine, stored.JudgesErrors)
         self._judge = partial(self._call, "is_storage_failure") if judges_errors else None
-        self._watch_query = getattr(machine, "__totora_watch_query__", None)
-        self._use_rules = getattr(machine, "__totora_use_rules__", None)
-        self._find_problem: Callable[[], str | None] = getattr(machine, "__totora_problem__", lambda: None)
-        self._reports_damage: bool = getattr(machine, "__totora_reports_damage__", False)
-        """Whether it raises LocalFailure for all damage that a query meets. Other errors are not about its data then."""
+        self._hooks: Final = hooks_of(machine)
         self._rules = 0
         self._version = 0
         self._forgotten_index: LogIndex = 0
@@ -125,8 +121,8 @@ class StoredData:
         self.thread_id = 0
         self.engine = ""
         self.problem: str | None = None
-        self.scripts: Final[dict[int, str]] = getattr(machine, "__totora_scripts__", {})
-        self.query_threads: Final[QueryThreads | None] = getattr(machine, "__totora_query_threads__", None)
+        self.scripts: Final = self._hooks.scripts
+        self.query_threads: Final = self._hooks.query_threads
         self.scripts_file: ScriptsFile | None = None
         self.takes_directory: Final = isinstance(machine, stored.Openable)
         self.recalls_results: Final = isinstance(machine, stored.KeepsResults | stored.RecallsResults)
@@ -152,10 +148,9 @@ class StoredData:
     # -- the start and the end
 
     def open(self, directory: Path) -> None:
-        if (watch_stop := getattr(self._machine, "__totora_watch_stop__", None)) is not None:
-            watch_stop(lambda: self.is_stopping)
+        self._hooks.watch_stop(lambda: self.is_stopping)
         self._call("open", directory)
-        self.problem = self._find_problem()
+        self.problem = self._hooks.problem()
 
     def claim(self, owner: str) -> str:
         """Read what the node needs to know about the open data. Returns its owner."""
@@ -188,18 +183,17 @@ class StoredData:
         return self._call("applied_version") if self._stores_version else 0
 
     def use_rules(self, rules: int) -> None:
-        if rules != self._rules and self._use_rules is not None:
-            self._use_rules(rules)
+        if rules != self._rules:
+            self._hooks.use_rules(rules)
         self._rules = rules
 
     def try_version(self, version: int, rules: int, is_abandoned: Callable[[], bool]) -> str | None:
         """Run the `scripts` up to this version, and undo them. Returns their error."""
         self.running = "stored trial", version
         try:
-            failure: str | None = self._machine.__totora_try_version__(version, rules, is_abandoned)
+            return self._hooks.try_version(version, rules, is_abandoned)
         finally:
             self.running = None
-        return failure
 
     def require_usable_scripts(self, logged_version: int) -> None:
         """At a start: raises ConfigurationError for a wrong script that `open` has not refused."""
@@ -294,8 +288,7 @@ class StoredData:
 
     def ask(self, query: object, is_abandoned: Callable[[], bool] = lambda: False) -> Answer:
         """After an error, the node must stop. is_abandoned: tells a `SqliteMachine` that nobody waits for the answer."""
-        if self._watch_query is not None:
-            self._watch_query(is_abandoned)
+        self._hooks.watch_query(is_abandoned)
         self.running = "stored query", query
         try:
             return Answer(self.run_query(query))
@@ -312,7 +305,7 @@ class StoredData:
 
     def stops_query(self, error: Exception) -> bool:
         """Only damage stops the node. A client would repeat a query that needs too much at one node after another."""
-        if self._reports_damage:
+        if self._hooks.reports_damage:
             return any(isinstance(each, LocalFailure) for each in _causes(error))
         judge = self._judge or is_of_the_disk
         return any(_stops_node(each, judge) for each in _causes(error) if not is_shortage(each))
@@ -370,7 +363,7 @@ class StoredData:
         self._version = self._forgotten_index = self._succeeded_index = 0
         self._call("restore", parts)
         self._rules = 0
-        self.problem = self._find_problem()
+        self.problem = self._hooks.problem()
         self.was_restored = True
         self.is_outdated = False
         self.opened_index = self.passed_index = self.applied_index()

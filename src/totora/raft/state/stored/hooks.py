@@ -27,16 +27,8 @@ HOOKS: Final = {
 }
 """The methods of `totora.stored` that the node finds by their names, and their parameters."""
 
-OF_SQLITE: Final = (
-    "__totora__",
-    "__totora_target__",
-    "__totora_scripts__",
-    "__totora_use_rules__",
-    "__totora_try_version__",
-    "__totora_problem__",
-    "__totora_reports_damage__",
-)
-"""What a wrapper must also pass on for a `SqliteMachine`."""
+OF_SQLITE: Final = ("__totora__", "__totora_target__")
+"""What a wrapper must pass on for a `SqliteMachine` with methods, beside its `SqliteHooks`."""
 
 _SHARED: Final = ("apply", "query", "use_version")
 """The methods that machines in memory have too."""

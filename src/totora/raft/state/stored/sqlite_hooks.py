@@ -1,0 +1,51 @@
+"""`SqliteHooks`: what a `SqliteMachine` gives its node beyond the methods of `totora.stored`."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Final, NamedTuple
+
+from .readers import QueryThreads
+
+
+class SqliteHooks(NamedTuple):
+    """No field has a default, so a hook cannot be forgotten or misspelt. Only the machine's thread calls the functions.
+
+    scripts: a checksum for each version with a script. The members compare them.
+    query_threads: None: queries take turns with the commands.
+    reports_damage: whether it raises LocalFailure for all damage that a query meets. Other errors are not about its data then.
+    watch_stop: interrupt and undo commands and migrations once the given function returns true. Called before `open`.
+    watch_query: interrupt the SQL of the next query once the given function returns true.
+    use_rules: the next commands and migrations have these rules. After `open` and `restore`, the latest ones apply.
+    try_version: run the migrations up to a version with some rules, and undo them. Returns their error; None: success.
+        Its last argument tells whether the trial is abandoned.
+    problem: what the check of the open file has found; None: nothing.
+    """
+
+    scripts: dict[int, str]
+    query_threads: QueryThreads | None
+    reports_damage: bool
+    watch_stop: Callable[[Callable[[], bool]], None]
+    watch_query: Callable[[Callable[[], bool]], None]
+    use_rules: Callable[[int], None]
+    try_version: Callable[[int, int, Callable[[], bool]], str | None]
+    problem: Callable[[], str | None]
+
+
+NO_HOOKS: Final = SqliteHooks(
+    scripts={},
+    query_threads=None,
+    reports_damage=False,
+    watch_stop=lambda _: None,
+    watch_query=lambda _: None,
+    use_rules=lambda _: None,
+    try_version=lambda _version, _rules, _is_abandoned: None,
+    problem=lambda: None,
+)
+"""Those of every other stored machine."""
+
+
+def hooks_of(machine: object) -> SqliteHooks:
+    """It may be a wrapper of a `SqliteMachine` that passes this method on. Raises ConfigurationError."""
+    get_hooks: Callable[[], SqliteHooks] | None = getattr(machine, "__totora_hooks__", None)
+    return NO_HOOKS if get_hooks is None else get_hooks()

@@ -1,0 +1,48 @@
+"""A node treats a wrapper that passes on every attribute like the `SqliteMachine` in it."""
+
+import pytest
+
+from support.ports import free_addresses
+from support.waiting import HANG_S, run
+from tests.sqlite.shop import Ledger
+from totora import Node, RaftError, Settings
+from totora.raft.state.stored.sqlite_hooks import NO_HOOKS, SqliteHooks, hooks_of
+
+ENDLESS = "WITH RECURSIVE up(n) AS (SELECT 1 UNION ALL SELECT n FROM up) SELECT count(*) FROM up"
+
+
+class Wrapper:
+    def __init__(self, machine):
+        self._machine = machine
+
+    def applied_index(self):
+        return self._machine.applied_index()
+
+    def apply(self, name: str, index: int) -> int:
+        return self._machine.apply(name, index)
+
+    def query(self, sql: str) -> list[tuple]:
+        return self._machine.query(sql)
+
+    def __getattr__(self, name):
+        return getattr(self._machine, name)
+
+
+@pytest.mark.parametrize("name", SqliteHooks._fields)
+def test_wrapper_has_each_hook_of_its_machine(name):
+    machine = Ledger()
+    machine.query_threads = 2
+    assert getattr(hooks_of(Wrapper(machine)), name) != getattr(NO_HOOKS, name)
+
+
+def test_endless_query_of_a_wrapped_machine_is_interrupted(tmp_path):
+    async def scenario():
+        settings = Settings(request_timeout_s=HANG_S)
+        machine = Wrapper(Ledger())
+        async with Node(1, free_addresses(1), machine=machine, data_dir=tmp_path, settings=settings) as node:
+            await node.apply("a")
+            with pytest.raises(RaftError):
+                await node.query(ENDLESS, timeout_s=0.1)
+            assert await node.apply("b") == 2
+
+    run(scenario())
