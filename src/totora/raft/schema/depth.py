@@ -120,3 +120,10 @@ def _scan(data: bytes, depth_max: int) -> bool:
                 return False
             remaining = outer.pop()
     return False
+
+
+def array_head(count: int) -> bytes:
+    """The shortest header of an array in MessagePack."""
+    if count < 16:
+        return bytes([0x90 + count])
+    return b"\xdc" + count.to_bytes(2) if count < 1 << 16 else b"\xdd" + count.to_bytes(4)

@@ -18,6 +18,7 @@ from msgspec import inspect as mi
 
 from ...class_names import encoded_as
 from .defaults import default_of, is_constant
+from .depth import array_head
 from .evolution import evolution_of
 from .field_types import as_text, field_type
 from .json_scalars import (
@@ -305,7 +306,7 @@ class Place:
         if (record := self.record_of(data)) is not None:
             return record.read(record.by_name(data))
         # Each item is packed at once, so that the data is not in memory twice.
-        items = bytearray(_array_head(len(data)))
+        items = bytearray(array_head(len(data)))
         for index, item in enumerate(data):
             try:
                 items += _PACK(self.place_at(index).read(item))
@@ -327,12 +328,6 @@ def _pairs_in(data: Any) -> list[Any]:
     if type(data) is not list or any(type(pair) is not list or len(pair) != 2 for pair in data):
         raise ValueError(f"{PAIRS} needs an array of [key, value] arrays")
     return data
-
-
-def _array_head(count: int) -> bytes:
-    if count < 16:
-        return bytes([0x90 + count])
-    return b"\xdc" + count.to_bytes(2) if count < 1 << 16 else b"\xdd" + count.to_bytes(4)
 
 
 def _order(item: Any) -> tuple[int, Any]:

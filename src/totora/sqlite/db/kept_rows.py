@@ -9,12 +9,14 @@ from __future__ import annotations
 import sqlite3
 import struct
 import tempfile
+from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any, Final, TypeAlias
 
 import msgspec
 
 Row: TypeAlias = tuple[Any, ...]
+TakeRows: TypeAlias = Callable[[Iterator[Row]], None]
 
 KEPT_BYTES_MAX: Final = 256 << 20
 """A recursive statement may have rows without end."""

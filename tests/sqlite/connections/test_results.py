@@ -1,0 +1,67 @@
+"""A node stops fetching at the limit of a result."""
+
+import sqlite3
+import tracemalloc
+
+import msgspec
+import pytest
+
+from tests.sqlite.connections.play import begin, play
+from totora.sim.sqlite_connections import execute, read
+from totora.sqlite.connections import statements
+from totora.sqlite.connections.statements import Answer, Sql, answer_of
+from totora.sqlite.db import kept_rows
+
+LIMIT_BYTES = 1 << 20
+NUMBERS = "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n LIMIT 500)"
+
+
+def answer_with(rows):
+    def execute(text, parameters, take):
+        take(iter(rows))
+        return db.execute("SELECT 1 AS a")
+
+    db = sqlite3.connect(":memory:")
+    try:
+        return answer_of(Sql("SELECT 1", [[]]), execute)
+    finally:
+        db.close()
+
+
+@pytest.mark.parametrize("count", [0, 1, 15, 16, 65_535, 65_536])
+def test_answer_has_the_bytes_that_earlier_releases_send(count):
+    """A repeated transaction compares them, and its next leader may have another release."""
+    rows = [(1,)] * count
+    assert answer_with(rows) == msgspec.msgpack.encode(Answer(("a",), rows))
+
+
+def test_limit_of_a_result_is_exact(monkeypatch):
+    rows = [("é" * 100,), (None,)]
+    monkeypatch.setattr(statements, "ENCODED_BYTES_MAX", len(whole := answer_with(rows)))
+    assert answer_with(rows) == whole
+    monkeypatch.setattr(statements, "ENCODED_BYTES_MAX", len(whole) - 1)
+    assert b"a result holds" in answer_with(rows)
+
+
+@pytest.mark.parametrize("value", ["zeroblob(100000)", "zeroblob(iif({} > 400, 500000, 0))"])
+@pytest.mark.parametrize("entrance", ["read", "transaction", "returning"])
+def test_refusal_needs_little_more_memory_than_the_limit(entrance, value, monkeypatch):
+    monkeypatch.setattr(statements, "ENCODED_BYTES_MAX", LIMIT_BYTES)
+    monkeypatch.setattr(kept_rows, "KEPT_BYTES_MAX", 0)  # The rows must not go to a file either.
+    text = f"{NUMBERS} SELECT {value.format('i')} FROM n"
+    if entrance == "returning":
+        text = f"{NUMBERS} INSERT INTO parents SELECT i FROM n RETURNING {value.format('rowid')}"
+
+    @play()
+    async def _(world, client, leader, follower):
+        database = leader.machine
+        await read(database, "SELECT 1")
+        tracemalloc.start()
+        try:
+            with pytest.raises(sqlite3.DataError, match=r"a result holds .* LIMIT"):
+                await (read(database, text) if entrance == "read" else execute(begin(database), text))
+            _, peak_bytes = tracemalloc.get_traced_memory()
+        finally:
+            tracemalloc.stop()
+        assert peak_bytes < 5 * LIMIT_BYTES
+        assert await read(database, "SELECT * FROM parents") == []
