@@ -122,7 +122,7 @@ class RecordedAuditor(StoredAuditor):
     def received(self, peer: NodeId, report: StateReport) -> None:
         if report.chosen_halt is not None and report.chosen_halt == self._halt and not self.repair.is_running:
             assert isinstance(self._data, RecordedData), "only its records can halt a node"
-            self._data.accept_outcomes(report.chosen_index)
+            self._data.accepted_index = report.chosen_index
             self._local.halt_reason = None
             self._context.applier.review_release()
             self._context.applier.wake()
