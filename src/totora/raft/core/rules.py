@@ -6,8 +6,8 @@ would a replay of an old log. So each batch has a number, its rules, and code ch
     if running.rules >= Rule.TIMERS:
 
 Several names have the same number, because a release changes several things. Rules 0 are those of release 0.1.0, 1 to 3 came with
-0.2.0, 4 and 5 with 0.3.0, 6 with 0.4.0, 7 with 0.5.0, 8 with 0.6.0, 9 with 0.7.0, 10 with 0.8.0, and 11 with
-0.9.0. The meaning of a released number never changes.
+0.2.0, 4 and 5 with 0.3.0, 6 with 0.4.0, 7 with 0.5.0, 8 with 0.6.0, 9 with 0.7.0, 10 with 0.8.0, 11 with
+0.9.0, and 12 with 0.10.0. The meaning of a released number never changes.
 
 A correction needs a rule even if it only changes an error, like `FINISHED_CALLS`, because the state keeps the outcomes of
 timers and idempotency keys. A change to `restore` needs none, because that is no entry.
@@ -170,6 +170,9 @@ class Rule(IntEnum):
     """An FTS3 table gets the table for its settings before the first statement that needs it, also if that fails."""
     SQL_CONNECTIONS = 11
     """Nodes know `RunStatement`, and a SQLite record can run without foreign keys."""
+
+    CHOSEN_ROWIDS = 12
+    """The record of an INSERT has the rowid that it has chosen, and a node that gets another one halts."""
 
 
 RULES: Final[int] = max(Rule).value
