@@ -286,6 +286,36 @@ def test_interrupted_statement_or_commit_keeps_the_connection_from_going_on():
 
 
 @pytest.mark.ci
+def test_driver_connection_and_run_async_are_awaited_as_with_aiosqlite():
+    def turn_keys_on(connection, _):
+        connection.run_async(lambda driver: driver.execute("PRAGMA foreign_keys = ON"))
+
+    def count(connection):
+        return connection.connection.driver_connection.execute("SELECT count(*) FROM notes").fetchone()
+
+    async def scenario(_):
+        engine = create_async_engine(URL)
+        event.listen(engine.sync_engine, "connect", turn_keys_on)
+        async with engine.connect() as connection:
+            assert await connection.scalar(text("PRAGMA foreign_keys")) == 1
+            db = (await connection.get_raw_connection()).driver_connection
+            await db.executescript("INSERT INTO notes (text) VALUES ('a')")
+            cursor = await db.executemany("INSERT INTO notes (text) VALUES (?)", ["b", "c"])
+            assert (cursor.rowcount, db.in_transaction) == (2, True)
+            await db.commit()
+            assert await connection.run_sync(count) == (3,)
+            db.row_factory = sqlite3.Row
+            async with db.execute("SELECT text FROM notes") as cursor:
+                assert (await cursor.fetchone())["text"] == "a"
+                assert [row["text"] async for row in cursor] == ["b", "c"]
+            with pytest.raises(sqlite3.ProgrammingError, match="closed"):
+                await cursor.fetchall()
+        await engine.dispose()
+
+    assert with_async_engine(scenario) == ["a", "b", "c"]
+
+
+@pytest.mark.ci
 def test_blocking_engine_works_within_a_coroutine():
     async def scenario(_):
         with Session(create_engine(URL)) as session, session.begin():
