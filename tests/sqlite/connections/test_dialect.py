@@ -75,6 +75,39 @@ def test_reflection_omits_the_tables_of_totora(cluster):
     assert inspect(engine).get_table_names() == inspect(engine).get_table_names("main") == ["notes"]
 
 
+def test_dialect_follows_the_oldest_sqlite_of_the_members(cluster, monkeypatch):
+    def uses_returning(**options):
+        engine, sent = create_engine(f"sqlite+totora:///{NAME}:simulated", **options), []
+        event.listen(engine, "before_cursor_execute", lambda *arguments: sent.append(arguments[2]))
+        with Session(engine) as session:
+            session.add_all([Note(text="a"), Note(text="b")])
+            session.flush()
+        engine.dispose()
+        return any("RETURNING" in each for each in sent)
+
+    simulated_engine()
+    with monkeypatch.context() as patch:
+        patch.setattr(sqlite3, "sqlite_version", "3.34.1")
+        cluster.restart(3).settle()
+    for change in cluster.settle, lambda: cluster.kill(3):  # A newer one then leads, until this one returns.
+        change()
+        assert simulated.connect().execute("SELECT sqlite_version()").fetchall() == [("3.34.1",)]
+        assert not uses_returning()
+    cluster.start(3).settle()
+    monkeypatch.setattr(sqlite3.dbapi2, "sqlite_version_info", (3, 34, 1))  # Now only the client is old.
+    assert uses_returning(connect_args={"autocommit": False}) == (sqlite3.sqlite_version_info >= (3, 35))
+
+
+def test_first_connection_fails_like_a_statement_while_the_cluster_is_away(cluster):
+    engine = create_engine(f"sqlite+totora:///{NAME}:simulated")
+    cluster.kill(2, 3)
+    with pytest.raises(exc.OperationalError):
+        engine.connect()
+    cluster.start(2, 3).settle()
+    engine.connect().close()
+    assert engine.dialect.server_version_info == sqlite3.sqlite_version_info
+
+
 def begin_at_once(connection):
     connection.exec_driver_sql("BEGIN IMMEDIATE")
 

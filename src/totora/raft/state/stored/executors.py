@@ -41,6 +41,12 @@ class Executors:
         else:
             self._reports[peer] = report
 
+    @property
+    def oldest_version(self) -> int:
+        """Of the members that have reported one. An absent member counts, because it may return. Any thread may read it."""
+        reports = (self._reports.get(member.id) for member in self._state.configuration.members)
+        return min([self._version, *(report.engine_version for report in reports if report is not None)])
+
     def _is_older(self, peer: NodeId) -> bool:
         return peer in self._reports and self._reports[peer].engine_version < self._version
 
