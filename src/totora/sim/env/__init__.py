@@ -4,6 +4,7 @@
 - `clock`: an event loop in virtual time, and the `Clock` of a node on this loop.
 - `disk`: an in-memory disk that loses unsynced data in a crash.
 - `gate`: the boundary between one incarnation of a node and the simulated world.
+- `machine_access`: checks that a node touches its stored machine only in the jobs of the machine's thread.
 - `machine_files`: the directory of a stored machine on a simulated host.
 - `machine_thread`: the simulated thread of a stored machine.
 - `network`: a simulated network with hosts, links, streams and datagrams.

@@ -5,6 +5,7 @@ from __future__ import annotations
 import errno
 from collections import deque
 from collections.abc import Callable
+from functools import partial
 from typing import Any, Generic, TypeVar
 
 from ...ports import Random
@@ -44,6 +45,7 @@ class VirtualMachineThread(VirtualWorker):
         self._files = files
         self._not_run: deque[_Job[Any]] = deque()
         self._was_called = False
+        self.is_in_job = False
 
     @property
     def is_in_use(self) -> bool:
@@ -55,7 +57,7 @@ class VirtualMachineThread(VirtualWorker):
             super().close()
 
     def submit(self, job: Callable[[], T], done: Callable[[T | None, BaseException | None], None]) -> None:
-        queued = _Job(job)
+        queued = _Job(partial(self._as_job, job))
         self._not_run.append(queued)
 
         def work() -> T:
@@ -71,6 +73,13 @@ class VirtualMachineThread(VirtualWorker):
         self._loop.spend(duration_ns)
         self._extra_ns += duration_ns
 
+    def _as_job(self, job: Callable[[], T]) -> T:
+        self.is_in_job = True
+        try:
+            return job()
+        finally:
+            self.is_in_job = False
+
     def _run_next(self) -> None:
         extra_before_ns = self._extra_ns
         self._not_run.popleft().run()
@@ -83,6 +92,6 @@ class VirtualMachineThread(VirtualWorker):
         if self._gate.crashed:
             raise OSError(errno.EIO, "the machine is down")
         self._was_called = True
-        result = job()
+        result = self._as_job(job)
         self._files.synced()  # These jobs open, restore and close the machine.
         return result
