@@ -460,7 +460,7 @@ def test_leader_transfers_only_to_usable_servers():
     c = elected_cluster()
     c.step(1, ev.UsabilityChanged(2, is_unusable=True))
     ask(c, 2)
-    assert refusals(c) == ["the release of node 2 cannot use the stored data"]
+    assert refusals(c) == ["node 2 cannot use the stored data now: its status says why"]
     ask(c, None, number=2)
     c.deliver()
     assert c.leaders() == [3]

@@ -71,7 +71,9 @@ def transfer_requested(state: State, event: TransferRequested) -> None:
     elif target not in state.linked:
         state.emit(TransferRefused(event.key, f"node {target} cannot be reached"))
     elif target in state.unusable:
-        state.emit(TransferRefused(event.key, f"the release of node {target} cannot use the stored data"))
+        state.emit(
+            TransferRefused(event.key, f"node {target} cannot use the stored data now: its status says why")
+        )
     elif has_in_flight is not None and has_in_flight.target != target:
         state.emit(TransferRefused(event.key, f"node {has_in_flight.target} is taking over"))
     elif has_in_flight is not None:

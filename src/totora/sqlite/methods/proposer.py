@@ -94,10 +94,12 @@ class Proposer(Observer):
         """When the proposals had arrived that were given back last, by their sessions and sequence numbers."""
         self._group: Group | None = None
         """The one in the thread."""
+        self._group_origin: _Origin | None = None
         self._began_ns = 0
         self._next_report_ns = 0
         self.usage: Final = Usage(self._state.id)
         self.transactions: Transactions | None = None
+        context.supervisor.on_stuck_handover.append(self._give_up)
 
     # -- questions
 
@@ -267,7 +269,7 @@ class Proposer(Observer):
                 self.add(list(retries))
 
     def _submit(self, group: Group, origin: _Origin) -> None:
-        self._group = group
+        self._group, self._group_origin = group, origin
         job = partial(self._data.run_group, group, self._conditions(group))
         self._jobs.submit(job, partial(self._open_or_end, group, origin))
 
@@ -312,6 +314,17 @@ class Proposer(Observer):
         if records:
             self._context.engine.append(EffectsProposed(origin.basis, 0, [], records))
         self.add(retries)
+
+    def _give_up(self) -> None:
+        """Log the failure of a stuck method, or its caller would send it to the next leader.
+
+        That waits for the handover, because this node answers no query while it cannot apply the entry.
+        """
+        group, origin = self._group, self._group_origin
+        if group is not None and origin is not None and (overdue := self._data.overdue_method(group)):
+            self._group = None  # The thread begins no further call.
+            self._group = ended = self._data.ended_at(*overdue)
+            self._end(ended, origin, is_complete=False)
 
     def _grow(self, group: Group) -> bool:
         """Add waiting proposals to a complete group, if it has time and room left. Returns whether it has grown."""

@@ -1,4 +1,4 @@
-"""`Handover`: a leader that is slow, is quarantined or has an abandoned thread hands over (docs/design/failover.md).
+"""`Handover`: a leader that is slow, stuck or quarantined, or has an abandoned thread, hands over (docs/design/failover.md).
 
 the leader asks for each member's `HealthReport` -> one of them is clearly better -> `Engine.transfer`
 """
@@ -25,6 +25,7 @@ SPEEDUP_MIN: Final = 4
 """The delays of a successor must be shorter by this factor."""
 
 _LINGERING: Final = "running an abandoned call"
+_STUCK: Final = "running a statement that cannot be interrupted"
 _REPAIRED: Final = "being repaired"
 _NEWER: Final = "using a newer database engine"
 
@@ -82,11 +83,14 @@ class Handover:
         """The delay of this node as a leader. It is reported during the penalty, because leading may be its cause."""
         self._excused_until_ns = 0
         """Until then, the recent delays include those during a long command. They would recur at any leader."""
+        self._refuses_calls = False
         self._reports_always = bool(settings.priority)
         """Each leader must know its priority, and whether it is still unusable."""
 
     def note_usability(self, is_unusable: bool) -> None:
-        self._engine.note_usability(self._raft.id, is_unusable=is_unusable)
+        """is_unusable: it refuses calls. A stuck node does not seek the leadership either."""
+        self._refuses_calls = is_unusable
+        self._engine.note_usability(self._raft.id, is_unusable=is_unusable or self._supervisor.is_stuck)
         self._reports_always = True
         for peer in sorted(self._raft.state.linked):
             self._report_to(peer)
@@ -106,6 +110,10 @@ class Handover:
 
     def tick(self) -> None:
         self._lag.tick()
+        if not self._refuses_calls and self._supervisor.is_stuck != (
+            self._raft.id in self._raft.state.unusable
+        ):
+            self.note_usability(False)
         role = self._raft.role
         if self._executor is not None and self._executor.running_ns >= SECOND_NS:
             self._excused_until_ns = self._clock.now_ns() + WINDOW * SECOND_NS
@@ -131,7 +139,9 @@ class Handover:
     def _why(self, leader: Leader) -> str | None:
         """What makes this node a bad leader; None: nothing does."""
         if self._is_quarantined:
-            return "unable to answer calls" if self._raft.id in self._raft.state.unusable else "quarantined"
+            return "unable to answer calls" if self._refuses_calls else "quarantined"
+        if self._supervisor.is_stuck:
+            return _STUCK
         if self._executors is not None and self._auditor is not None and self._auditor.repair.is_running:
             return _REPAIRED
         if self._executors is not None and self._executors.older_successor() is not None:
@@ -170,7 +180,7 @@ class Handover:
         if self._supervisor.lingering:  # It may hold a lock that commands need, so any delay is possible.
             penalty_ns = NUMBER_MAX
         is_wrong = self._auditor is not None and not self._auditor.may("lead")
-        is_healthy = not (is_wrong or penalty_ns or self._delays.slow)
+        is_healthy = not (is_wrong or self._supervisor.is_stuck or penalty_ns or self._delays.slow)
         yields, executor = self._yields(), None
         if self._executors is not None:
             yields |= self._executors.yields
@@ -193,7 +203,9 @@ class Handover:
             older = self._executors.older_successor()
             return older if older in reports else None  # An earlier report may be outdated.
         better = [peer for peer, report in reports.items() if not report.is_quarantined]
-        if not (self._is_quarantined or why == _REPAIRED):  # It still works, so it can wait for a good one.
+        if not (
+            self._is_quarantined or why in (_REPAIRED, _STUCK)
+        ):  # It still works, so it can wait for a good one.
             delay_ns_max = SLOW_NS if why == _LINGERING else self._delays.sustained_ns // SPEEDUP_MIN
             faster = (peer for peer in better if reports[peer].delay_ns <= delay_ns_max)
             better = [peer for peer in faster if peer not in state.lagging]
@@ -217,5 +229,8 @@ class Handover:
         if self._is_too_slow:
             self._penalty.begin(now_ns)
             self._penalty_delay_ns = self._delays.worst_ns
+        if self._supervisor.is_stuck:
+            for prepare in self._supervisor.on_stuck_handover:
+                prepare()
         self._log("warning", "handing_over", peer=successor, why=why)
         self._engine.transfer(successor, now_ns + self._settings.election_max_ns, lambda _: None)

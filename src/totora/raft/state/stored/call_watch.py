@@ -2,12 +2,15 @@
 
 Python cannot be interrupted safely. So the user's code runs in a supervised thread, for which the thread of the machine
 waits. At its time limit the call is abandoned, like one of a transactional class, and the machine continues without it.
+
+A statement that SQLite cannot interrupt keeps the only writer, so it cannot be abandoned. The node is *stuck* until it ends.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import dataclass
+from typing import Final
 
 from ....errors import LocalFailure
 from ..apply.progress import ignore
@@ -15,6 +18,9 @@ from ..replica.context import Context
 from ..supervision.attempts import Call
 from ..supervision.naming import Activity
 from ..supervision.supervisor import ABANDONED_MAX, SupervisedCall, Terms
+
+STUCK_NS: Final = 1_000_000_000
+"""An interrupted call has this time to end."""
 
 
 @dataclass(slots=True)
@@ -41,6 +47,8 @@ class CallWatch:
         """Each command is a part of it, until one is abandoned. Only the event loop can make the next."""
         self._abandoned: list[SupervisedCall] = []
         self._supervisor.on_stop.append(self._stop)
+        self._overdue: tuple[Callable[[], bool], int] | None = None
+        """The `must_end` of a call, and when it was first true."""
         self._led_term = 0
         self._ticked_ns = self._now_ns()
         self._ran_ns = self._supervisor.ports.stopwatch()
@@ -76,7 +84,9 @@ class CallWatch:
     def _has_run_for(self, running: _Running, duration_ns: int) -> bool:
         return self._now_ns() - running.began_ns >= duration_ns
 
-    def tick(self) -> None:
+    def tick(self, must_end: Callable[[], bool] | None) -> None:
+        """must_end: that of the command, statement or query in the thread of the machine; None: it has none."""
+        self._note_overdue(must_end)
         running = self._running
         self._count_losses(running)
         if running is None or not running.is_in_thread or running.supervised.is_abandoned:
@@ -84,6 +94,14 @@ class CallWatch:
         is_late = self._has_run_for(running, self._context.settings.command_timeout_ns)
         if is_late or self._context.raft.role_name != "leader":
             self._abandon(running)
+
+    def _note_overdue(self, must_end: Callable[[], bool] | None) -> None:
+        now_ns = self._now_ns()
+        if must_end is None or not must_end():
+            self._overdue = None
+        elif self._overdue is None or self._overdue[0] is not must_end:
+            self._overdue = must_end, now_ns
+        self._supervisor.is_stuck = self._overdue is not None and now_ns - self._overdue[1] >= STUCK_NS
 
     def _count_losses(self, running: _Running | None) -> None:
         """A call that holds the interpreter's lock stops these ticks too, so it is noticed only afterwards."""

@@ -66,6 +66,8 @@ class Supervisor:
     new_scope: makes the scope of a call, which depends on the kind of state.
     on_stop: functions that answer those who still wait for such a call when the node stops.
     stop_cause: the error that has stopped the node, if any.
+    is_stuck: the thread of a stored machine is in a call that should have ended, so the node can execute nothing.
+    on_stuck_handover: functions that a stuck leader calls before it hands over.
     """
 
     def __init__(
@@ -85,6 +87,8 @@ class Supervisor:
         self.calls: Final[dict[SupervisedCall, None]] = {}
         self.on_stop: Final[list[Callable[[], None]]] = []
         self.stop_cause: BaseException | None = None
+        self.is_stuck = False
+        self.on_stuck_handover: Final[list[Callable[[], None]]] = []
         self._idle: Final[list[CallThread]] = []
 
     @cached_property
