@@ -1,6 +1,6 @@
 """Compare the time of a call through `Service` and through `Client`.
 
-    python -m bench.tools.service [--rounds 2000]
+    python -m bench.service [--rounds 2000]
 
 Three nodes run in separate processes, with data directories. Both callers are connected to the leader
 and take turns. In a task, the `Client` runs on the task's own event loop, which is its fastest use.
