@@ -55,3 +55,18 @@ class SalesWithMethods(Sales):
 def test_sqlite_methods_are_upgraded_and_one_node_goes_back(release, package, tmp_path):
     with ExitStack() as stack:
         SalesWithMethods(stack, tmp_path, package).upgrade_from(release)
+
+
+class ConnectionsProcess(Process):
+    module = "tests.released.sales_connections"
+
+
+class SalesWithConnections(Sales):
+    process = ConnectionsProcess
+
+
+@pytest.mark.ci
+@pytest.mark.parametrize("release", since("f55f6d5"))
+def test_connections_are_upgraded_and_one_node_goes_back(release, package, tmp_path):
+    with ExitStack() as stack:
+        SalesWithConnections(stack, tmp_path, package).upgrade_from(release)

@@ -19,6 +19,7 @@ from tests.cli.shell import totora
 from tests.released.release import HERE, RULES_OF, data, since
 from tests.released.writers import definitions
 from totora import Node, Settings
+from totora.sqlite import SqlDatabase
 from totora.types import format_address
 
 pytestmark = pytest.mark.ci
@@ -136,4 +137,19 @@ def test_sqlite_methods_have_their_rows_and_keys(release, released, tmp_path):
             before, after = (printed_by(program, listed, step, "later") for step in ("show", "add"))
             assert before == site.expected["killed" if directory == "killed" else "stopped"], directory
             assert len(after[0]) == len(before[0]) + 34, "it adds 40 books, and deletes 6"
+            assert node.status().diverged is None
+
+
+@pytest.mark.parametrize("release", since("f55f6d5"))
+def test_default_sql_service_has_its_rows_and_continues(release, released, tmp_path):
+    """The records have foreign keys on and off, savepoints and a rebuilt table. The adopted file had an orphan."""
+    program = definitions(released / "write_connection.py", "connection")["PROGRAM"]
+    site = Site(tmp_path, release, "connection")
+    shutil.copytree(tmp_path / "stopped", tmp_path / "rebuilt", ignore=shutil.ignore_patterns("machine"))
+    listed = f"1={format_address(site.nodes[1])}"
+    for directory in (*DIRECTORIES, "rebuilt"):
+        with Node(1, site.nodes, machine=SqlDatabase(), data_dir=tmp_path / directory) as node:
+            before, after = (printed_by(program, listed, step, "later") for step in ("show", "add"))
+            assert before == site.expected["killed" if directory == "killed" else "stopped"], directory
+            assert len(after[0]) == len(before[0]) + 16, "it adds 20 owners, and deletes 4"
             assert node.status().diverged is None
