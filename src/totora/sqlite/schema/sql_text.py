@@ -19,6 +19,7 @@ _TOKEN: Final = re.compile(
     r"""
     (?P<comment> --[^\n]* | /\*.*?(?:\*/|\Z) | \ufeff )
     | (?P<quoted> (?:'[^']*')+ | (?:"[^"]*")+ | (?:`[^`]*`)+ | \[[^\]]*\] )
+    | (?P<unclosed> ['"`[].* )
     | (?P<word> [:@]? [\w$\x80-\U0010ffff]+ )
     | \S
     """,
@@ -159,11 +160,16 @@ def _changed_table(outer: list[str]) -> str | None:
 
 def statements_of(script: str) -> Iterator[str]:
     """The statements of a script. A semicolon in a text, a comment or the body of a trigger does not end one."""
-    start = 0
+    start = semicolon = 0
     for token in _TOKEN.finditer(script):
-        if token[0] == ";" and sqlite3.complete_statement(script[start : token.end()]):
-            yield script[start : token.end()]
-            start = token.end()
+        if token[0] != ";":
+            continue
+        # Only `; END;` ends a trigger. Asking SQLite at each semicolon of its body would take quadratic time.
+        may_end = semicolon == start or normalized(script[semicolon : token.start()]) == "end"
+        semicolon = token.end()
+        if may_end and sqlite3.complete_statement(script[start:semicolon]):
+            yield script[start:semicolon]
+            start = semicolon
     if script[start:].strip():
         yield script[start:]
 
