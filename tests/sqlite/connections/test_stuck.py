@@ -1,4 +1,4 @@
-"""A statement that SQLite cannot interrupt costs the cluster neither its writes nor its leader."""
+"""Statements that do not end, even if interrupted, cost the cluster neither its writes, its reads nor its leader."""
 
 import asyncio
 import sqlite3
@@ -15,8 +15,10 @@ from tests.sqlite.connections.play import begin
 from totora import Client, Node, RaftError, Settings, command
 from totora.errors import CommandInterrupted
 from totora.raft.state.stored import call_watch
+from totora.raft.state.supervision import naming
 from totora.sim.sqlite_connections import execute, read
 from totora.sqlite import SqlDatabase, store
+from totora.sqlite.connections.statements import Sql, decode_answer
 from totora.sqlite.running import query_pool
 
 pytestmark = pytest.mark.ci
@@ -182,5 +184,32 @@ def test_stuck_read_does_not_hold_up_commands_at_the_limit_of_the_wal(tmp_path, 
             assert await numbers(database) == [1]
             hanging.released.set()
             await asyncio.gather(reading, return_exceptions=True)
+
+    run(scenario())
+
+
+@pytest.mark.parametrize(
+    ("texts", "running"),
+    [
+        (["SELECT hang(), ?"] * 20, 4),
+        ([f"SELECT hang(), ?, {number}, '{chr(97 + number)}'" for number in range(20)], 12),
+        ([f"SELECT hang(), ? AS {name}" for name in "abc" * 8], 12),
+    ],
+    ids=["one text", "other values", "three texts"],
+)
+def test_slow_reads_leave_room_for_a_quick_one(tmp_path, hanging, caplog, monkeypatch, texts, running):
+    monkeypatch.setattr(naming, "LONG_NS", 1)
+
+    async def scenario():
+        async with cluster(tmp_path, hanging, 1) as (_, client):
+            database = await client()
+            reads = asyncio.gather(*(database.read_sql(Sql(text, [["secret"]])) for text in texts))
+            await eventually("they run", lambda: hanging.calls == running)
+            assert await numbers(database) == []
+            await eventually("the log names them", lambda: f"read_sql with {texts[0]!r}" in caplog.text)
+            assert hanging.calls == running
+            hanging.released.set()
+            assert not any(decode_answer(each).failure for each in await reads)
+            assert "secret" not in caplog.text
 
     run(scenario())

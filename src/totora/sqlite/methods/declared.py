@@ -55,6 +55,8 @@ class MethodType:
             not method.changes
         ):  # A caller of release 0.8.0 describes no query, and no argument may be dropped.
             self.message = msgspec.defstruct(self.name, (), bases=(self.message,), forbid_unknown_fields=True)
+        if (text_of := getattr(kind, "__totora_texts__", {}).get(method.name)) is not None:
+            self.message.__totora_text__ = text_of
         self.returns: Final = hints.get("return", Any)
         self._decode: Final = result_decoder(self.returns, self.name)
         schema = result_schema(self.returns)

@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 from collections import Counter, deque
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from typing import Final, NamedTuple
 
 from ....ports import Timer
 from ....types import NUMBER_MAX, LogIndex
 from ...state.replica.node_context import NodeContext
+from ...state.supervision.naming import WITH_TEXT
 from .measures import Measures
 
 PROBE_NS: Final = 100_000_000
@@ -29,6 +30,10 @@ CALL_NAMES_MAX: Final = 64
 
 PARTS: Final = {"event_loop": "event loop", "disk": "disk"}
 """What can be slow: its name in metrics and in sentences."""
+
+
+def _bounded(name: str, names: Collection[str]) -> str:
+    return name if name in names or len(names) < CALL_NAMES_MAX else "other calls"
 
 
 class Second(NamedTuple):
@@ -107,11 +112,11 @@ class Delays:
         """A command or query has kept the state machine busy for this time."""
         if duration_ns < SLOW_NS:
             return
-        if name not in self._calls and len(self._calls) >= CALL_NAMES_MAX:
-            name = "other calls"
-        self.slow_calls[name] += 1
         now_ns = self._clock.now_ns()
-        if name not in self._calls or now_ns >= self._calls[name][0]:
+        method, _, _ = name.partition(WITH_TEXT)  # A label of a metric must not have countless values.
+        self.slow_calls[_bounded(method, self.slow_calls)] += 1
+        self._calls = {each: shown for each, shown in self._calls.items() if now_ns < shown[0]}
+        if (name := _bounded(name, self._calls)) not in self._calls:
             self._calls[name] = now_ns + CALL_SHOWN_NS, duration_ns
             self._log("warning", "slow_call", call=name, duration_s=duration_ns / 1e9)
 

@@ -36,7 +36,7 @@ from ...machine.waiters import Wakes, topic_of
 from ...system.rate_limit import RateLimiter
 from ...wire.client import error_of, failure
 from ...wire.results import EncodedAnswer, encode_answer
-from ..supervision.naming import REPEAT_NS, Activity
+from ..supervision.naming import REPEAT_NS, Activity, QueryText, name_of_query, text_of
 from ..supervision.supervisor import WAIT_NS, SupervisedCall, Supervisor, Terms
 from .calls import Calls
 from .parked import Query
@@ -48,6 +48,9 @@ THREADS_PER_METHOD_MAX: Final = 4
 """The slow queries that run at a node, by default. Further ones wait. So the calls of one method leave threads for the others.
 
 An abandoned query that does not end counts only for its method."""
+
+KEPT_SHARE: Final = 4
+"""One in so many threads is kept for SQL that resembles no slow statement."""
 
 GROUP_MAX: Final = 256
 """The queries that a thread gets at once. It begins none after half of the time that the event loop waits."""
@@ -154,14 +157,13 @@ class _Slow:
     began_ns: int
     wakes: Wakes
     generation: int
+    statement: QueryText | None
 
     def activity(self) -> Activity:
         is_pinned = self.view.is_pinned and not self.view.is_outdated
-        return Activity(
-            "pinned query" if is_pinned else "query in a thread",
-            _threaded(self.query).method.name,
-            self.index,
-        )
+        threaded = _threaded(self.query)
+        name = name_of_query(threaded.method.name, threaded.message)
+        return Activity("pinned query" if is_pinned else "query in a thread", name, self.index)
 
 
 class ThreadedQueries:
@@ -244,7 +246,7 @@ class ThreadedQueries:
             if _is_unwanted(query):
                 calls.count -= 1
                 self._drop(query)
-            elif self._has_room(_threaded(query).method):
+            elif self._has_room(_threaded(query)):
                 if not calls.awaits_report(query, in_group=True):
                     calls.count -= 1
                     queries.append(query)
@@ -259,12 +261,28 @@ class ThreadedQueries:
         self._calls.parked.unsubscribe(query.number)
         query.respond(Unavailable("the connection of the caller has ended"))
 
-    def _has_room(self, method: Method) -> bool:
+    def _has_room(self, threaded: ThreadedQuery) -> bool:
         """Pinned queries that overlap must not keep commands waiting for ever."""
+        method = threaded.method
         return not self.slow or (
             sum(not slow.call.is_abandoned for slow in self.slow) < self.source.threads_max
-            and method.running < self.source.threads_per_method_max
+            and self._is_within_share(threaded)
             and not (self.do_commands_wait and (method.is_pinned or self.source.pins_all()))
+        )
+
+    def _is_within_share(self, threaded: ThreadedQuery) -> bool:
+        """All reads of connections are one method, so each text counts like a method."""
+        source = self.source
+        if (statement := text_of(threaded.message)) is None:
+            return threaded.method.running < source.threads_per_method_max
+        others = [slow.statement for slow in self.slow if slow.statement is not None]
+        # Texts are countless, so abandoned ones count for the total too, and so do those with other values.
+        kept = (
+            source.threads_max // KEPT_SHARE if any(each.shape == statement.shape for each in others) else 0
+        )
+        return (
+            len(others) < source.threads_max - kept
+            and others.count(statement) < source.threads_per_method_max
         )
 
     def _answer(self, query: Query) -> None:
@@ -284,7 +302,16 @@ class ThreadedQueries:
         threaded.method.running += 1
         wakes = Wakes(self.source.waiters())
         generation = self._calls.parked.generation
-        slow = _Slow(query, threaded.view, call, self._host.readable_index(), began_ns, wakes, generation)
+        slow = _Slow(
+            query,
+            threaded.view,
+            call,
+            self._host.readable_index(),
+            began_ns,
+            wakes,
+            generation,
+            text_of(threaded.message),
+        )
         self.slow.append(slow)
         call.watch(
             Terms(
@@ -333,7 +360,7 @@ class ThreadedQueries:
         threaded.method.running -= 1
         threaded.method.is_pinned |= not view.is_consistent and not slow.call.is_abandoned
         self._make_room()
-        self._host.on_end(threaded.method.name, slow.began_ns)
+        self._host.on_end(slow.activity().name, slow.began_ns)
         if slow.call.is_abandoned:
             return
         if self._calls.is_held or not view.is_consistent:

@@ -10,7 +10,7 @@ from ...system.call_threads import place_of
 from ..apply.long_calls import CHECKS_MIN
 from ..apply.progress import Progress
 from ..replica.node_context import NodeContext
-from ..supervision.naming import Activity, Kind, Naming
+from ..supervision.naming import Activity, Kind, Naming, name_of_query
 from .local import LocalStored
 
 
@@ -76,7 +76,9 @@ class StoredLongCalls:
 
     def _activity(self, kind: Kind, subject: object) -> Activity:
         if kind == "stored query":
-            return Activity(kind, type(subject).__name__, self._progress.applied_index)
+            return Activity(
+                kind, name_of_query(type(subject).__name__, subject), self._progress.applied_index
+            )
         if kind == "command at the leader":
             return Activity(kind, str(subject), self.next_index())
         if kind == "stored trial":

@@ -12,6 +12,9 @@ LONG_NS: Final = 2_000_000_000
 REPEAT_NS: Final = 30_000_000_000
 """A call is named after the first of these times, and then at intervals of the second."""
 
+SHOWN_CHARACTERS_MAX: Final = 1_000
+WITH_TEXT: Final = " with "
+
 Kind = Literal[
     "command",
     "command at the leader",
@@ -71,6 +74,26 @@ _REMEDIES: Final[dict[Kind, str]] = {
     "stored hook": "Calls wait at this node meanwhile. A restore or a migration of much data takes long. If it never "
     "ends, stop the node, if necessary with two signals, and start it with corrected code",
 }
+
+
+class QueryText(NamedTuple):
+    """The statement of a query that executes any SQL. shape: is equal for statements that differ only in their values."""
+
+    text: str
+    shape: str
+
+
+def text_of(query: object) -> QueryText | None:
+    """None: its method has fixed code. This runs no code of the user."""
+    read: Callable[[object], QueryText] | None = getattr(type(query), "__totora_text__", None)
+    return None if read is None else read(query)
+
+
+def name_of_query(name: str, query: object) -> str:
+    """The name of its method, with the beginning of its statement. Parameters may be secret, so they are left out."""
+    if (statement := text_of(query)) is None:
+        return name
+    return f"{name}{WITH_TEXT}{' '.join(statement.text[:SHOWN_CHARACTERS_MAX].split())!r}"
 
 
 class Activity(NamedTuple):
