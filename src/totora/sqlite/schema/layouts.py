@@ -14,10 +14,10 @@ _ROWID_NAMES: Final = ("rowid", "_rowid_", "oid")
 _ROWID_COLUMN: Final = -1
 """The number that stands for the rowid in the description of an index."""
 
-_COLUMNS: Final = "SELECT name, hidden, pk FROM pragma_table_xinfo(?)"
+_COLUMNS: Final = "SELECT name, hidden, pk FROM temp.pragma_table_xinfo(?)"
 _PRIMARY_INDEX: Final = (
     "SELECT part.cid, part.name, part.coll, part.desc, part.key "
-    "FROM pragma_index_list(?) AS list, pragma_index_xinfo(list.name) AS part "
+    "FROM temp.pragma_index_list(?) AS list, temp.pragma_index_xinfo(list.name) AS part "
     "WHERE list.origin = 'pk' ORDER BY part.seqno"
 )
 

@@ -13,7 +13,7 @@ from .sql_text import quoted
 
 TABLE: Final = "totora (user_version)"
 
-TABLE_EXISTS: Final = f"SELECT 1 FROM pragma_table_info('{TABLE}') LIMIT 1"
+TABLE_EXISTS: Final = f"SELECT 1 FROM temp.pragma_table_info('{TABLE}') LIMIT 1"
 SELECT_VERSION: Final = f"SELECT user_version FROM {quoted(TABLE)}"
 
 
