@@ -5,7 +5,7 @@ import sqlite3
 from contextlib import closing
 
 import pytest
-from sqlalchemy import create_engine, event, exc, inspect, select, text
+from sqlalchemy import MetaData, create_engine, event, exc, inspect, select, text
 from sqlalchemy.ext.asyncio import AsyncSession, create_async_engine
 from sqlalchemy.orm import DeclarativeBase, Mapped, Session, mapped_column
 from sqlalchemy.util import greenlet_spawn
@@ -73,6 +73,15 @@ def test_reflection_omits_the_tables_of_totora(cluster):
     engine = simulated_engine()
     simulated.connect().execute("PRAGMA user_version = 1")
     assert inspect(engine).get_table_names() == inspect(engine).get_table_names("main") == ["notes"]
+
+
+def test_reflection_works_with_case_sensitive_like(cluster):
+    with simulated_engine().connect() as connection:
+        connection.exec_driver_sql("PRAGMA case_sensitive_like = true")
+        connection.exec_driver_sql("CREATE VIEW texts AS SELECT text FROM notes")
+        (found := MetaData()).reflect(connection, views=True)
+        assert sorted(found.tables) == ["notes", "texts"]
+        assert "sqlite_sequence" in inspect(connection).get_table_names(sqlite_include_internal=True)
 
 
 def test_dialect_follows_the_oldest_sqlite_of_the_members(cluster, monkeypatch):

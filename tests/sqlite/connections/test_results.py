@@ -23,7 +23,7 @@ def answer_with(rows):
 
     db = sqlite3.connect(":memory:")
     try:
-        return answer_of(Sql("SELECT 1", [[]]), execute)
+        return answer_of(Sql("SELECT 1", [[]]), execute, None)
     finally:
         db.close()
 

@@ -1,0 +1,89 @@
+"""`Functions`: those that a connection has defined or changed. The nodes lack that code, so each use must fail."""
+
+from __future__ import annotations
+
+import re
+import sqlite3
+from contextlib import closing
+from functools import cache
+from typing import Final
+
+from msgspec.structs import replace
+
+from ...schema.sql_text import statement_of
+from ..statements import NULL_IN_TEXT, WITHOUT, Answer, Failure
+from .pragmas import Pragmas
+
+_COLLATIONS: Final = ("binary", "nocase", "rtrim")
+_OF_OTHER_BUILDS: Final = re.compile(
+    r"a?(cos|sin|tan)h?|atan2|ceil(ing)?|degrees|exp|floor|ln|log(2|10)?|mod|pi|pow(er)?|radians|sign|sqrt|trunc"
+    r"|concat(_ws)?|format|if|jsonb\w*|median|octet_length|percentile\w*|soundex|string_agg|timediff|unhex"
+    r"|unistr\w*|unixepoch"
+)
+"""The SQLite of the nodes may have these, even if that of this process does not."""
+
+_MISSING: Final = re.compile(
+    r"(?:no such|unknown|arguments to) (function|collation)(?: sequence)?:? (.+?)(?:\(\))?$"
+)
+_IN_PYTHON: Final = (
+    "the nodes cannot call the {} {}, which this connection has registered: compute the value in Python"
+)
+_LIKE: Final = (
+    "the nodes cannot apply PRAGMA case_sensitive_like, and this statement uses LIKE, perhaps through a view, a "
+    "trigger, an index or a check: use GLOB, or turn that PRAGMA off"
+)
+_OLD_NODE: Final = "a node of totora 0.9.0 cannot check whether this statement uses {}: upgrade all nodes"
+
+
+@cache
+def _functions_of_sqlite() -> frozenset[tuple[str, int]]:
+    """Each name with its number of arguments, which is negative if that may vary."""
+    with closing(sqlite3.connect(":memory:")) as empty:
+        return frozenset(empty.execute("SELECT name, narg FROM pragma_function_list"))
+
+
+class Functions:
+    def __init__(self, pragmas: Pragmas) -> None:
+        self._pragmas: Final = pragmas
+        self._reasons: Final[dict[tuple[str, str], str]] = {}
+        """Why a "function" or a "collation" with this name in lower case cannot be used."""
+
+    def add_function(self, name: str, arguments: int) -> None:
+        counts = (count for known, count in _functions_of_sqlite() if known == name.lower())
+        self._add("function", name, any(count == arguments or min(count, arguments) < 0 for count in counts))
+
+    def add_collation(self, name: str) -> None:
+        self._add("collation", name, name.lower() in _COLLATIONS)
+
+    def _add(self, kind: str, name: str, is_of_sqlite: bool) -> None:
+        if is_of_sqlite:
+            raise sqlite3.NotSupportedError(
+                f"the nodes would still use SQLite's own {kind} {name}: do not replace it, and compute the value in Python"
+            )
+        self._reasons[kind, name.lower()] = _IN_PYTHON.format(kind, name)
+
+    def guarded(self, text: str) -> str:
+        """The text for `Sql`. It excludes only functions that a node may have, because SQLite itself refuses the others."""
+        own = text.replace(WITHOUT, "\0")  # The node must refuse that, as `sqlite3` does.
+        return WITHOUT.join((own, *self._excluded_from(text)))
+
+    def _excluded_from(self, text: str) -> list[str]:
+        excluded = ["like"] if self._pragmas.is_like_case_sensitive else []
+        if self._reasons:
+            mentioned = statement_of(text).names
+            functions = (name for kind, name in list(self._reasons) if kind == "function")
+            excluded += (name for name in functions if name in mentioned or _OF_OTHER_BUILDS.fullmatch(name))
+        return excluded
+
+    def explained(self, text: str, answer: Answer) -> Answer:
+        """The answer to `guarded(text)`, with the reason why it has failed."""
+        if answer.failure is None:
+            return answer
+        reason, error = None, answer.failure.text
+        if error == "no such function: like":
+            reason = _LIKE
+        elif missing := _MISSING.search(error):
+            reason = self._reasons.get((missing[1], missing[2].lower()))
+        elif NULL_IN_TEXT in error and "\0" not in text and (excluded := self._excluded_from(text)):
+            reason = _OLD_NODE.format(" or ".join(f"{name}()" for name in excluded))
+        return answer if reason is None else replace(answer, failure=Failure("NotSupportedError", reason))
