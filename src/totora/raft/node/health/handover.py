@@ -27,6 +27,7 @@ SPEEDUP_MIN: Final = 4
 _LINGERING: Final = "running an abandoned call"
 _STUCK: Final = "running a statement that cannot be interrupted"
 _REPAIRED: Final = "being repaired"
+_REBUILDING: Final = "building its data again"
 _NEWER: Final = "using a newer database engine"
 
 
@@ -146,6 +147,8 @@ class Handover:
             return _REPAIRED
         if self._executors is not None and self._executors.older_successor() is not None:
             return _NEWER
+        if self._lag.is_rebuilding:
+            return _REBUILDING
         if self._supervisor.lingering and not self._has_long_work and leader.upgrade is None:
             return _LINGERING
         return "slow" if self._is_too_slow else None
@@ -206,7 +209,9 @@ class Handover:
         if not (
             self._is_quarantined or why in (_REPAIRED, _STUCK)
         ):  # It still works, so it can wait for a good one.
-            delay_ns_max = SLOW_NS if why == _LINGERING else self._delays.sustained_ns // SPEEDUP_MIN
+            delay_ns_max = (
+                SLOW_NS if why in (_LINGERING, _REBUILDING) else self._delays.sustained_ns // SPEEDUP_MIN
+            )
             faster = (peer for peer in better if reports[peer].delay_ns <= delay_ns_max)
             better = [peer for peer in faster if peer not in state.lagging]
         return transfer.successor(state, leader, better, lambda peer: reports[peer].delay_ns < SLOW_NS)

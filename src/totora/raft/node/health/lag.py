@@ -37,6 +37,13 @@ class Lag:
     def is_lagging(self) -> bool:
         return self._is_old(self.applied_index)
 
+    @property
+    def is_rebuilding(self) -> bool:
+        """Whether data on disk was replaced, and has not reached its former entry again. That may take minutes."""
+        if self._machine is None or self._machine.local.is_in_memory:
+            return False
+        return self._machine.progress.readable_index() < self._machine.progress.former_index
+
     def _is_old(self, index: LogIndex) -> bool:
         return index < self._commit_indexes[0]
 
