@@ -5,7 +5,7 @@ The simulator has one thread, so neither the machine nor its database could noti
 
 from __future__ import annotations
 
-import sys
+import inspect
 from collections.abc import Callable
 from functools import cache
 from typing import Any, Final
@@ -37,7 +37,9 @@ def _watched(kind: type[StoredData]) -> type[StoredData]:
 
 def _checked(name: str) -> property:
     def get(data: StoredData) -> Any:
-        vars(data)["_check_access"](sys._getframe(1).f_code.co_name)
+        frame = inspect.currentframe()
+        caller = frame and frame.f_back
+        vars(data)["_check_access"](caller.f_code.co_name if caller else "")
         return vars(data)[name]
 
     return property(get)
