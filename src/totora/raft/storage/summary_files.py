@@ -41,12 +41,12 @@ class SummaryFiles(SnapshotFiles):
 
     def copy_oldest(self, oldest: Snapshot) -> None:
         """Keep a copy of the snapshot with which followers begin, and of no earlier one. Raises StorageError."""
-        # First, because the new copy may fail, and a start would take the earlier snapshot for a lost one.
-        self._copies.remove_older([oldest])
-        if oldest in self._copies.found() or oldest not in self.found() or self._has_parts(oldest):
-            return
-        self._copies.log_needs_bytes = self.log_needs_bytes
-        self._write_to(self._copies, oldest)
+        try:
+            if oldest not in self._copies.found() and oldest in self.found() and not self._has_parts(oldest):
+                self._copies.log_needs_bytes = self.log_needs_bytes
+                self._write_to(self._copies, oldest)
+        finally:  # Also if the new copy fails, because a start would take the earlier snapshot for a lost one.
+            self._copies.remove_older([oldest])
 
     def _write_to(self, files: SummaryFiles, snapshot: Snapshot) -> None:
         index, term = snapshot.last_included_index, snapshot.last_included_term
@@ -55,8 +55,8 @@ class SummaryFiles(SnapshotFiles):
     def recover_oldest(self, base_index: LogIndex) -> str | None:
         """At a start: write the oldest snapshot that a log after `base_index` continues again, if it is missing or damaged.
 
-        Returns a warning then. A complete log needs no snapshot, because followers get it from its first entry.
-        Raises StorageError if the snapshot is damaged, and there is no intact copy.
+        Returns a warning then, and also if the copy is missing. A complete log needs no snapshot, because followers get it
+        from its first entry. Raises StorageError if the snapshot is damaged, and there is no intact copy.
         """
         self._copies.inspect()
         if (intact := self.oldest(base_index, ())) is None:
@@ -64,6 +64,12 @@ class SummaryFiles(SnapshotFiles):
         copy = self._copies.oldest(base_index, ())
         if copy is None or copy.last_included_index > intact.last_included_index:
             self._require_none_before(intact, base_index)
+            if base_index < intact.last_included_index and not self._has_parts(intact):
+                return (
+                    f"{self.disk.path}: the copy of the oldest snapshot is missing, and that snapshot may be too. New "
+                    f"members and backups get only the entries after {intact.last_included_index:,}. If they need "
+                    "earlier ones, stop this node, and copy the file *.oldest from another member"
+                )
         elif copy.last_included_index < intact.last_included_index:
             self._copies._write_to(self, copy)
             return (

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from copy import deepcopy
+
 import pytest
 
 from tests.machinery.simulated.clients import client_elsewhere
@@ -133,6 +135,41 @@ def test_node_does_not_start_if_its_oldest_snapshot_and_the_copy_are_damaged(set
         assert (await entries_of(host))[-7:] == written[-7:]
 
     World(1, size=1, settings=settings).run(scenario)
+
+
+@pytest.mark.parametrize("settings", [BY_SIZE, UNTIL_TRIMMED], ids=["by size", "until trimmed"])
+def test_node_reports_that_its_oldest_snapshot_and_the_copy_were_deleted(settings):
+    async def scenario(world):
+        def warnings():
+            return [fields["cause"] for _, _, event, fields in world.log if event == "snapshot_damaged"]
+
+        await world.start_all()
+        host, other, joiner = world.hosts.values()
+        written = await append(world, 45)
+        needed = written[20:] if settings.keep_until_trimmed else written[-7:]
+        for each in (host, other) if settings.keep_until_trimmed else ():
+            each.running.trim(needed[0].index)
+        await world.sleep(1)
+        await host.stop()
+        await host.start()
+        await host.stop()
+        assert not warnings()
+        for name in snapshots_of(host)[0], *copies_of(host):
+            host.disk.remove(name)
+        await host.start()
+        await host.stop()
+        (warning,) = warnings()
+        assert f"get only the entries after {int(snapshots_of(host)[0].split('.')[0], 10)}." in warning
+        assert "copy the file *.oldest from another member" in warning
+
+        (name,) = copies_of(other)
+        host.disk.names[name] = deepcopy(other.disk.names[name])
+        await host.start()
+        await (await world.elected_among(1, 2)).running.transfer(host.id)
+        await host.running.members.add(joiner.id, joiner.address, timeout_s=60)
+        assert (await entries_of(joiner))[-len(needed) :] == needed
+
+    World(1, size=2, joiners=1, settings=settings).run(scenario)
 
 
 @pytest.mark.parametrize(("trimmed", "damaged"), [(0, 0), (20, 1), (20, -1)])
