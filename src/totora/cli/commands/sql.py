@@ -18,8 +18,10 @@ from ..support import ctrl_c
 from ..support.cluster_options import ClusterOptions, cluster_options
 from ..support.exits import Failed, Interrupted, Undecided, discard
 from ..support.running import is_of_another_type, new_client, run, why_failed
-from ..support.sql_input import Script, read_script
+from ..support.sql_counts import INDIRECT_TABLES, counted
+from ..support.sql_input import text_of
 from ..support.sql_output import Result
+from ..support.sql_script import Part, parts_of, require_reads, transaction_of
 from ..support.text import count, why
 from ..support.user_code import DEFAULT_DATABASE, import_named, machine_in
 
@@ -39,7 +41,15 @@ Exit code: 1 and 2 mean that nothing was changed; 3 that the transaction may hav
 _MAY_HAVE_COMMITTED: Final = "the transaction may have taken effect: read the rows before you repeat it"
 
 
-@click.command(help=_HELP)
+class _SqlCommand(click.Command):
+    """An argument that begins with a line of comment is no option."""
+
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        words = [f" {word}" if word.startswith("--") and "\n" in word else word for word in args]
+        return super().parse_args(ctx, words)
+
+
+@click.command(cls=_SqlCommand, help=_HELP)
 @click.argument("text", metavar="[STATEMENTS]", required=False)
 @click.option("--write", is_flag=True, help="Allow changes.")
 @click.option(
@@ -51,27 +61,31 @@ _MAY_HAVE_COMMITTED: Final = "the transaction may have taken effect: read the ro
 )
 @cluster_options(10.0, "Timeout for each response, and for the wait behind other writers.")
 def sql(options: ClusterOptions, text: str | None, write: bool, name: str) -> None:
-    script = read_script(text, may_write=write)
+    parts = parts_of(text_of(text))
     found = machine_in(import_named(name))
     if found is None or not isinstance(database := found.instance, SqlDatabase):
         raise Failed(f"{name} does not accept SQL, because it is no Service with a SqlDatabase")
+    has_keys = database.owns_schema
+    if write:
+        parts, has_keys = transaction_of(parts, needs_foreign_keys=has_keys)
+    else:
+        require_reads(parts)
     with new_client(options, machine=database), closing(database.connect(timeout=options.timeout_s)) as db:
-        for setting in script.settings:
-            _execute(options, db, setting)
+        _execute(options, db, f"PRAGMA foreign_keys = {has_keys:d}")
         if write:
-            _print_committed(options, script, _transact(options, db, script))
+            _print_committed(options, *_transact(options, db, parts, has_keys))
             return
-        for number, statement in enumerate(script.statements, 1):
-            _execute(options, db, statement, script.place_of(number)).print(as_json=options.as_json)
+        for part in parts:
+            _execute(options, db, part.text, f"{part.place}: ").print(as_json=options.as_json)
 
 
-def _transact(options: ClusterOptions, db: sqlite3.Connection, script: Script) -> list[Result]:
-    """It prints nothing, because a slow reader of the output would keep the other writers waiting."""
+def _transact(
+    options: ClusterOptions, db: sqlite3.Connection, parts: list[Part], has_keys: bool
+) -> tuple[list[Result], int | None]:
+    """See `counted`. It prints nothing, because a slow reader of the output would keep the other writers waiting."""
     _execute(options, db, "BEGIN IMMEDIATE")
-    results = [
-        _execute(options, db, statement, script.place_of(number))
-        for number, statement in enumerate(script.statements, 1)
-    ]
+    results = [_execute(options, db, part.text, f"{part.place}: ") for part in parts]
+    outcome = counted(parts, results, _execute(options, db, INDIRECT_TABLES.format(has_keys)).rows)
     try:
         _execute(options, db, "COMMIT")
     except OutcomeUnknown as error:
@@ -79,7 +93,7 @@ def _transact(options: ClusterOptions, db: sqlite3.Connection, script: Script) -
     except KeyboardInterrupt:
         ctrl_c.received.add(signal.SIGINT)
         raise Interrupted(signal.SIGINT, _MAY_HAVE_COMMITTED) from None
-    return results
+    return outcome
 
 
 def _execute(options: ClusterOptions, db: sqlite3.Connection, statement: str, place: str = "") -> Result:
@@ -97,16 +111,17 @@ def _execute(options: ClusterOptions, db: sqlite3.Connection, statement: str, pl
         raise Failed(f"{place}{error}") from error
 
 
-def _print_committed(options: ClusterOptions, script: Script, results: Sequence[Result]) -> None:
+def _print_committed(options: ClusterOptions, results: Sequence[Result], changes: int | None) -> None:
+    """An error here must not cause the exit code 1, which would say that nothing was changed."""
+    lines = ["committed" if changes is None else f"committed; {count(changes, 'row')} changed"]
     try:
         for result in results:
             result.print(as_json=options.as_json)
         sys.stdout.flush()
-    except OSError as error:  # The exit code 1 would say that nothing was changed.
+    except (OSError, MemoryError) as error:
         discard(sys.stdout)
-        print(f"warning: the output is incomplete: {why(error)}", file=sys.stderr)
-    if script.writes_after_with:
-        print("committed; rows that change after WITH are not counted", file=sys.stderr)
-        return
-    changes = sum(result.changes or 0 for result in results)
-    print(f"committed; {count(changes, 'row')} changed", file=sys.stderr)
+        lines.insert(0, f"warning: the output is incomplete: {why(error)}")
+    try:
+        print(*lines, sep="\n", file=sys.stderr, flush=True)
+    except OSError:
+        discard(sys.stderr)

@@ -32,8 +32,10 @@
 - `server_probe`: asks the web server of `totora run` whether it serves requests.
 - `server_start`: when the command of `totora run` may start, and which nodes it gets.
 - `server_watch`: runs the command of `totora run`, and tells its node whether the command works.
-- `sql_input`: reads the statements of `totora sql`, and checks all of them before the first one is sent.
+- `sql_counts`: the number of rows that `totora sql` has changed, if it is known exactly.
+- `sql_input`: reads the text of a script of SQL, in the encodings in which editors and shells save it.
 - `sql_output`: what a statement of `totora sql` has returned, as a table or as JSON.
+- `sql_script`: checks the statements of `totora sql`, and makes one transaction of them.
 - `sqlite_export`: the part of `totora export` that writes the tables of a `SqliteMachine` as a plain SQLite file.
 - `sqlite_import`: the part of `totora restore` that makes a member of a new cluster from a SQLite file.
 - `supervised`: `--supervised`: tells a service manager by the exit code whether another start can help.

@@ -59,6 +59,11 @@ class _ToUtf8:
         return start
 
 
+def to_utf8(data: bytes, *, is_whole: bool) -> bytes:
+    """Convert a text, or only its beginning. Raises Failed."""
+    return _ToUtf8().feed(data, is_last=is_whole)
+
+
 class Splitter:
     """Splits a stream of bytes into lines, and returns each line as soon as it is complete.
 

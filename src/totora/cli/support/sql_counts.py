@@ -1,0 +1,58 @@
+"""The number of rows that `totora sql` has changed, if it is known exactly.
+
+SQLite counts only the rows that an INSERT, UPDATE or DELETE changes directly.
+An operator who reads "0 rows" would repeat the script.
+"""
+
+from __future__ import annotations
+
+from itertools import islice, takewhile
+from typing import Any, Final
+
+from ...sqlite.methods.recording import only_reads
+from ...sqlite.schema.layouts import SEQUENCES
+from ...sqlite.schema.sql_text import statement_of, tokens_of
+from .sql_output import Result
+from .sql_script import Part
+
+INDIRECT_TABLES: Final = """
+    SELECT tbl_name, type FROM sqlite_master WHERE NOT rootpage OR sql LIKE '%conflict%replace%'
+    UNION SELECT keys."table", 'table' FROM sqlite_master AS tables, pragma_foreign_key_list(tables.name) AS keys
+    WHERE {:d} AND (keys.on_update GLOB '[CS]*' OR keys.on_delete GLOB '[CS]*')
+"""
+"""Where a change may reach other rows: views, virtual tables, and tables with a trigger, REPLACE, CASCADE or SET.
+
+Its placeholder is whether foreign keys are on.
+"""
+
+
+def counted(parts: list[Part], results: list[Result], indirect: list[Any]) -> tuple[list[Result], int | None]:
+    """The results without the counts of views, which are always 0, and the total; None: it is unknown.
+
+    indirect: the rows of `INDIRECT_TABLES` after the last statement.
+    """
+    views = {name.lower() for name, kind in indirect if kind == "view"}
+    tables = {
+        SEQUENCES,
+        *(name.lower() for name, _ in indirect),
+    }  # A dump sets counters, which are no user's rows.
+    results = [
+        result._replace(changes=None) if part.table in views else result
+        for part, result in zip(parts, results, strict=True)
+    ]
+    for part, result in zip(parts, results, strict=True):
+        if part.table in tables or (part.table and result.changes is None) or _escapes_count(part):
+            return results, None
+    return results, sum(result.changes or 0 for result in results)
+
+
+def _escapes_count(part: Part) -> bool:
+    match part.word:
+        case "insert" | "update":
+            return "replace" in islice(tokens_of(part.text), 3)
+        case "with":
+            return not only_reads(statement_of(part.text))
+        case "create":  # CREATE TABLE ... AS SELECT
+            return {"table", "as"} <= set(takewhile("(".__ne__, tokens_of(part.text)))
+        case word:  # DROP and ALTER may also hide a table from `INDIRECT_TABLES`.
+            return word in ("replace", "rollback", "drop", "alter")

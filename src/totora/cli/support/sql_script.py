@@ -1,0 +1,168 @@
+"""Checks all statements of `totora sql` before the first one is sent, and makes one transaction of them.
+
+If that transaction commits, it has the effect that the script has in `sqlite3`. A script for which that cannot hold is refused.
+"""
+
+from __future__ import annotations
+
+import sqlite3
+from collections.abc import Iterator
+from itertools import islice, pairwise
+from typing import Final, NamedTuple, NoReturn
+
+from ...sqlite.connections.client.controls import CONTROL_WORDS, Control, control_of
+from ...sqlite.connections.client.pragmas import DESCRIBING, Pragmas
+from ...sqlite.methods.recording import only_reads
+from ...sqlite.schema.implicit_tables import implicit_among
+from ...sqlite.schema.layouts import SEQUENCES
+from ...sqlite.schema.sql_text import (
+    COUNTS_ROWS,
+    first_line_of,
+    first_word_of,
+    statement_of,
+    statements_of,
+    tokens_of,
+    unquoted,
+)
+from .exits import Unusable
+from .sql_input import FIRST_WORDS, THROUGH_FILE
+
+_WITHOUT_EFFECT: Final = frozenset(("defer_foreign_keys", "synchronous", "temp_store"))
+"""The transaction could not set these PRAGMAs. They change no result of a script that succeeds without them."""
+
+_DOT_COMMAND: Final = (
+    "only the shell of SQLite has dot commands: read sqlite_master in place of .tables and .schema, "
+    "and use that shell on the file of `totora export --sqlite` for others"
+)
+_UNKNOWN_WORD: Final = "no statement begins like this: check the spelling, or write `< FILE` to read a file"
+
+
+class Part(NamedTuple):
+    """A statement, without a byte-order mark before it. `sqlite3` counts no rows after one.
+
+    number: counts from 1. table: the one whose rows it changes, if its first word is in `COUNTS_ROWS`.
+    """
+
+    number: int
+    text: str
+    word: str
+    table: str
+
+    @property
+    def place(self) -> str:
+        return f"statement {self.number} ({first_line_of(self.text, 0)[1]!r})"
+
+    def refuse(self, reason: object) -> NoReturn:
+        raise Unusable(f"{self.place}: {reason}")
+
+    def control(self) -> Control:
+        try:
+            return control_of(self.text, ()) if self.word in CONTROL_WORDS else Control()
+        except sqlite3.Error as error:
+            self.refuse(error)
+
+
+def parts_of(script: str) -> list[Part]:
+    """Raises Unusable."""
+    parts: list[Part] = []
+    for each in statements_of(script):
+        if word := first_word_of(text := each.lstrip(" \t\r\n\ufeff")):
+            parts.append(Part(len(parts) + 1, text, word, _table_of(text) if word in COUNTS_ROWS else ""))
+            if word not in FIRST_WORDS:
+                parts[-1].refuse(_DOT_COMMAND if word == "." else _UNKNOWN_WORD)
+    if not parts:
+        raise Unusable("there is no statement")
+    return parts
+
+
+def _table_of(text: str) -> str:
+    tokens = tokens_of(text)
+    name = next((each for each in tokens if each in ("into", "update", "from")), "") and next(tokens, ";")
+    if name == "or":
+        name = next(islice(tokens, 1, None), ";")
+    return unquoted(next(tokens, ";") if next(tokens, "") == "." else name or ";")
+
+
+def require_reads(parts: list[Part]) -> None:
+    """Raises Unusable."""
+    for part in parts:
+        if (control := part.control()).action == "pragma":  # Only this one outlasts the connection.
+            changes = control.name == "user_version" and control.value is not None
+        else:
+            changes = not only_reads(statement_of(part.text))
+        if changes:
+            part.refuse("only SELECT and other reads run without --write")
+
+
+def transaction_of(parts: list[Part], *, needs_foreign_keys: bool) -> tuple[list[Part], bool]:
+    """The statements to send, and whether foreign keys are on for them. Raises Unusable."""
+    pragmas = Pragmas(0, needs_foreign_keys=needs_foreign_keys)
+    kept: list[Part] = []
+    begin: Part | None = None
+    has_keys: bool | None = None
+    for part in _without_bookkeeping(parts):
+        match part.control():
+            case Control("begin") if begin is not None:
+                part.refuse(f"the transaction of {begin.place} is still open")
+            case Control("begin"):
+                begin = part
+            case Control("commit") if begin is None:
+                part.refuse("no BEGIN precedes it, and --write makes one transaction of all statements")
+            case Control("commit"):
+                begin = None
+            case Control("rollback"):
+                part.refuse(
+                    "--write commits all statements, but this script undoes some, or reports an error"
+                )
+            case Control("vacuum" | "analyze"):
+                pass
+            case Control("pragma", name, str()) if name in _WITHOUT_EFFECT:
+                pass
+            case Control("pragma", name, str()) as pragma if name != "user_version":
+                _try_pragma(part, pragma, pragmas, in_transaction=begin is not None)
+                kept += [] if name == "foreign_keys" else [part]
+            case _:
+                kept.append(part)
+                if has_keys is not pragmas.has_foreign_keys and _depends_on_foreign_keys(part):
+                    if has_keys is not None:
+                        part.refuse(
+                            "it has another PRAGMA foreign_keys than the changes before it, but one transaction has "
+                            "one setting: run the rest from that PRAGMA on as a second script"
+                        )
+                    has_keys = pragmas.has_foreign_keys
+    if begin is not None:
+        begin.refuse("no COMMIT follows it, so the script may be cut off, or a quotation mark may be missing")
+    return kept, pragmas.has_foreign_keys if has_keys is None else has_keys
+
+
+def _without_bookkeeping(parts: list[Part]) -> Iterator[Part]:
+    """Dumps also have statistics, which nodes do not keep, and the tables that SQLite creates by itself."""
+    implicit = implicit_among(part.text for part in parts if part.word == "create")
+    for part, following in pairwise([*parts, parts[0]]):
+        # Newer shells turn it on merely to create the table of the counters.
+        is_for_counters = (
+            following.text in implicit
+            and SEQUENCES in following.text
+            and part.control().name == "writable_schema"
+        )
+        if not (is_for_counters or part.text in implicit or part.table.startswith("sqlite_stat")):
+            yield part
+
+
+def _try_pragma(part: Part, pragma: Control, pragmas: Pragmas, *, in_transaction: bool) -> None:
+    if pragma.name in DESCRIBING:
+        return
+    try:
+        pragmas.execute(part.text, pragma, in_transaction=in_transaction)
+    except sqlite3.Error as error:
+        if pragma.name == "writable_schema":
+            part.refuse(
+                f"nodes refuse it, so a dump of full-text or other virtual tables needs a file: {THROUGH_FILE}"
+            )
+        part.refuse(error)
+
+
+def _depends_on_foreign_keys(part: Part) -> bool:
+    return (
+        part.word not in CONTROL_WORDS and part.word != "create" and not only_reads(statement_of(part.text))
+    )
