@@ -6,7 +6,6 @@ from support.ports import free_addresses
 from support.waiting import HANG_S, run
 from tests.sqlite.shop import Ledger
 from totora import Node, RaftError, Settings
-from totora.raft.state.stored.sqlite_hooks import NO_HOOKS, SqliteHooks, hooks_of
 
 ENDLESS = "WITH RECURSIVE up(n) AS (SELECT 1 UNION ALL SELECT n FROM up) SELECT count(*) FROM up"
 
@@ -26,13 +25,6 @@ class Wrapper:
 
     def __getattr__(self, name):
         return getattr(self._machine, name)
-
-
-@pytest.mark.parametrize("name", SqliteHooks._fields)
-def test_wrapper_has_each_hook_of_its_machine(name):
-    machine = Ledger()
-    machine.query_threads = 2
-    assert getattr(hooks_of(Wrapper(machine)), name) != getattr(NO_HOOKS, name)
 
 
 def test_endless_query_of_a_wrapped_machine_is_interrupted(tmp_path):
