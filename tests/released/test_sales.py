@@ -1,11 +1,13 @@
 """Tests a rolling upgrade of a `SqliteMachine` from each release since 0.7.0 under load."""
 
+import json
 from contextlib import ExitStack
 
 import pytest
 
 from support.waiting import eventually_in_thread
-from tests.released.release import since
+from tests.cli.in_process import invoke
+from tests.released.release import python, since
 from tests.released.rolling import Process, Site
 
 
@@ -70,3 +72,26 @@ class SalesWithConnections(Sales):
 def test_connections_are_upgraded_and_one_node_goes_back(release, package, tmp_path):
     with ExitStack() as stack:
         SalesWithConnections(stack, tmp_path, package).upgrade_from(release)
+
+
+@pytest.mark.ci
+@pytest.mark.parametrize("release", ["f55f6d5"])
+def test_backups_work_during_an_upgrade(release, package, tmp_path):
+    def back_up(*options):
+        made = invoke("backup", file, "--force", "--json", nodes, *options)
+        assert made.exit_code == 0, made.stderr
+        return json.loads(made.stdout)["node"], made.stderr
+
+    with ExitStack() as stack:
+        site, file = SalesWithConnections(stack, tmp_path, package), str(tmp_path / "backup")
+        nodes = "--nodes=" + ",".join(f"{id}=127.0.0.1:{port}" for id, port in enumerate(site.ports, start=1))
+        site.work()
+        for options in (), ("--history",):
+            assert "runs an earlier totora. No comparison" in back_up(*options)[1]
+        site.replace(3, None)
+        assert site.nodes[1].get("lead") == 1
+        assert back_up() == (3, "")
+        for options in ["--verify"], ["--force", "--id=3", nodes]:
+            assert "node 3" in python(
+                "-m", "totora.cli", "backup", file, *options, cwd=tmp_path, source=package
+            )

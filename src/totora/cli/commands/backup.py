@@ -6,7 +6,7 @@ import random
 import sys
 import time
 from collections.abc import Generator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import asdict
 from pathlib import Path
 from typing import Any, Final
@@ -15,10 +15,11 @@ import click
 
 from ...config import Settings, checked_member
 from ...errors import Compacted, Unavailable
-from ...raft.client.backup import back_up
+from ...raft.client.backup import Unconfirmed, back_up
 from ...raft.offline.points import Wanted, find_point
 from ...raft.storage.backup import Backup, BackupWriter, open_backup
 from ...raft.storage.backup_format import BackupContents, Details
+from ...raft.storage.checkpoints import state_of
 from ...raft.storage.etcd_files import is_etcd_snapshot, refuse_etcd_directory
 from ...raft.storage.identity import LOCK
 from ...raft.storage.restoring import RestorePlan, plan
@@ -28,11 +29,12 @@ from ...raft.system.disk import RealDisk
 from ...raft.system.rate_limit import RateLimiter
 from ...raft.system.real import real_ports
 from ...raft.system.shared_directory import shared_disk
+from ...raft.wire.client import Agreement
 from ...types import Address, NodeId, NodeStatus, format_address
 from .. import extensions
 from ..etcd.flags import Flags
 from ..etcd.members import data_directory, founders
-from ..support.cluster_copy import nodes_to_copy
+from ..support.cluster_copy import no_agreement, nodes_to_copy, warn_about
 from ..support.cluster_options import ClusterOptions, cluster_options
 from ..support.destinations import destination
 from ..support.exits import Failed
@@ -56,22 +58,32 @@ _SALVAGED: Final = (
 @click.command()
 @click.argument("file", type=OutputPath())
 @click.option(
-    "--id", "node_id", type=INDEX, metavar="N", help="Copy from this node. Default: any node that answers."
+    "--id",
+    "node_id",
+    type=INDEX,
+    metavar="N",
+    help="Copy from this node, even if its rows differ. Default: any suitable node.",
 )
 @click.option("--force", is_flag=True, help="Replace FILE if it exists, once the new backup is complete.")
 @click.option("--history", is_flag=True, help="Begin with the earliest state that is kept, for --at.")
-@click.option("--verify", is_flag=True, help="Check FILE and print its content, without a cluster.")
+@click.option(
+    "--verify",
+    is_flag=True,
+    help="Check FILE, load its SQLite rows, and print its content, without a cluster.",
+)
 @cluster_options(30.0, nodes_required=False)
 def backup(
     options: ClusterOptions, file: str, node_id: NodeId | None, force: bool, history: bool, verify: bool
 ) -> None:
     """Copy everything that the cluster has committed to FILE, while it runs: the newest snapshot of a node and the log after
-    it, or the whole log. Any member will do. The backup contains every entry that was acknowledged before the command started.
+    it, or the whole log. The backup contains every entry that was acknowledged before the command started.
 
     FILE appears when the backup is complete, on disk, and has been read back and checked. Until then its name ends in .part. Use
     totora restore to make a new cluster from it.
 
-    If no member can confirm that, a new FILE is copied from a running node whose data directory was deleted, with a warning.
+    The rows of SQLite come from a node that agrees with a second member. The command warns if none can be compared, and fails
+    if no two agree. If no majority works, a new FILE is copied from a running node whose data directory was deleted, with a
+    warning.
 
     --json: an object with file, node, cluster_id, made_at (seconds since 1970), index and term of the last entry,
     snapshot_index, first_index, entries, batches and size_bytes.
@@ -81,7 +93,9 @@ def backup(
         if force or node_id is not None:
             raise click.UsageError("--verify only reads FILE: leave out --force and --id")
         with _opened(path) as found:
-            _print(path, found.verify(), options.as_json)
+            account = found.verify()
+            _load_rows(found, account.details)
+        _print(path, account, options.as_json)
         return
     options.require_nodes()
     options.require_listed(node_id)
@@ -107,6 +121,7 @@ def backup(
             options.timeout_s,
             salvage=salvage,
             history=history,
+            needs=Agreement.HALTED if node_id is None else Agreement.OUTVOTED,
             on_progress=report,
         )
 
@@ -114,6 +129,8 @@ def backup(
         ids = await nodes_to_copy(options, history=history) if node_id is None else [node_id]
         try:
             return await copy_from(ids)
+        except Unconfirmed as error:
+            raise no_agreement(error) from error
         except Unavailable as error:
             # A backup that may lack writes never replaces another one.
             if is_new and (deleted := await _without_directory(options, ids)):
@@ -340,6 +357,7 @@ def _restore_backup(
             planned = plan(found, id, address, None if at is None else find_point(file, at).entry)
         except Compacted as error:
             raise Failed(f"{error}; use an earlier backup, or one from totora backup --history") from error
+        _load_rows(found, planned.account.details)
         if write:
             disk = shared_disk(data)
             restore_data(
@@ -352,6 +370,7 @@ def _print_restore(
     file: Path, planned: RestorePlan, data: Path, write: bool, as_json: bool, *, is_cut: bool
 ) -> None:
     id, where = planned.node_id, format_address(planned.address)
+    warn_about(planned.account.details)
     if as_json:
         begun = {"written": write, "data": str(data), "id": id, "address": where}
         print(to_json(begun | _as_json(file, planned.account)))
@@ -443,7 +462,7 @@ async def _without_directory(options: ClusterOptions, ids: list[NodeId]) -> list
     async with new_client(options) as client:
         found = await client.statuses()
     statuses = [each for each in map(found.get, ids) if isinstance(each, NodeStatus) and each.directory_lost]
-    return [each.id for each in sorted(statuses, key=lambda each: -each.commit_index)]
+    return [each.id for each in sorted(statuses, key=lambda each: (each.quarantined, -each.commit_index))]
 
 
 @contextmanager
@@ -453,9 +472,23 @@ def _opened(file: Path) -> Generator[Backup]:
         yield backup
 
 
+def _load_rows(found: Backup, details: Details) -> None:
+    """Checksums do not show that SQLite accepts the states that a restore keeps. Raises StorageError."""
+    states = [] if details.checkpoint is None else [state_of(found.checkpoint())]
+    if details.snapshot is not None and not details.checkpoint_replaces_log:
+        states.append(found.snapshot()[1])
+    for pieces in states:
+        with suppress(ImportError):  # Python may lack the module sqlite3, which other backups do not need.
+            from ...sqlite.saving.plain_file import try_loading
+
+            if (cause := try_loading(pieces, found.path)) is not None:
+                print(
+                    f"warning: the rows could not be loaded for a check: {cause}. Set TMPDIR", file=sys.stderr
+                )
+
+
 def _print(file: Path, account: BackupContents, as_json: bool) -> None:
-    if account.details.warning:
-        print(f"warning: {account.details.warning}", file=sys.stderr)
+    warn_about(account.details)
     if as_json:
         print(to_json(_as_json(file, account)))
     else:
@@ -489,8 +522,9 @@ def _lines(file: Path, account: BackupContents) -> list[str]:
     else:
         size = count(snapshot.size_bytes, "byte")
         held = f"a snapshot of {size} up to entry {snapshot.last_included_index:,}, and {entries} after it"
+    content = f"the data of node {details.node_id}" if details.warning else "everything committed"
     return [
-        f"{file} contains everything committed up to entry {details.index:,} of term {details.term:,}",
+        f"{file} contains {content} up to entry {details.index:,} of term {details.term:,}",
         f"in cluster {details.cluster_id.hex()}, copied from node {details.node_id} at {made} UTC",
         f"{held}: {count(account.size_bytes, 'byte')}, all checksums match",
     ]

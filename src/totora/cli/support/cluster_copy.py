@@ -3,18 +3,21 @@
 from __future__ import annotations
 
 import signal
+import sys
 from collections.abc import Generator
 from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
 
 from ...errors import Unavailable
-from ...raft.client.backup import back_up
+from ...raft.client.backup import Unconfirmed, back_up
 from ...raft.client.diagnosis import by_history
 from ...raft.storage.backup import BackupWriter
+from ...raft.storage.backup_format import Details
 from ...raft.system.disk import RealDisk
 from ...raft.system.files import temporary_directory
 from ...raft.system.real import real_ports
+from ...raft.wire.client import Agreement
 from ...types import NodeId
 from .cluster_options import ClusterOptions
 from .exits import Failed
@@ -34,7 +37,12 @@ def copy_of_cluster(options: ClusterOptions, *, history: bool = False) -> Genera
         begin = partial(BackupWriter, RealDisk(folder), "cluster.backup")
         try:
             addresses = [options.nodes[id] for id in await nodes_to_copy(options, history=history)]
-            await back_up(addresses, ports, begin, options.timeout_s, history=history)
+            copied = await back_up(
+                addresses, ports, begin, options.timeout_s, history=history, needs=Agreement.HALTED
+            )
+            warn_about(copied.details)
+        except Unconfirmed as error:
+            raise no_agreement(error) from error
         except Unavailable as error:
             raise Failed(await why_failed(options, error)) from error
 
@@ -42,6 +50,18 @@ def copy_of_cluster(options: ClusterOptions, *, history: bool = False) -> Genera
         run(partial(copy, folder), "in order")
         with exiting_on_sigterm():
             yield Path(folder, "cluster.backup")
+
+
+def warn_about(details: Details) -> None:
+    if details.warning:
+        print(f"warning: {details.warning}", file=sys.stderr)
+
+
+def no_agreement(error: Unconfirmed) -> Failed:
+    return Failed(
+        f"no two members are known to have the same data, so nothing was copied: {error.why}. "
+        "To copy the data of one node anyway, give `totora backup` the option --id"
+    )
 
 
 async def nodes_to_copy(options: ClusterOptions, *, history: bool) -> list[NodeId]:

@@ -14,6 +14,8 @@ from contextlib import suppress
 from functools import partial
 from typing import Final, TypeVar
 
+from msgspec.structs import replace
+
 from ...config import SECONDS_MAX
 from ...errors import (
     Compacted,
@@ -28,11 +30,14 @@ from ...errors import (
 from ...ports import Ports
 from ...types import Address, LogIndex, format_address
 from ..core.batch import Batch
+from ..core.rules import Rule
 from ..core.summary import Snapshot
 from ..storage.backup import BackupWriter
 from ..storage.backup_format import BackupContents, Details
 from ..system.worker import on_worker
 from ..wire.client import (
+    NOT_COMPARED,
+    Agreement,
     BackupStarted,
     BeginBackup,
     ClientMessage,
@@ -40,6 +45,8 @@ from ..wire.client import (
     RangesRead,
     ReadPiece,
     ReadRanges,
+    RequestStatus,
+    StatusReport,
 )
 from .client_stream import ClientIdentity, NodeConnection
 
@@ -56,6 +63,14 @@ _AGE_NS: Final = int(SECONDS_MAX * 1e9)
 """Committed entries stay committed, so the reads of a backup need no new confirmation by the leader."""
 
 
+class Unconfirmed(Unavailable):
+    """The data of a node has a lower `agreement` than the backup needs."""
+
+    def __init__(self, why: str, agreement: int) -> None:
+        super().__init__(why)
+        self.agreement = agreement
+
+
 async def back_up(
     addresses: Sequence[Address],
     ports: Ports,
@@ -64,27 +79,41 @@ async def back_up(
     *,
     salvage: bool = False,
     history: bool = False,
+    needs: Agreement = Agreement.OUTVOTED,
     on_progress: Callable[[Address], None] = lambda address: None,
 ) -> BackupContents:
-    """Copy from the first node that allows it. Returns a description of the backup, which was read back and checked.
+    """Copy from the first node with the best `Agreement`. Returns a description of the backup, which was read back and checked.
 
     ports: Network, Clock, Random and the writer, which runs `begin` and all writes, and is closed at the end. timeout_s: of each
-        response or report of progress. salvage, history: see `BeginBackup`.
-    on_progress: called about twice a second while the node at this address saves its state.
+        response or report of progress. salvage, history, needs: see `BeginBackup`.
+    on_progress: called repeatedly while the node at this address compares or saves its state.
 
-    Raises ConfigurationError, StorageError, and the error of the last node.
+    Raises ConfigurationError, StorageError, Unconfirmed, or else the error of the last node.
     """
     request = partial(BeginBackup, salvage=salvage, wants_progress=True, history=history)
     why: RaftError = Unavailable("there is no node to ask")
+    refusal: Unconfirmed | None = None
+    expected: dict[Address, int] = dict.fromkeys(addresses, Agreement.EQUAL)
     try:
-        for address in addresses:
+        # A node is passed over while another may have a better agreement. Its expected one falls each time, so this ends.
+        while expected:
+            address = max(expected, key=expected.__getitem__)
+            # Among nodes without a directory, the first has the most entries.
+            others = (each for other, each in expected.items() if other != address and not salvage)
+            wanted = max([needs, *others])
             try:
                 return await _Copy(
-                    ports, address, begin, round(timeout_s * 1e9), request, on_progress
-                ).carry_out()
+                    ports, address, begin, round(timeout_s * 1e9), partial(request, needs=wanted), on_progress
+                ).carry_out(wanted)
+            except Unconfirmed as error:
+                expected[address] = error.agreement
+                if error.agreement < needs:
+                    refusal = error
+                    del expected[address]
             except RaftError as error:
                 if _is_ours(error):
                     raise
+                del expected[address]
                 why = (
                     Unavailable(f"{format_address(address)} {error.why}")
                     if isinstance(error, Unavailable)
@@ -92,7 +121,7 @@ async def back_up(
                 )
     finally:
         ports.writer.close()
-    raise why
+    raise refusal or why
 
 
 async def _run_shielded(cleanup: Awaitable[None]) -> None:
@@ -132,22 +161,46 @@ class _Copy:
         self._page_entries = PAGE_ENTRIES
         self._request_id = ports.random.getrandbits(48)
 
-    async def carry_out(self) -> BackupContents:
+    async def carry_out(self, needs: int) -> BackupContents:
         try:
-            await self._connection.open(self._timeout_ns)
+            welcome = await self._connection.open(self._timeout_ns)
+            if (
+                welcome.rules < Rule.COMPARED_BACKUPS and needs == Agreement.EQUAL
+            ):  # It would save its data in vain.
+                raise Unconfirmed("it runs an earlier totora", Agreement.UNCOMPARED)
             why = ""
             for _ in range(RESTARTS_MAX):
                 try:
-                    return await self._attempt()
+                    return await self._attempt(needs)
                 except (Compacted, SnapshotFailed) as error:
                     why = str(error)  # The snapshot was replaced by a newer one.
             raise Unavailable(f"replaces its snapshots faster than they are copied: {why}")
         finally:
             await self._connection.close()
 
-    async def _attempt(self) -> BackupContents:
+    async def _start(self) -> BackupStarted:
+        """A node of an earlier release compares nothing, so only its status can show a difference."""
+        request = self._request(self._next(), self._node_timeout_ns)
+        started = await self._ask(BackupStarted, request)
+        if started.agreement:
+            return started
+        is_on_disk = started.starts_at_checkpoint or bool(started.warning)
+        if request.history and started.checkpoint and not is_on_disk:  # Only an answer without it shows that.
+            later = await self._ask(BackupStarted, replace(request, request_id=self._next(), history=False))
+            is_on_disk = later.starts_at_checkpoint
+            started = replace(later, snapshot=started.snapshot, starts_at_checkpoint=False)
+        if not is_on_disk:
+            return replace(started, agreement=Agreement.EQUAL)
+        status = (await self._ask(StatusReport, RequestStatus(self._next()))).status
+        sentences = f"node {status.id} runs an earlier totora", status.diverged, started.warning, NOT_COMPARED
+        agreement = Agreement.DIFFERENT if status.diverged else Agreement.UNCOMPARED
+        return replace(started, warning=". ".join(filter(None, sentences)), agreement=agreement)
+
+    async def _attempt(self, needs: int) -> BackupContents:
         writer_of = self._ports.writer
-        started = await self._ask(BackupStarted, self._request(self._next(), self._node_timeout_ns))
+        started = await self._start()
+        if started.agreement < needs:
+            raise Unconfirmed(started.warning, started.agreement)
         details = Details(
             started.node_id,
             started.cluster_id,

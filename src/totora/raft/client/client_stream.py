@@ -303,7 +303,7 @@ class NodeConnection:
         self._gone: asyncio.Future[None] = new_future()
         self._why: Unavailable | None = None
 
-    async def open(self, timeout_ns: int) -> None:
+    async def open(self, timeout_ns: int) -> Welcome:
         """Raises Unavailable if the node does not accept this client."""
         self._end = ClientEnd(
             self._ports,
@@ -316,9 +316,10 @@ class NodeConnection:
         )
         self._end.gone = lambda: settle(self._gone, None)
         self._ports.network.connect(self._address, self._end)
-        await self._wait(self._end, timeout_ns)
+        welcome: Welcome = await self._wait(self._end, timeout_ns)
         if self._why is not None:
             raise self._why
+        return welcome
 
     async def ask(self, question: ClientMessage, timeout_ns: int) -> codec.WireMessage:
         """The answer of the node. Raises the error that it returns, and Unavailable if it does not answer."""

@@ -58,7 +58,7 @@ class Details(msgspec.Struct, frozen=True, array_like=True):
     checkpoint: the state near the end of the log, so that a restore need not execute the commands before it.
     made_ns: the time when the backup was begun, since 1970.
     schemas: the encoded `Catalog` of the node; empty: it ran an earlier release.
-    warning: a sentence, if the node could not save its present data in the checkpoint.
+    warning: a sentence, if the node could not save its present data in the checkpoint, or no second member has confirmed it.
     starts_at_checkpoint: a restore leaves out the log before the checkpoint, so that new members do not execute it either.
     """
 
@@ -78,6 +78,14 @@ class Details(msgspec.Struct, frozen=True, array_like=True):
     def first_index(self) -> LogIndex:
         """The first entry of the log that is not in the snapshot."""
         return 1 if self.snapshot is None else self.snapshot.last_included_index + 1
+
+    @property
+    def checkpoint_replaces_log(self) -> bool:
+        """Whether `starts_at_checkpoint` is possible. The node may have taken its snapshot after the checkpoint."""
+        is_newest = (
+            self.checkpoint is not None and self.checkpoint.last_included_index >= self.first_index - 1
+        )
+        return self.starts_at_checkpoint and is_newest
 
 
 @dataclass(frozen=True, slots=True)

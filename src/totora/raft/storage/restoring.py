@@ -250,8 +250,7 @@ def _keep_states(
     details = account.details
     snapshot, checkpoint = details.snapshot, details.checkpoint
     if checkpoint is not None:
-        # The node may have taken its snapshot after the checkpoint.
-        if details.starts_at_checkpoint and checkpoint.last_included_index >= details.first_index - 1:
+        if details.checkpoint_replaces_log:
             summary = _part_of(backup, account, checkpoint.last_included_index).summary
             return _keep_snapshot(checkpoint, summary, state_of(backup.checkpoint()), disk, single_member)
         CheckpointFiles(disk).copy(checkpoint, backup.checkpoint())

@@ -1,6 +1,7 @@
 """Messages between client processes and nodes, except `Propose` and its answers. Their tags start at 32."""
 
 # Annotations are not postponed here: each process would compile them again at its first connection.
+from enum import IntEnum
 from typing import Final, Literal, TypeAlias, get_args
 
 import msgspec
@@ -197,12 +198,28 @@ class Compared(msgspec.Struct, frozen=True, array_like=True, tag=71):
     difference: str | None
 
 
+class Agreement(IntEnum):
+    """What a node knows about the data for a backup, from worst to best. A log and a state in memory count as EQUAL."""
+
+    OUTVOTED = 1
+    DIFFERENT = 2
+    """No member that could be compared has the same data."""
+    HALTED = 3
+    """The node has halted, and another member has done so in the same way, or none is in service."""
+    UNCOMPARED = 4
+    EQUAL = 5
+
+
+NOT_COMPARED: Final = "No comparison confirms the data in the backup"
+
+
 class BeginBackup(msgspec.Struct, frozen=True, array_like=True, tag=45):
     """Start a backup. It will contain all entries that were acknowledged before this request.
 
     salvage: a node whose directory was deleted may answer with what it knows to be committed.
     wants_progress: the client understands `BackupProgress`. Earlier releases neither send nor read this field.
     history: begin with the earliest state that the node has. Releases before 0.6.0 ignore it.
+    needs: with a lower `Agreement`, the node saves nothing, and only reports it. 0: it compares nothing, like release 0.9.0.
     """
 
     request_id: int
@@ -210,6 +227,7 @@ class BeginBackup(msgspec.Struct, frozen=True, array_like=True, tag=45):
     salvage: bool = False
     wants_progress: bool = False
     history: bool = False
+    needs: int = 0
 
 
 class BackupProgress(msgspec.Struct, frozen=True, array_like=True, tag=55):
@@ -224,6 +242,7 @@ class BackupStarted(msgspec.Struct, frozen=True, array_like=True, tag=46):
     fingerprint: the fingerprint of the entry type. snapshot: None: there is none, so the log contains all entries.
     schemas: the encoded `Catalog` of the node; empty: it runs an earlier release.
     checkpoint, warning, starts_at_checkpoint: see the `Details` of a backup.
+    agreement: an `Agreement`. 0: the node runs release 0.9.0 or earlier.
     """
 
     request_id: int
@@ -237,6 +256,7 @@ class BackupStarted(msgspec.Struct, frozen=True, array_like=True, tag=46):
     checkpoint: Snapshot | None = None
     warning: str = ""
     starts_at_checkpoint: bool = False
+    agreement: int = 0
 
 
 class ReadPiece(msgspec.Struct, frozen=True, array_like=True, tag=47):

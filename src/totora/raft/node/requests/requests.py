@@ -50,6 +50,7 @@ from ...session.groups import Appended, RequestGroup, Resolve, ResolvePart
 from ...session.requests import LINEARIZABLE, Level, check_numbers, timeout_ns_of
 from ...state.apply.call_gate import CallGate
 from ...state.apply.parked import Caller
+from ...state.apply.progress import ignore
 from ...state.apply.reading import Answered, LogReader, RangeReads
 from ...state.replica.backup_state import LOG_ONLY, BackupState
 from ...state.replica.full_comparison import PAUSE_NS, STEP_NS
@@ -58,6 +59,7 @@ from ...state.replica.replica import Replica
 from ...state.replica.restoring import index_of
 from ...state.replica.snapshots import Snapshots
 from ...wire.client import (
+    Agreement,
     AskMachine,
     BackupStarted,
     ClientMessage,
@@ -68,6 +70,7 @@ from ...wire.client import (
 )
 from ...wire.results import encode_for_client
 from ..optional_parts import Admitting
+from .backup_check import BackupCheck
 from .comparisons import Comparisons
 from .flushing import Flusher
 from .running_queries import RunningQueries
@@ -469,29 +472,43 @@ class Requests:
         on_progress: Callable[[], None] | None = None,
         *,
         history: bool = False,
+        needs: int = 0,
     ) -> None:
         """The snapshot and the entries that a backup of the committed state consists of. `resolve` is called once.
 
-        on_progress: see `Checkpoints.request`. history: see `BeginBackup`.
+        on_progress: see `Checkpoints.request`. history, needs: see `BeginBackup`.
         """
-        deadline_ns = self.deadline_ns(timeout_s)
+        deadline_ns, replica = self.deadline_ns(timeout_s), self._replica
+        half_ns = (self.clock.now_ns() + deadline_ns) // 2
+        is_compared = needs and replica and replica.auditor.comparer.can_compare_beside_commands
+        check = BackupCheck(replica, on_progress or ignore) if replica and is_compared else None
+        is_forced = check is not None and needs == Agreement.OUTVOTED  # An operator has named this node.
+
+        def is_ready(replica: Replica) -> bool:
+            return replica.auditor.prepare_backup() or (is_forced and self.clock.now_ns() >= half_ns)
 
         def confirmed(outcome: LogIndex | RaftError) -> None:
             if isinstance(outcome, RaftError):
                 resolve(outcome)
-            elif self._replica is None:
+            elif replica is None:
                 self.describe_backup(resolve)
-            elif not self._replica.auditor.prepare_backup():
+            elif check is not None and check.agreement is None:
+                check.run(partial(confirmed, outcome))
+            elif check is not None and (found := check.describe(LOG_ONLY)).agreement < needs:
+                self.describe_backup(resolve, found)
+            elif not is_ready(replica):
                 try_later(outcome)
-            elif not self._replica.auditor.may("send"):
-                resolve(Unavailable(str(self._replica.auditor.difference)))
-            elif self._replica.auditor.audit.lacks_snapshot:
+            elif not (replica.auditor.may("send") or (is_forced and replica.auditor.may("save"))):
+                resolve(Unavailable(str(replica.auditor.difference)))
+            elif replica.auditor.audit.lacks_snapshot and not (check and check.is_halted):
                 # A restored node would send the rejected one to new members.
                 self._lifecycle.guard(
                     self._engine.snapshot, self.deadline_ns(timeout_s), partial(replaced, outcome)
                 )
             else:
-                self._replica.save_for_backup(partial(saved, self._engine.raft.commit_index), on_progress)
+                index = None if check is None else check.index
+                done = partial(saved, replica, index or self._engine.raft.commit_index)
+                replica.save_for_backup(done, on_progress, index)
 
         def try_later(index: LogIndex) -> None:
             retry_ns = self.clock.now_ns() + STEP_NS
@@ -503,17 +520,24 @@ class Requests:
         def replaced(index: LogIndex, outcome: Snapshot | RaftError) -> None:
             confirmed(outcome if isinstance(outcome, RaftError) else index)
 
-        def saved(commit_index: LogIndex, state: BackupState) -> None:
-            # The replay may have come after the request.
-            if self._replica is not None and not self._replica.auditor.prepare_backup():
+        def saved(replica: Replica, commit_index: LogIndex, state: BackupState) -> None:
+            if check is not None and check.is_outdated:  # The client then begins again.
+                resolve(SnapshotFailed("its data has changed since its comparison"))
+            elif not is_ready(replica):  # The replay may have come after the request.
                 try_later(commit_index)
-                return
-            # Later commands are left out, because the program that restores the backup would execute them.
-            self.describe_backup(
-                resolve, state, max(commit_index, index_of(state.checkpoint)), history=history
-            )
+            else:
+                # Later commands are left out, because the program that restores the backup would execute them.
+                index = max(commit_index, index_of(state.checkpoint))
+                self.describe_backup(
+                    resolve, check.describe(state) if check else state, index, history=history
+                )
 
-        self.confirm_read(timeout_s, confirmed)
+        if (
+            is_forced and check is not None and check.is_halted
+        ):  # It gives what it has applied, so it needs no leader.
+            confirmed(check.index)
+        else:
+            self.confirm_read(timeout_s, confirmed)
 
     def describe_backup(
         self,
@@ -545,7 +569,10 @@ class Requests:
                 schemas,
                 state.checkpoint,
                 state.warning,
-                starts_at_checkpoint=state.is_on_disk and not history,
+                # The log does not lead to data that differs, and its checkpoint would bring the quarantine along.
+                starts_at_checkpoint=state.is_on_disk
+                and (not history or state.agreement <= Agreement.DIFFERENT),
+                agreement=state.agreement,
             )
             resolve(started)
 

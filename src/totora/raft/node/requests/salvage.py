@@ -74,11 +74,14 @@ class Salvage:
         """Include the last checkpoint, or a restore would execute the commands of earlier programs again."""
         self._copying.add(client)
         describe = partial(self._requests.describe_backup, partial(_send_started, client, request_id))
-        if self._replica is None or not self._replica.auditor.may("send"):
+        replica = self._replica
+        if replica is None or not (
+            replica.auditor.may("send") or replica.auditor.comparer.can_compare_beside_commands
+        ):
             describe()
         else:
-            context, checkpoints = self._replica.context, self._replica.checkpoints
-            use_last_checkpoint(context, checkpoints, describe, "its directory was deleted")
+            cause = ", and ".join(filter(None, ("its directory was deleted", replica.auditor.difference)))
+            use_last_checkpoint(replica.context, replica.checkpoints, describe, cause)
 
 
 def _send_started(client: Client, request_id: int, begun: BackupStarted) -> None:

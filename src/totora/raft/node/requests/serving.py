@@ -134,7 +134,10 @@ def _serve_as_member(
                 message,
                 lambda id, begun: msgspec.structs.replace(begun, request_id=id),
                 partial(
-                    node.begin_backup, on_progress=report if wants_progress else None, history=message.history
+                    node.begin_backup,
+                    on_progress=report if wants_progress else None,
+                    history=message.history,
+                    needs=message.needs,
                 ),
             )
         case AwaitCommit(after=after):

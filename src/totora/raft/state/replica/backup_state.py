@@ -5,9 +5,11 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final, NamedTuple
 
+from ....types import LogIndex
 from ...core.rules import Rule
 from ...core.summary import Snapshot
 from ...core.version_numbers import program_of
+from ...wire.client import NOT_COMPARED, Agreement
 from .checkpoints import Checkpoints
 from .context import Context
 
@@ -15,12 +17,13 @@ from .context import Context
 class BackupState(NamedTuple):
     """checkpoint: None: the backup has only a snapshot and the log.
 
-    warning: a sentence, if a machine on disk could not save its present data. is_on_disk: it is such a machine.
+    warning: a sentence, if a machine on disk could not save or confirm its present data. is_on_disk: it is such a machine.
     """
 
     checkpoint: Snapshot | None = None
     warning: str = ""
     is_on_disk: bool = False
+    agreement: Agreement = Agreement.EQUAL
 
 
 LOG_ONLY: Final = BackupState()
@@ -31,6 +34,7 @@ def save_for_backup(
     checkpoints: Checkpoints,
     resolve: Callable[[BackupState], None],
     on_progress: Callable[[], None] | None,
+    index: LogIndex | None,
     *,
     has_user_classes: bool,
 ) -> None:
@@ -38,6 +42,7 @@ def save_for_backup(
 
     If it cannot be saved, for example on a full disk or while the removal of an attribute waits, the backup gets the last
     checkpoint. on_progress: see `Checkpoints.request`.
+    index: that of a `BackupCheck`, which says nothing about an earlier checkpoint. None: there was no check.
     """
     local = context.local
 
@@ -50,6 +55,8 @@ def save_for_backup(
 
     if not _needs_checkpoint(context, has_user_classes=has_user_classes):
         resolve(LOG_ONLY)
+    elif index is not None:
+        checkpoints.request(index, taken, on_progress=on_progress)
     elif local.halt_reason is not None:  # The node will not reach its commit index.
         use_last_checkpoint(context, checkpoints, resolve, local.halt_reason)
     else:
@@ -61,13 +68,16 @@ def use_last_checkpoint(
 ) -> None:
     """Provide the checkpoint that a restart would use. cause: why the present state cannot be saved."""
     is_on_disk = not context.local.is_in_memory
-    warning = ""
+    warning, agreement = "", Agreement.EQUAL
     if is_on_disk and context.local.takes_snapshots:
+        agreement = Agreement.UNCOMPARED
         warning = (
             f"the backup has the log of node {context.raft.id} in place of its present data, so a restore executes "
-            f"that log again, and an export needs --objects. The node could not save its data: {cause}"
+            f"that log again, and an export needs --objects. The node could not save its data: {cause}. {NOT_COMPARED}"
         )
-    checkpoints.request_stored(lambda checkpoint: resolve(BackupState(checkpoint, warning, is_on_disk)))
+    checkpoints.request_stored(
+        lambda checkpoint: resolve(BackupState(checkpoint, warning, is_on_disk, agreement))
+    )
 
 
 def _needs_checkpoint(context: Context, *, has_user_classes: bool) -> bool:

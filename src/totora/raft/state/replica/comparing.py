@@ -52,6 +52,9 @@ class Comparer:
     warning: a sentence about a replay whose results cannot be compared, if no state can be either. None: there is none.
     """
 
+    can_compare_beside_commands = False
+    """Whether it compares data on disk, and no command waits for that."""
+
     def __init__(
         self,
         context: Context,

@@ -223,10 +223,18 @@ class Replica(Observer):
         return self.context.program != LIBRARY_ONLY or any(each.schema.records for each in values)
 
     def save_for_backup(
-        self, resolve: Callable[[BackupState], None], on_progress: Callable[[], None] | None
+        self,
+        resolve: Callable[[BackupState], None],
+        on_progress: Callable[[], None] | None,
+        index: LogIndex | None,
     ) -> None:
         save_for_backup(
-            self.context, self.checkpoints, resolve, on_progress, has_user_classes=self._has_user_classes
+            self.context,
+            self.checkpoints,
+            resolve,
+            on_progress,
+            index,
+            has_user_classes=self._has_user_classes,
         )
 
     # -- the stop

@@ -167,8 +167,13 @@ class Snapshots:
         offset: int,
         size_bytes: int,
         done: Callable[[bytes | None, BaseException | None], None],
+        *,
+        is_checked: bool = False,
     ) -> None:
-        """Read a chunk. After the last one or an error, verify the file: its receiver can detect damage, but not repair it."""
+        """Read a chunk. After the last one or an error, verify the file: its receiver can detect damage, but not repair it.
+
+        is_checked: it is for a backup that says what is known of its data.
+        """
 
         def has_read(data: bytes | None, error: BaseException | None) -> None:
             done(data, error)
@@ -176,7 +181,7 @@ class Snapshots:
                 self._guard(self._check, snapshot)
 
         replica = self._replica
-        if replica is not None and not replica.auditor.may("send"):
+        if replica is not None and not (is_checked or replica.auditor.may("send")):
             refusal = SnapshotFailed(str(replica.auditor.difference))
             replica.context.clock.call_soon(partial(done, None, refusal))
         elif replica is not None and replica.checkpoints.is_pinned(snapshot):
@@ -223,7 +228,8 @@ class Snapshots:
             resolve(SnapshotFailed(str(error)) if data is None else data)
 
         self._pieces += 1
-        self._read(snapshot, offset, size_bytes, done)
+        is_checked = self._replica is not None and self._replica.auditor.comparer.can_compare_beside_commands
+        self._read(snapshot, offset, size_bytes, done, is_checked=is_checked)
 
     def choose(self, chosen: Callable[[Snapshot | None], None], *, history: bool) -> None:
         """The snapshot that a backup of this node begins with. `chosen` is called later. None: the log is complete.

@@ -40,7 +40,7 @@ class StoredComparer(Comparer):
         self._content_code: Final = data.content_code
         self._hides_fields = hides_fields(self._local.signature.result_of(None))
         self._has_content: Final = data.is_comparable and self._local.takes_snapshots
-        self.can_compare_beside_commands: Final = self._has_content and not data.reads_lazily("content")
+        self.can_compare_beside_commands = self._has_content and not data.reads_lazily("content")
         self.derived_difference = ""
         # The interval depends on the size, and a start reads no data.
         if (saved := context.raft.snapshot) is not None:
