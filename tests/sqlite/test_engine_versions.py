@@ -353,9 +353,10 @@ def test_operator_chooses_if_a_majority_gets_the_same_other_row_count(start, cho
     async def scenario(world):
         old, *_ = hosts = await start_all(world, start, (OLD, NEW, NEW))
         assert await lasting_leader(world) is old
-        await add(old, "'a'")
-        await old.machine.remove_if(f"minor() = {OLD}")
-        await add(old, "'b'")
+        for word in "'a'", "'b'":
+            await add(old, word)
+        await old.machine.remove_if(f"minor() = {OLD} AND word = 'a'")
+        await add(old, "'later'")
         await world.sleep(10)
         for host in hosts:
             with pytest.raises(RepairFailed, match="no majority agrees"):
@@ -367,7 +368,7 @@ def test_operator_chooses_if_a_majority_gets_the_same_other_row_count(start, cho
         await add(old, "'c'")
         await world.sleep(10)
         for host in hosts:
-            assert await words(host) == [*kept, "c"]
+            assert await words(host) == [*kept, "later", "c"]
             assert not host.running.status().diverged
 
     World(1, machine=Words, settings=Settings(heartbeat_s=0.4)).run(scenario)

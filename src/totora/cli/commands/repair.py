@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from typing import Any
 
 import click
 import msgspec
 
 from ...raft.client.client import Client
-from ...types import NodeId
+from ...types import LISTED_MAX, NodeId, RepairStatus
 from ..support.cluster_options import ClusterOptions, cluster_options
 from ..support.options import INDEX
 from ..support.running import ask
@@ -30,19 +31,32 @@ from ..support.text import escape, to_json
 def repair(options: ClusterOptions, node_id: NodeId, source: NodeId | None) -> None:
     """Replace the state of a running node with that of another member. Its log stays, and a copy of its former state is
     kept in its data directory. Without --from, this only works on a node that differs from a majority, and only while that
-    majority agrees.
+    majority agrees. A majority that cannot repeat a record of SQLite continues with its own rows.
 
-    --json: an object with id, source, index and copy.
+    --json: an object with id, source, index, copy, majority_copy, undone and recounted.
     """
     options.require_listed(node_id)
 
     async def repairing(client: Client[Any]) -> None:
         done = await client.repair(node_id, source)
         if options.as_json:
-            print(to_json({"id": node_id, **msgspec.to_builtins(done)}))
+            print(to_json({"id": node_id, **msgspec.structs.asdict(done)}))
         else:
-            print(
-                f"node {node_id} has the state of node {done.source}; its former state is in {escape(done.copy)}"
-            )
+            print(*_describe(node_id, done), sep="\n")
 
     ask(options, repairing)
+
+
+def _describe(id: NodeId, done: RepairStatus) -> Iterator[str]:
+    if done.source != id:
+        yield f"node {id} has the state of node {done.source}; its former state is in {escape(done.copy)}"
+    if done.majority_copy is not None:
+        path = escape(done.majority_copy)
+        yield f"the majority has continued with its own rows; node {done.source} keeps the former ones in {path}"
+    for what, indexes in (
+        ("undone", done.undone),
+        ("kept with another number of changed rows", done.recounted),
+    ):
+        if indexes:
+            rest = f", and any others in the log of node {done.source}" * (len(indexes) == LISTED_MAX)
+            yield f"entries that were {what}: {', '.join(map(str, indexes))}{rest}"

@@ -153,7 +153,7 @@ def on_timeout_now(state: State, sender: NodeId, call: TimeoutNow) -> None:
         and call.term == state.current_term
         and role.leader_id == sender
         and state.configuration.is_voter(state.id)
-        and state.id not in state.unusable
+        and (state.id not in state.unusable or sender in state.unusable)
         and may_vote(state, (call.term, call.round))
     ):
         _campaign(state, role.take_over(state.election_deadline(), call.round))

@@ -10,7 +10,7 @@ from typing import Literal, TypeAlias
 import msgspec
 
 from ...class_names import encoded_as
-from ...types import LogIndex, NodeId, Number, Term
+from ...types import LogIndex, NodeId, Number, RepairStatus, Term
 from .batch import Batch
 from .configuration import Change
 from .summary import Snapshot
@@ -377,12 +377,14 @@ class Provenance(msgspec.Struct, frozen=True, array_like=True):
         that acknowledged them.
     copied_from: the member whose state it has taken, until a comparison confirms that.
     judged_index: it has compared or skipped the checksum entries up to this one.
+    continued: how it has last ended a halt with its own rows.
     """
 
     is_changed: bool = False
     copied_from: NodeId | None = None
     judged_index: LogIndex = 0
     halt: Halt | None = None
+    continued: RepairStatus | None = None
 
 
 class DataReport(msgspec.Struct, frozen=True, array_like=True):
@@ -424,7 +426,8 @@ class StateReport(msgspec.Struct, frozen=True, array_like=True, tag=15):
     data: None: its state is in memory.
     provenance: None: it runs release 0.8.0 or earlier, or stores the leader's bytes of transactional classes.
     saved_steps: rises while it comes closer to the `checkpoint`.
-    chosen_halt: an operator has chosen the state of the members with this halt. They continue up to `chosen_index`.
+    chosen_halt: an operator has chosen the state of the members with this halt. Its source then continues.
+    chosen_index: the index of that halt if this node has saved its rows, and asks the leader to end it; otherwise 0.
     """
 
     views: tuple[StateView, ...] = ()

@@ -70,7 +70,7 @@ def transfer_requested(state: State, event: TransferRequested) -> None:
         state.emit(TransferRefused(event.key, f"node {target} is no voter"))
     elif target not in state.linked:
         state.emit(TransferRefused(event.key, f"node {target} cannot be reached"))
-    elif target in state.unusable:
+    elif target in state.unusable and state.id not in state.unusable:
         state.emit(
             TransferRefused(event.key, f"node {target} cannot use the stored data now: its status says why")
         )

@@ -112,6 +112,7 @@ class Audit(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     mismatch_cause: None: there is no mismatch, or an earlier release has stored it.
     copied_from: see `Provenance`.
     is_unexplained: the state was contradicted, and no change of the program or the build explained that.
+    continued_index: the last entry by which the node has kept its own outcomes for records of a leader.
     """
 
     program: int = 0
@@ -127,6 +128,7 @@ class Audit(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     is_unexplained: bool = False
     accepted: Accepted | None = None
     mismatch_cause: MismatchCause | None = None
+    continued_index: LogIndex = 0
 
     def cause_of(self, mismatch: str) -> MismatchCause:
         """The cause of the mismatch with which a node starts. That may come from a label, which has only the sentence."""

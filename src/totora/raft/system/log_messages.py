@@ -109,6 +109,8 @@ EVENTS: Final[Mapping[str, str]] = {
     "replay_accepted": "accepted a difference at entry {index:,} because of accept_replay: {why}",
     "replay_unverified": "serves a replay that is not verified: {why}",
     "repaired": "took the state of node {peer} after entry {index:,}; its former state is in {copy}",
+    "records_undone": "has undone the records in the entries {indexes}, because they have another outcome on its rows",
+    "records_recounted": "has kept the records in the entries {indexes}, although they change another number of its rows",
     "repair_failed": "keeps its state: {cause}",
     "checkpoint_failed": "could not save its state at entry {index:,}, so a restart executes earlier commands again: {cause}",
     "local_failure": "got {cause} in entry {index} ({command}): {remedy}",

@@ -46,6 +46,15 @@ class Step(msgspec.Struct, array_like=True, gc=False):
     seed: bytes
 
 
+class StepWithRowid(Step, array_like=True, gc=False):
+    """Each step is decoded as this, but only an INSERT is written so (`Rule.CHOSEN_ROWIDS`).
+
+    rowid: `last_insert_rowid()` after it. None: it has added no row.
+    """
+
+    rowid: int | None = None
+
+
 class NewKey(msgspec.Struct, array_like=True, frozen=True, gc=False):
     """The first use of an idempotency key. age_ns: of the log. result_type: an encoded schema, or the number of a kept one."""
 
@@ -71,7 +80,7 @@ class Recorded(_Head, frozen=True, tag=_TAG):
     call: bytes
     result: bytes = b"\xc0"
     raised: Raised | None = None
-    steps: list[Step] = []
+    steps: list[StepWithRowid] = []
     key: NewKey | None = None
     is_repeated: bool = False
 

@@ -6,12 +6,18 @@ records too, so flagged data may have acknowledged values that no other member h
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from dataclasses import replace
 from typing import Final
 
+from msgspec import structs
+
 from ...errors import RaftError, RepairFailed
+from ...raft.client.diagnosis import format_nodes
 from ...raft.core.batch import Batch
 from ...raft.core.messages import Halt, StateReport, StateView
+from ...raft.core.rules import Rule
+from ...raft.state.apply.checksum_entries import ChecksumEntry
 from ...raft.state.replica.repair import Need
 from ...raft.state.replica.replay_judge import Contradicted
 from ...raft.state.replica.verdict import (
@@ -20,11 +26,12 @@ from ...raft.state.replica.verdict import (
     halt_of,
     halted_majority,
     is_flagged,
-    outvotes_leader,
+    may_continue,
+    passed_halt,
 )
 from ...raft.state.stored.auditor import StoredAuditor
-from ...types import NodeId, RepairStatus
-from .data import RecordedData
+from ...types import LISTED_MAX, LogIndex, NodeId, RepairStatus
+from .continuation import Continuation, continued_in
 
 HALT_REPAIRS_MAX: Final = 3
 """A node that cannot repeat a record of another build takes the state of a member this often after each start."""
@@ -46,6 +53,12 @@ class RecordedAuditor(StoredAuditor):
     _halt_repairs = _pause_ns = _copy_ns = 0
     _advice: str | None = None
     """What an operator can do about a record that a majority cannot repeat."""
+    _may_continue = False
+    """Whether that majority may keep its rows."""
+    _choosers: frozenset[NodeId] = frozenset()
+    """The members that wait for the rows of this halted node. Each causes one attempt to continue."""
+    _continued: RepairStatus | None = None
+    continuation: Continuation
 
     def admit_foreign(self, batch: Batch) -> bool:
         """Give the data the replay flag for these records. Returns whether that is durable, so that they may be repeated."""
@@ -119,42 +132,115 @@ class RecordedAuditor(StoredAuditor):
             return (self._advice or self._local.halt_reason) + self.replay.lack_of_room
         return self._advice or super().difference
 
+    def report(self) -> StateReport:
+        report, repair = super().report(), self.repair
+        is_continuing = repair.source == self._context.raft.id
+        has_failed = self._halt is not None and not self._choosers.isdisjoint(self.reports.peers)
+        return structs.replace(
+            report,
+            can_supply=is_continuing or (report.can_supply and not has_failed),
+            chosen_halt=repair.chosen_halt,
+            chosen_index=repair.chosen_halt.index if repair.chosen_halt and is_continuing else 0,
+            provenance=report.provenance and structs.replace(report.provenance, continued=self._continued),
+        )
+
     def received(self, peer: NodeId, report: StateReport) -> None:
-        if report.chosen_halt is not None and report.chosen_halt == self._halt and not self.repair.is_running:
-            assert isinstance(self._data, RecordedData), "only its records can halt a node"
-            self._data.accepted_index = report.chosen_index
-            self._local.halt_reason = None
-            self._context.applier.review_release()
-            self._context.applier.wake()
+        chosen = (
+            report.chosen_halt if self._context.raft.rules_known.get(peer, 0) >= Rule.CHOSEN_ROWIDS else None
+        )
+        if chosen is None:
+            self._choosers -= {peer}
+        elif report.chosen_index:
+            self.continuation.append(chosen)
+        elif report.wanted_index and chosen == self._halt and peer not in self._choosers:
+            self._choosers |= {peer}
+            if not self.repair.is_running:
+                self.repair.begin_continuing()
         if report.was_repaired:  # An operator waits for the end of the difference.
             self._copy_ns = 0
         super().received(peer, report)
-        self._advice = self._advise()
+        self._review_halts()
 
     def tick(self) -> None:
         super().tick()
-        self._advice = self._advise()
+        if self.repair.source == self._context.raft.id and (halt := self.repair.chosen_halt) is not None:
+            self.continuation.append(halt)
+        self._review_halts()
 
-    def _advise(self) -> str | None:
-        raft, reports = self._context.raft, self.reports.in_service
-        if not any(map(halt_of, reports.values())):
-            return None
+    def _review_halts(self) -> None:
+        self.continuation.search()
+        self._advice, self._may_continue = None, False
+        raft, peers = self._context.raft, self.reports.peers
+        reports = {peer: each for peer, each in self.reports.latest.items() if peer in peers}
+        if self._halt is None and not any(map(halt_of, reports.values())):
+            return
         reports[raft.id] = self.report()
         halted = halted_majority(reports, raft.configuration)
-        if not halted or (halt := halt_of(reports[halted[0]])) is None:
-            return None
-        ahead = min((id for id, each in reports.items() if each.applied_index >= halt.index), default=None)
-        if ahead is None:
-            return None
-        found = f"nodes {', '.join(map(str, halted))} get another outcome for entry {halt.index:,} than node {ahead}"
-        if outvotes_leader(halted, reports, raft.configuration):
-            return f"{found} with the same SQLite, so its data is probably damaged: run `totora repair --id {ahead}`"
-        repairs = " and ".join(f"`totora repair --id {id} --from {ahead}`" for id in halted)
-        return (
-            f"{found}, which may be due to their SQLite or to a copy of damaged data: "
-            f"keep the acknowledged data with {repairs}, "
-            f"or theirs with `totora repair --id {ahead} --from {halted[0]}`"
-        )
+        halt = halt_of(reports[halted[0]]) if halted else None
+        if halt is None or (self._halt is None and halt.index <= self.audit.continued_index):
+            return
+        passed = passed_halt(halted, reports)
+        found = f"{format_nodes(halted)} found another outcome for entry {halt.index:,} than"
+        self._may_continue = may_continue(halted, reports, raft.configuration)
+        if self._may_continue:
+            # Only a node that already refuses calls is called damaged.
+            damaged = next((id for id in passed if reports[id].is_quarantined), None)
+            if raft.id in passed:
+                self._quarantine(halt, f"{found} it with the same SQLite, so its data is probably damaged")
+            elif damaged is not None:
+                self._advice = (
+                    f"{found} node {damaged}, which is probably damaged: run `totora repair --id {damaged}`"
+                )
+            else:
+                self._advice = (
+                    f"{found} the leader that wrote it with the same SQLite: "
+                    f"keep their rows with `totora repair --id {halted[0]}`"
+                )
+        elif ahead := next((id for id in passed if not reports[id].is_quarantined), None):
+            repairs = " and ".join(f"`totora repair --id {id} --from {ahead}`" for id in halted)
+            self._advice = (
+                f"{found} node {ahead}, which may be due to their SQLite or to a copy of damaged data: "
+                f"keep the acknowledged data with {repairs}, "
+                f"or theirs with `totora repair --id {ahead} --from {halted[0]}`"
+            )
+
+    def _quarantine(self, halt: Halt, difference: str) -> None:
+        if not self.majority.is_outvoted:
+            self.majority.outvoted(halt.index, difference)
+
+    def stopped(self, halt: Halt, declare: Callable[[], None]) -> None:
+        """See `Continuation.stopped`. The leader must hear of a halt at once, because it goes on acknowledging."""
+
+        def declare_and_report() -> None:
+            self.last_halt = halt
+            declare()
+            self.ask_members()
+
+        self.continuation.stopped(halt, declare_and_report)
+
+    def compare(self, index: LogIndex, entry: ChecksumEntry) -> None:
+        """The checksums among the records that the node has given its own outcomes describe other rows."""
+        if index > self.audit.continued_index:
+            super().compare(index, entry)
+
+    def passed(self, batch: Batch) -> None:
+        """The applier has passed this entry of a leader."""
+        if (halt := continued_in(batch)) is None:
+            return
+        outcomes = self.continuation.take_differing()
+        undone = tuple(index for index, is_undone in outcomes.items() if is_undone)
+        recounted = tuple(index for index, is_undone in outcomes.items() if not is_undone)
+        for event, indexes in ("records_undone", undone), ("records_recounted", recounted):
+            for start in range(0, len(indexes), LISTED_MAX):
+                self._context.log("warning", event, indexes=list(indexes[start : start + LISTED_MAX]))
+        # A saved state does not say in which way its records were passed, so only a comparison judges that.
+        saved_index = min(self._progress.restored_index, self._checkpoints.index)
+        if max(self.audit.continued_index, saved_index) < halt.index:
+            self._quarantine(
+                halt, f"the others have continued with their own outcome for entry {halt.index:,}"
+            )
+        self.compare_after(self._context.raft.commit_index + 1)
+        self.repair.continued(undone[:LISTED_MAX], recounted[:LISTED_MAX])
 
     # -- repairs
 
@@ -180,7 +266,7 @@ class RecordedAuditor(StoredAuditor):
         raft = self._context.raft
         if self._local.halt_reason is None:
             return super()._own_claim() if self._advice is None else Claim("outvoted", raft.commit_index)
-        if raft.leader_id is None or raft.leader_id in raft.state.unusable:
+        if not self._may_continue and (raft.leader_id is None or raft.leader_id in raft.state.unusable):
             raise RepairFailed("no leader has applied that entry: start a member that can repeat it")
         has_no_data = self._history.is_empty and not (
             self._progress.command_index or self._progress.restored_index
@@ -192,6 +278,9 @@ class RecordedAuditor(StoredAuditor):
         )
 
     def repaired(self, outcome: RepairStatus | RaftError, *, is_requested: bool) -> None:
+        if isinstance(outcome, RepairStatus) and outcome.source == self._context.raft.id:
+            self._continued, self._advice = outcome, None  # Its data was not replaced.
+            return
         if isinstance(outcome, RepairStatus) and not is_requested:
             self._halt_repairs += not self.replay.has_mismatch
             self._pause_ns = min(max(2 * self._pause_ns, PAUSE_MIN_NS), PAUSE_MAX_NS)

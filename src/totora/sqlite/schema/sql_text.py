@@ -187,6 +187,7 @@ class Statement(NamedTuple):
 
     names: see `names_in`.
     may_change: whether it may do more than read.
+    is_insert: whether it is an INSERT or a REPLACE.
     table_of_row: the table to which it adds a single row; None: it may do something else.
     refusal_in_query, refusal_in_command: why it may not be executed there; None: the text shows no reason.
     """
@@ -194,6 +195,7 @@ class Statement(NamedTuple):
     first_word: str
     names: frozenset[str]
     may_change: bool
+    is_insert: bool
     table_of_row: str | None
     refusal_in_query: str | None
     refusal_in_command: str | None
@@ -215,7 +217,10 @@ def _read(sql: str) -> Statement:
     only_reads = first_word in ("select", "values", "with") and COUNTS_ROWS.isdisjoint(tokens)
     refusal = _REFUSED_BEGINNINGS.get(first_word)
     refusal_in_command = refusal or next(refusals_in_command(tokens), None)
-    return Statement(first_word, names, not only_reads, _table_of_row(tokens), refusal, refusal_in_command)
+    is_insert = first_word in ("insert", "replace", "with") and "into" in tokens
+    return Statement(
+        first_word, names, not only_reads, is_insert, _table_of_row(tokens), refusal, refusal_in_command
+    )
 
 
 _read_and_remember: Final = lru_cache(CHECKED_STATEMENTS_MAX)(_read)

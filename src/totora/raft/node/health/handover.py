@@ -89,12 +89,23 @@ class Handover:
         """Each leader must know its priority, and whether it is still unusable."""
 
     def note_usability(self, is_unusable: bool) -> None:
-        """is_unusable: it refuses calls. A stuck node does not seek the leadership either."""
+        """is_unusable: it refuses calls."""
         self._refuses_calls = is_unusable
-        self._engine.note_usability(self._raft.id, is_unusable=is_unusable or self._supervisor.is_stuck)
+        self._engine.note_usability(self._raft.id, is_unusable=is_unusable or self._avoids_leading)
         self._reports_always = True
         for peer in sorted(self._raft.state.linked):
             self._report_to(peer)
+
+    @property
+    def _avoids_leading(self) -> bool:
+        return self._supervisor.is_stuck or self._is_damaged
+
+    @property
+    def _is_damaged(self) -> bool:
+        """Whether it is quarantined where only the leader executes commands. Even a halted member should lead instead."""
+        return (
+            self._executors is not None and self._auditor is not None and self._auditor.quarantine is not None
+        )
 
     def link_up(self, peer: NodeId) -> None:
         if self._executors is not None:
@@ -111,9 +122,7 @@ class Handover:
 
     def tick(self) -> None:
         self._lag.tick()
-        if not self._refuses_calls and self._supervisor.is_stuck != (
-            self._raft.id in self._raft.state.unusable
-        ):
+        if not self._refuses_calls and self._avoids_leading != (self._raft.id in self._raft.state.unusable):
             self.note_usability(False)
         role = self._raft.role
         if self._executor is not None and self._executor.running_ns >= SECOND_NS:
@@ -214,7 +223,12 @@ class Handover:
             )
             faster = (peer for peer in better if reports[peer].delay_ns <= delay_ns_max)
             better = [peer for peer in faster if peer not in state.lagging]
-        return transfer.successor(state, leader, better, lambda peer: reports[peer].delay_ns < SLOW_NS)
+        found = transfer.successor(state, leader, better, lambda peer: reports[peer].delay_ns < SLOW_NS)
+        if found is None and self._auditor is not None and self._is_damaged:
+            return min(
+                reports.keys() & self._auditor.reports.in_service & state.configuration.voters, default=None
+            )
+        return found
 
     async def latest_started(self, start_order: list[NodeId]) -> NodeId | None:
         """The successor for a rolling deploy. None: there is none, or this node no longer leads."""

@@ -7,7 +7,7 @@ from functools import partial
 from typing import Final
 
 from ....errors import RaftError, Unavailable
-from ....types import NodeId
+from ....types import LogIndex, NodeId
 from ...core.summary import Snapshot
 from ...storage.audit import Download, Found, MismatchCause
 from ...system.rate_limit import RateLimiter
@@ -164,6 +164,15 @@ class AuditKeeper:
         self._file.update(
             quarantine=None, mismatch=None, is_disputed=False, rejected=rejected, download=None, history=None
         )
+
+    @property
+    def continued_index(self) -> LogIndex:
+        """See `Audit`."""
+        return self._file.stored.continued_index
+
+    def record_continued(self, index: LogIndex, done: Callable[[BaseException | None], None]) -> None:
+        update = partial(self._file.update, continued_index=max(index, self.continued_index))
+        self._context.keeper.submit(update, lambda _, error: self._context.guard(done, error))
 
     def repaired(self) -> None:
         self.rejected, self._durable = self._file.stored.rejected, (None, None)

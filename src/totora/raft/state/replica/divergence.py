@@ -407,8 +407,6 @@ class Auditor:
 
     def ask_members(self, *, was_repaired: bool = False) -> None:
         report = replace(self.report(), wanted_index=self.repair.wanted_index, was_repaired=was_repaired)
-        if self.repair.chosen_halt is not None:
-            report = replace(report, chosen_halt=self.repair.chosen_halt, chosen_index=report.wanted_index)
         self.reports.ask_all(report, self.repair.source)
 
     def received(self, peer: NodeId, report: StateReport) -> None:

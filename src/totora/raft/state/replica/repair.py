@@ -3,6 +3,8 @@
     an operator asks, or the auditor has a `Need` -> the members are asked -> `choose_sources`, unless the operator names one
     -> copying the own state -> fetching a checkpoint of the source -> verifying it -> restoring it, or else the copy
 
+A member of a halted majority is its own source: after the copy, it waits until the log lets it continue with its rows.
+
 A repair that fails leaves no file. A start would use its download, and the node still has the state in its copy.
 """
 
@@ -13,9 +15,12 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import Final, NamedTuple, Protocol, TypeAlias
 
+from msgspec.structs import replace
+
 from ....errors import ConfigurationError, RaftError, RepairFailed
 from ....types import FAR_NS, LogIndex, NodeId, RepairStatus
 from ...core.messages import Halt, StateReport
+from ...core.rules import Rule
 from ...core.summary import Snapshot
 from ...session.differences import CHOOSE_A_STATE, NO_MAJORITY
 from ...storage.audit import Download
@@ -85,12 +90,14 @@ class _Plan:
     """former: the checkpoints of earlier programs that stay. copy: of the own state, among `copies`. None: there is none.
 
     copied_from: of the own state. position: that of the repair when it has last moved, at `moved_ns`.
+    halt: the source has stopped there, and an operator has chosen its rows.
     """
 
     source: NodeId
     need: Need
     former: tuple[Snapshot, ...]
     copied_from: NodeId | None
+    halt: Halt | None = None
     copies: CheckpointFiles | None = None
     copy: Snapshot | None = None
     position: Hashable = None
@@ -115,15 +122,19 @@ class _Copying:
 
 @dataclass(slots=True)
 class _Fetching:
-    """The source saves its state after `wanted_index`, and sends it. download: None: it has offered no file yet.
-
-    halt: the source has stopped there, and an operator has chosen its outcome.
-    """
+    """The source saves its state after `wanted_index`, and sends it. download: None: it has offered no file yet."""
 
     plan: _Plan
     wanted_index: LogIndex
     download: Snapshot | None = None
-    halt: Halt | None = None
+
+
+@dataclass(slots=True)
+class _Continuing:
+    """The node has kept its rows in the file `path`, and asks the leader for the entry that ends its halt."""
+
+    plan: _Plan
+    path: str
 
 
 @dataclass(slots=True)
@@ -141,7 +152,7 @@ class _Restoring:
     plan: _Plan
 
 
-_Stage: TypeAlias = _Idle | _Copying | _Fetching | _Verifying | _Restoring
+_Stage: TypeAlias = _Idle | _Copying | _Fetching | _Continuing | _Verifying | _Restoring
 
 
 @dataclass(slots=True)
@@ -240,7 +251,16 @@ class Repair:
     @property
     def chosen_halt(self) -> Halt | None:
         """See `StateReport`."""
-        return self._stage.halt if isinstance(self._stage, _Fetching) else None
+        if isinstance(self._stage, _Fetching | _Continuing) and self._earlier_release is None:
+            return self._stage.plan.halt
+        return None
+
+    @property
+    def _earlier_release(self) -> str | None:
+        """Why a halted majority cannot continue now. Release 0.9.0 stops with an error if it gets its own halt."""
+        rules = self._context.raft.rules_known
+        earlier = [peer for peer in self._reports.peers if rules[peer] < Rule.CHOSEN_ROWIDS]
+        return f"node {earlier[0]} runs an earlier totora: upgrade or stop it first" if earlier else None
 
     @property
     def position(self) -> Hashable:
@@ -248,6 +268,8 @@ class Repair:
         context, stage = self._context, self._stage
         if isinstance(stage, _Copying):
             return context.saver.step_count
+        if isinstance(stage, _Continuing):
+            return self._progress.applied_index
         if not isinstance(stage, _Fetching):
             return None
         if stage.download is not None:
@@ -257,7 +279,7 @@ class Repair:
         reached_index = min(
             context.raft.commit_index, context.raft.log.durable_index, index_of(report.checkpoint)
         )
-        return report.saved_steps, reached_index
+        return report.saved_steps, reached_index, stage.plan.halt and report.applied_index
 
     # -- when, and from whom
 
@@ -280,7 +302,7 @@ class Repair:
 
     def review(self) -> None:
         """Begin a repair that is due, or end one that cannot go on."""
-        if isinstance(self._stage, _Copying | _Fetching):
+        if isinstance(self._stage, _Copying | _Fetching | _Continuing):
             self._watch(self._stage)
         if self.is_running or self._progress.is_restoring:
             return
@@ -320,7 +342,9 @@ class Repair:
         if request.source is not None:
             self._begin(request.source, Need(request.claim))
         elif self._has_asked(request.claim, choice := self.choice(request.claim)):
-            if (source := next(filter(self._reports.can_supply, choice.sources), None)) is not None:
+            if self._context.raft.id in choice.sources:
+                self.begin_continuing()
+            elif (source := next(filter(self._reports.can_supply, choice.sources), None)) is not None:
                 self._begin(source, Need(request.claim))
             elif choice.is_disputed:
                 self.give_up(f"the members differ, and {NO_MAJORITY}: {CHOOSE_A_STATE}")
@@ -354,12 +378,34 @@ class Repair:
 
     # -- the stages
 
-    def _begin(self, source: NodeId, need: Need) -> None:
+    def begin_continuing(self) -> None:
+        """An operator has chosen the rows of this halted node. Call this only if no repair is running."""
+        if (refusal := self._earlier_release) is not None:
+            self.give_up(refusal)
+        else:
+            self._begin(self._context.raft.id, Need(Claim("contradicted")), halt_of(self._judge.report()))
+
+    def continued(self, undone: tuple[LogIndex, ...], recounted: tuple[LogIndex, ...]) -> None:
+        """The node has passed the entry that lets it continue. See `RepairStatus`."""
+        if isinstance(stage := self._stage, _Continuing):
+            self._stage, self._asking = _Idle(), None
+            source, index, path = stage.plan.source, self._progress.applied_index, stage.path
+            self._end(
+                RepairStatus(
+                    source=source,
+                    index=index,
+                    copy=path,
+                    majority_copy=path,
+                    undone=undone,
+                    recounted=recounted,
+                )
+            )
+
+    def _begin(self, source: NodeId, need: Need, halt: Halt | None = None) -> None:
         if self._checkpoints.quarantine is not None or self._checkpoints.is_disputed:
             need = need._replace(is_routine=False)  # An operator has yet to judge this state.
-        self._stage = stage = _Copying(
-            _Plan(source, need, () if need.was_served else self._checkpoints.former, self._audit.copied_from)
-        )
+        former = () if need.was_served else self._checkpoints.former
+        self._stage = stage = _Copying(_Plan(source, need, former, self._audit.copied_from, halt))
         self.replaced.make_room(partial(self._checked_room, stage), is_routine=need.is_routine)
 
     def _checked_room(self, stage: _Copying, refusal: str | None) -> None:
@@ -385,13 +431,15 @@ class Repair:
                 self.give_up(
                     f"no copy of the present state could be saved: {job.failure or 'it was interrupted'}"
                 )
+            elif plan.halt is not None and plan.copy_name is not None:
+                self._stage = _Continuing(plan, self.replaced.add(plan.copy_name))
             else:
                 self._stage = _Fetching(plan, max(index, 1))  # Even the first entry can fail.
 
         label = Label(context.program, changed_index=self._checkpoints.changed_index)
         context.saver.start(SaveJob(partial(plan.copies.create, index, self._local.time.term, label), saved))
 
-    def _watch(self, stage: _Copying | _Fetching) -> None:
+    def _watch(self, stage: _Copying | _Fetching | _Continuing) -> None:
         plan, now = stage.plan, self._context.clock.now_ns()
         if (position := self.position) != plan.position:
             plan.position, plan.moved_ns = position, now
@@ -399,27 +447,27 @@ class Repair:
         if now >= plan.moved_ns + limit_ns:
             # The source may need longer for one step, or run a release that reports no progress.
             self._stall_factor = min(2 * self._stall_factor, STALL_FACTOR_MAX)
-            work = (
-                "saving its own state"
-                if isinstance(stage, _Copying)
-                else f"getting the state of node {plan.source}"
+            work = {_Copying: "saving its own state", _Continuing: "continuing with its rows"}.get(
+                type(stage), f"getting the state of node {plan.source}"
             )
             self.give_up(f"it has made no progress in {work} for {limit_ns / 1e9:.0f} s")
+        elif plan.halt is not None and (refusal := self._earlier_release) is not None:
+            self.give_up(refusal)
         elif isinstance(stage, _Fetching):
             self._watch_source(stage)
+        elif isinstance(stage, _Continuing) and halt_of(self._judge.report()) not in (None, plan.halt):
+            self.give_up(str(self._local.halt_reason))
 
     def _watch_source(self, stage: _Fetching) -> None:
-        raft, source = self._context.raft, stage.plan.source
+        source = stage.plan.source
         report = self._reports.latest.get(source, StateReport())
         halt = halt_of(report) if stage.download is None else None
         if not self._reports.can_supply(source) or (halt is not None and self._request is None):
             self.give_up(f"node {source} cannot be reached, or cannot supply its state")
         elif not stage.plan.need.claim.accepts(report):
             self.give_up(f"the data of node {source} is no longer original")
-        elif halt is not None and stage.halt is None:
-            # The source must pass all records that this node has made with its former state.
-            last_index = raft.log.last_index if raft.role_name == "leader" else raft.commit_index
-            stage.halt, stage.wanted_index = halt, max(stage.wanted_index, last_index)
+        elif halt is not None and stage.plan.halt is None:
+            stage.plan.halt, stage.wanted_index = halt, max(stage.wanted_index, halt.index)
 
     def give_up(self, why: str) -> None:
         self._end_download()
@@ -428,7 +476,8 @@ class Repair:
             self._context.saver.cancel()
         if not isinstance(stage, _Idle):
             self._audit.copied_from = stage.plan.copied_from
-            if (name := stage.plan.copy_name) is not None:
+            # The leader may still append the entry that changes the rows in that file.
+            if (name := stage.plan.copy_name) is not None and not isinstance(stage, _Continuing):
                 self.replaced.discard(name)
         self._end(RepairFailed(why))
 
@@ -538,6 +587,10 @@ class Repair:
     def _restored(self, plan: _Plan, checkpoint: Snapshot) -> None:
         path = "no file" if plan.copy_name is None else self.replaced.add(plan.copy_name)
         status = RepairStatus(source=plan.source, index=checkpoint.last_included_index, copy=path)
+        provenance = self._reports.latest.get(plan.source, StateReport()).provenance
+        theirs = None if provenance is None else provenance.continued
+        if plan.halt is not None and theirs is not None and theirs.index >= plan.halt.index:
+            status = replace(theirs, index=status.index, copy=path)
         self._stage, self.rounds, self.restore_has_failed = _Idle(), Rounds(), False
         self._asking, self._stall_factor = None, 1
         self._checkpoints.replaced(checkpoint, plan.former)

@@ -106,7 +106,7 @@ class Claim:
 class Choice(NamedTuple):
     """The answer to a `Claim`.
 
-    sources: the members whose state may be taken, the best first.
+    sources: the members whose state may be taken, the best first. The node itself: it continues with its own rows.
     is_disputed: members offer their states, but only an operator may choose one.
     lacks_comparison: a comparison of the states may change this answer.
     witnesses: the members that show that the state of the node is right, so that no change explains its difference.
@@ -124,8 +124,9 @@ def choose_sources(
     """Whose state may replace that of node `id`, whose own report is among the others."""
     present = {peer: each for peer, each in reports.items() if peer == id or peer in connected}
     if halted := halted_majority(present, configuration):
-        is_outvoted = id not in halted and outvotes_leader(halted, reports, configuration)
-        return Choice(tuple(halted)) if is_outvoted else Choice(is_disputed=True)
+        if not may_continue(halted, present, configuration):
+            return Choice(is_disputed=True)
+        return Choice((id,) if id in halted else tuple(halted))
 
     members = {peer: each for peer, each in reports.items() if not each.is_quarantined}
     if claim.cause == "outvoted":
@@ -264,7 +265,9 @@ class _States:
 def halted_majority(reports: _Reports, configuration: Configuration) -> list[NodeId]:
     """The members of a majority that all get the same other outcome for a record. Empty: there is none."""
     for halt in set(map(halt_of, reports.values())):
-        group = sorted(id for id, report in reports.items() if halt_of(report) == halt)
+        group = sorted(
+            id for id, each in reports.items() if halt_of(each) == halt and not each.is_quarantined
+        )
         if halt is not None and halt.outcome and has_quorum(configuration, group.__contains__):
             return group
     return []
@@ -275,6 +278,22 @@ def outvotes_leader(halted: Collection[NodeId], reports: _Reports, configuration
     holders = _holders(set(halted), frozenset(), reports)
     is_explained = any(is_changed(reports[peer]) for peer in halted)
     return not is_explained and has_quorum(configuration, holders.__contains__)
+
+
+def may_continue(halted: Collection[NodeId], reports: _Reports, configuration: Configuration) -> bool:
+    """Whether a halted majority may keep its rows, although the operator has named no source.
+
+    If no member has passed the record, there is no other state to choose, so copies count too.
+    """
+    if passed_halt(halted, reports):
+        return outvotes_leader(halted, reports, configuration)
+    return not any(is_changed(reports[peer]) for peer in halted)
+
+
+def passed_halt(halted: Collection[NodeId], reports: _Reports) -> list[NodeId]:
+    """The members that have applied the record at which these have halted."""
+    halt = halt_of(reports[min(halted)])
+    return sorted(id for id, each in reports.items() if halt is not None and each.applied_index >= halt.index)
 
 
 def better_members(reports: _Reports, index: LogIndex) -> dict[NodeId, StateReport]:

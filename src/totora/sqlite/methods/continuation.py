@@ -1,0 +1,129 @@
+"""`Continuation`: lets a node pass the records that a halted majority has given its own outcomes.
+
+    an operator asks -> a halted member saves its rows (`Repair`) -> the leader appends a `Continued` -> each node finds it
+
+The choice is in the log, so it also holds after a restart, for data that is built again, and for members that join later.
+A node cannot apply that entry before the records that it concerns, so it searches the log for it when it halts.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass
+from functools import partial
+from typing import Final
+
+import msgspec
+
+from ...errors import RaftError
+from ...raft.core.batch import Batch, Kind
+from ...raft.core.messages import Halt
+from ...raft.state.apply.progress import ignore
+from ...raft.state.apply.reading import LogReader
+from ...raft.state.apply.stages import BETWEEN_BATCHES
+from ...raft.state.replica.audit_keeper import AuditKeeper
+from ...raft.state.replica.context import Context
+from ...types import LogIndex, Term
+from .store import OwnOutcomes
+
+
+class Continued(msgspec.Struct, frozen=True):
+    """An entry of the leader (`Rule.OWN_OUTCOMES`). From this halt up to the entry, nodes keep their own outcomes."""
+
+    halt: Halt
+
+
+_DECODE: Final = msgspec.msgpack.Decoder(Continued).decode
+
+
+def continued_in(batch: Batch) -> Halt | None:
+    if batch.kind != Kind.NOOP or batch.count != 1:
+        return None
+    try:
+        return _DECODE(next(batch.each_payload())).halt
+    except ValueError:
+        return None
+
+
+@dataclass(slots=True)
+class _Search:
+    """declare: makes the halt known. is_waiting: for the disk."""
+
+    halt: Halt
+    next_index: LogIndex
+    restore_count: int
+    declare: Callable[[], None]
+    is_waiting: bool = False
+
+    def declare_once(self) -> None:
+        declare, self.declare = self.declare, ignore
+        declare()
+
+
+class Continuation:
+    """That of one node."""
+
+    def __init__(self, context: Context, reader: LogReader, audit: AuditKeeper, own: OwnOutcomes) -> None:
+        self._context, self._reader, self._audit, self._own = context, reader, audit, own
+        self._search: _Search | None = None
+        self._appended: tuple[Term, Halt] | None = None
+
+    def append(self, halt: Halt) -> None:
+        """Does nothing unless this node leads and may append now, so the member that has saved its rows keeps asking."""
+        raft = self._context.raft
+        last_index = raft.log.last_index
+        if self._appended != (raft.current_term, halt):
+            self._context.engine.keep_time(msgspec.msgpack.encode(Continued(halt)))
+        if raft.log.last_index > last_index:
+            self._appended = raft.current_term, halt
+
+    def take_differing(self) -> dict[LogIndex, bool]:
+        """See `OwnOutcomes`."""
+        differing, self._own.differing = self._own.differing, {}
+        return differing
+
+    def stopped(self, halt: Halt, declare: Callable[[], None]) -> None:
+        """The applier has stopped. `declare` is called if the committed log does not let it continue."""
+        self._search = _Search(halt, halt.index, self._context.progress.restore_count, declare)
+        self.search()
+
+    def search(self) -> None:
+        """Read the entries that were committed since the last call."""
+        search, context = self._search, self._context
+        if search is None or search.is_waiting or search.restore_count != context.progress.restore_count:
+            return
+        last_index = context.applier.source.commit_index
+        if search.halt.outcome and search.next_index <= last_index:
+            search.is_waiting = True
+            self._reader.load_stored(
+                search.next_index, last_index, partial(context.guard, self._read, search)
+            )
+        else:
+            search.declare_once()
+
+    def _read(self, search: _Search, batches: list[Batch] | RaftError) -> None:
+        if isinstance(batches, RaftError):  # The node stops.
+            return
+        for batch in batches:
+            halt = continued_in(batch)
+            # A restart or a snapshot may lie among these records.
+            if halt is not None and (halt == search.halt or halt.index < search.halt.index):
+                self._audit.record_continued(
+                    batch.first_index, partial(self._resume, search, batch.first_index)
+                )
+                return
+            search.next_index = batch.last_index + 1
+        search.is_waiting = False
+        self.search()
+
+    def _resume(self, search: _Search, index: LogIndex, error: BaseException | None) -> None:
+        context, search.is_waiting = self._context, False
+        if search.restore_count != context.progress.restore_count:  # A snapshot has replaced the data.
+            return
+        if error is not None:  # The next search tries again.
+            search.declare_once()
+            return
+        self._search, self._own.last_index = None, index
+        context.progress.stage, context.local.halt_reason = BETWEEN_BATCHES, None
+        context.applier.review_release()
+        context.applier.wake()

@@ -1,0 +1,99 @@
+"""The rowid that an INSERT has chosen is a part of its outcome. These tests need no Raft."""
+
+import sqlite3
+from contextlib import ExitStack, suppress
+
+import msgspec
+import pytest
+
+from tests.sqlite.files import damage_rows
+from tests.sqlite.groups import run_group
+from totora import SqliteMachine, command
+from totora.raft.core.rules import RULES, Rule
+from totora.raft.state.stored.data import Commands, Run
+from totora.raft.state.stored.failures import UnrepeatableRecord
+from totora.raft.wire.recorded import decode_recorded
+from totora.sqlite.guards.rowids import INSERTS_WITH_TRIGGER
+from totora.sqlite.methods.data import RecordedData
+
+LOSS = "DELETE FROM t WHERE v = 'b'"
+
+
+class Tables(SqliteMachine):
+    tables = """
+        CREATE TABLE t (id INTEGER PRIMARY KEY, v UNIQUE); CREATE TABLE u (t REFERENCES t); CREATE TABLE v (v);
+        CREATE TABLE w (k PRIMARY KEY) WITHOUT ROWID; CREATE VIRTUAL TABLE f USING fts5(v);
+        INSERT INTO t (v) VALUES ('a'), ('b'); INSERT INTO f VALUES ('a'), ('b'); INSERT INTO v VALUES ('a'), ('b')
+    """
+
+    @command
+    def run(self, statements: list[str]) -> None:
+        for each in statements:
+            with suppress(sqlite3.IntegrityError):
+                self.db.execute(each)
+
+
+@pytest.fixture
+def repeat(tmp_path):
+    def repeat(damage, statements, rules=RULES):
+        """Returns the steps as they are encoded."""
+        damage_rows(machine, damage)
+        leader.use_rules(rules)
+        follower.use_rules(rules)
+        (entry,) = run_group(leader, [statements], Tables)
+        assert decode_recorded(entry).raised is None
+        follower.execute(Run([Commands(1, [entry])], rules))
+        return msgspec.msgpack.decode(entry)[6]
+
+    with ExitStack() as stack:
+        leader, follower = RecordedData(machine := Tables()), RecordedData(Tables())
+        for name, node in ("leader", leader), ("follower", follower):
+            (tmp_path / name).mkdir()
+            node.open(tmp_path / name)
+            stack.callback(node.close)
+        yield repeat
+
+
+@pytest.mark.parametrize(
+    ("damage", "statements"),
+    [
+        (LOSS, "INSERT INTO t (v) VALUES ('c')"),
+        (LOSS, "REPLACE INTO t (v) VALUES ('c')"),
+        (LOSS, "INSERT INTO t (v) VALUES ('c'), ('d') RETURNING id"),
+        (LOSS, "WITH c AS (SELECT 'c') INSERT INTO t (v) SELECT * FROM c"),
+        (LOSS, "INSERT INTO t (v) VALUES ('b') ON CONFLICT (v) DO UPDATE SET v = 'b'"),
+        (LOSS, "INSERT INTO u (rowid) VALUES (2); INSERT INTO t (v) VALUES ('c')"),
+        (
+            "INSERT INTO t (v) VALUES ('c')",
+            "INSERT INTO t (v) VALUES ('c') ON CONFLICT (v) DO UPDATE SET v = 'c'",
+        ),
+        ("DELETE FROM v WHERE v = 'b'", "INSERT INTO v (v) VALUES ('c')"),
+        ("DELETE FROM f WHERE v = 'b'", "INSERT INTO f VALUES ('c')"),
+    ],
+)
+def test_follower_halts_at_another_rowid(repeat, damage, statements):
+    with pytest.raises(UnrepeatableRecord, match=r"rowid \d+ at the leader.*rowid \d+ here") as raised:
+        repeat(damage, statements.split(";"))
+    assert raised.value.outcome
+
+
+@pytest.mark.parametrize(
+    "statement",
+    [
+        "INSERT OR IGNORE INTO t (v) VALUES ('a')",
+        "INSERT OR FAIL INTO t (v) VALUES ('c'), ('a')",
+        "INSERT INTO u VALUES (99)",
+        "INSERT INTO f (f) VALUES ('optimize')",
+        "WITH c AS (SELECT 'into') UPDATE f SET v = 'c'",
+        "DELETE FROM f",
+    ],
+)
+def test_statement_that_adds_no_row_has_no_rowid(repeat, statement):
+    earlier = ["INSERT INTO u VALUES (1)"] * (INSERTS_WITH_TRIGGER + 1)
+    steps = repeat(LOSS, [*earlier, statement])
+    assert [len(step) for step in steps[-2:]] == [7, 6]
+
+
+def test_records_of_earlier_rules_stay_as_they_were(repeat):
+    (step,) = repeat(LOSS, ["INSERT INTO t (v) VALUES ('c')"], Rule.CHOSEN_ROWIDS - 1)
+    assert step[1:] == [[], 0, 1, 0, b""]
