@@ -3,6 +3,8 @@
 import sqlite3
 import sys
 from contextlib import closing
+from functools import partial
+from itertools import chain, product
 from random import Random
 
 import pytest
@@ -15,6 +17,8 @@ SCHEMA = """
     CREATE TABLE items (id INTEGER PRIMARY KEY, name marked UNIQUE, size CHECK (size IS NOT 3));
     CREATE TABLE parts (item REFERENCES items ON DELETE CASCADE, "Größe" marked(5) DEFAULT 1.5);
     CREATE VIEW named AS SELECT name AS label, size FROM items;
+    CREATE VIEW latest AS SELECT last_insert_rowid();
+    CREATE TABLE numbers (id INTEGER PRIMARY KEY AUTOINCREMENT, number CHECK (json(number) + 0 < 9));
 """
 VALUES = [None, 1, 2, 3, 4, 2.5, "a", "b", "é\0", b"a", b"", True, bytearray(b"b")]
 WRONG_VALUES = [2**63, 2**70, "\ud800", object()]
@@ -55,6 +59,7 @@ OTHERS = [
     "PRAGMA user_version = '-2'",
     "PRAGMA busy_timeout = 7000",
     "PRAGMA synchronous = NORMAL",
+    "SELECT * FROM latest",
 ]
 CONTROLS = [
     "BEGIN",
@@ -71,6 +76,37 @@ CONTROLS = [
     "ROLLBACK TO A",
     'ROLLBACK TRANSACTION TO SAVEPOINT "to"',
 ]
+PLAN = "EXPLAIN QUERY PLAN SELECT * FROM numbers WHERE number = 1"
+WIDER = "SELECT * FROM grown UNION SELECT 1, 2"
+SEQUENCES = {
+    "plan": [PLAN, "CREATE INDEX by_number ON numbers (number)", PLAN, "DROP INDEX by_number", PLAN],
+    "columns": ["CREATE TABLE grown (a)", WIDER, "ALTER TABLE grown ADD b", WIDER, "DROP TABLE grown"],
+    "failed first write": ["INSERT INTO numbers (number) VALUES (json('{'))", "DROP VIEW named", "ROLLBACK"],
+    "wrong first write": ["DELETE FROM missing", "DELETE FROM numbers; SELECT 1", "DELETE FROM numbers --\0"],
+    "rowid after a failure": [
+        each
+        for how, wrong in [("FAIL", 9), ("ABORT", 9), ("ABORT", "3), ('{'")]
+        for each in (
+            f"INSERT OR {how} INTO numbers (number) VALUES (1), (2), ({wrong})",
+            "SELECT last_insert_rowid()",
+        )
+    ],
+    "rowid after a wrong key": [
+        "PRAGMA foreign_keys = ON",
+        "INSERT INTO parts (item) VALUES ('none')",
+        "SELECT last_insert_rowid()",
+        "INSERT INTO parts (item) VALUES (NULL), ('none')",
+        "SELECT last_insert_rowid()",
+    ],
+    "rowid in a view": ["INSERT INTO numbers (number) VALUES (1)", "COMMIT", "SELECT * FROM latest"],
+    "converters": [
+        # With 0 in place of its parameter, this would fail.
+        """WITH one AS (SELECT abs((? IS NOT 0) - 9223372036854775807 - 1) AS n LIMIT 1)
+        SELECT name, one.n, other.n FROM items, one, one AS other ORDER BY id""",
+        "SELECT seq FROM sqlite_sequence JOIN numbers ORDER BY 1",
+    ],
+}
+"""Statements that show a difference only together. A program has each list outside and inside of a transaction."""
 SETTINGS = {
     "isolation_level": [None, "", "immediate", "wrong", 1],
     "row_factory": [None, sqlite3.Row, lambda cursor, row: (cursor.description[0][0], *row)],
@@ -78,6 +114,36 @@ SETTINGS = {
 }
 if sys.version_info >= (3, 12):
     SETTINGS["autocommit"] = [True, False, -1, -1, "wrong"]
+
+
+class Array:
+    """Like a row of NumPy, it is no `Sequence`, and is neither true nor false."""
+
+    def __init__(self, values):
+        self.values = values
+
+    def __len__(self):
+        return len(self.values)
+
+    def __getitem__(self, position):
+        return self.values[position]
+
+    def __bool__(self):
+        raise ValueError("the truth value of an array is ambiguous")
+
+
+def new_program(random, length):
+    parts = [[new_step(random)] for _ in range(length)]
+    for statements, first in product(SEQUENCES.values(), ["COMMIT", "SAVEPOINT a"]):
+        texts = [first, "REPLACE INTO items (name) VALUES ('z')", first, *statements]
+        parts.append([(sql, partial(execute, sql, [1] * sql.count("?"))) for sql in texts])
+        parts[-1].insert(0, ("default level", lambda db, cursor: setattr(db, "isolation_level", "")))
+    random.shuffle(parts)
+    return chain.from_iterable(parts)
+
+
+def execute(sql, values, db, cursor):
+    return cursor.execute(sql, values).fetchall()
 
 
 def new_step(random):
@@ -88,7 +154,7 @@ def new_step(random):
         values = [random.choice(VALUES) for _ in range(sql.count("?"))]
         if values and "extra" not in sql and random.random() < 0.06:
             values[-1:] = random.choice([[], *([each] for each in WRONG_VALUES)])
-        return values
+        return random.choice([list, tuple, Array])(values)
 
     def within_block(db, cursor):
         with db:
@@ -102,7 +168,7 @@ def new_step(random):
     name = random.choice(list(SETTINGS))
     setting = random.choice(SETTINGS[name])
     steps = [
-        *[((sql, values), lambda db, cursor: cursor.execute(sql, values).fetchall())] * 12,
+        *[((sql, values), partial(execute, sql, values))] * 12,
         (("with", sql, values), within_block),
         (("many", change, sets), lambda db, cursor: cursor.executemany(change, iter(sets)).fetchall()),
         (script, lambda db, cursor: cursor.executescript(script) is cursor),
@@ -147,8 +213,7 @@ def test_program_has_the_outcomes_that_it_has_with_sqlite3(seed, detect_types, t
         ):
             cursors = [each.executescript(SCHEMA) for each in (plain, ours)]
             done = []
-            for _ in range(by_level(quick=100, ci=200)):
-                text, step = new_step(random)
+            for text, step in new_program(random, by_level(quick=100, ci=200)):
                 done.append(text)
                 expected = outcome_of(step, plain, cursors[0])
                 assert outcome_of(step, ours, cursors[1]) == expected, done[-6:]
