@@ -20,7 +20,12 @@ _TOKEN: Final = re.compile(
     (?P<comment> --[^\n]* | /\*.*?(?:\*/|\Z) | \ufeff )
     | (?P<quoted> (?:'[^']*')+ | (?:"[^"]*")+ | (?:`[^`]*`)+ | \[[^\]]*\] )
     | (?P<unclosed> ['"`[].* )
-    | (?P<word> [:@]? [\w$\x80-\U0010ffff]+ )
+    | (?P<word>
+        \? [0-9]*
+        # As in Tcl, the name of a parameter may have `::`, and end with parentheses that contain even quotes.
+        | [:@$#] (?:::)* [\w$\x80-\U0010ffff] (?: [\w$\x80-\U0010ffff]+ | :: )*+ (?: \( [^\ \t-\r)]* \)? )?
+        | [\w$\x80-\U0010ffff]+
+    )
     | \S
     """,
     re.VERBOSE | re.DOTALL,
@@ -81,6 +86,11 @@ def names_in(sql: str) -> frozenset[str]:
     return frozenset(map(unquoted, tokens_of(sql)))
 
 
+def calls_in(sql: str) -> set[str]:
+    """All names that may be called as a function, in lower case."""
+    return {unquoted(name) for name, following in pairwise(tokens_of(sql)) if following == "("}
+
+
 def with_prefix(sql: str, names: Set[str], prefix: str) -> str:
     """Put the prefix before each of these names, wherever `names_in` finds it."""
 
@@ -129,8 +139,8 @@ def select_of_columns(sql: str) -> str:
         depth += (text == "(") - (text == ")")
         if token.lastgroup == "comment" or text == ";":
             text = " "
-        elif text[0] in "?:@$":  # The number of a question mark is the next token.
-            text = "0+0" if sql[end : end + 1].isdigit() else "0+0 "
+        elif text[0] in "?:@$#":
+            text = "0+0 "
         elif not depth:
             outer.append(text)
         if not depth and with_clause is None and text.lower() in COUNTS_ROWS:

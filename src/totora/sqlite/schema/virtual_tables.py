@@ -36,12 +36,14 @@ class InnerTables(NamedTuple):
     indexes: those of them that hold an index.
     with_rowids: the existing ones that have the rowids of a virtual table.
     with_automerge: the virtual tables themselves that `automerge` concerns.
+    has_vocabulary: whether there is a table of fts5vocab.
     """
 
     names: frozenset[str]
     indexes: frozenset[str]
     with_rowids: tuple[str, ...]
     with_automerge: tuple[str, ...]
+    has_vocabulary: bool
 
 
 def inner_tables_of(connection: sqlite3.Connection) -> InnerTables:
@@ -58,6 +60,7 @@ def inner_tables_of(connection: sqlite3.Connection) -> InnerTables:
             name for name, suffix in suffixes.items() if suffix in _ROWID_SUFFIXES and name in existing
         ),
         with_automerge=tuple(name for name, module in modules.items() if module in ("fts3", "fts4")),
+        has_vocabulary="fts5vocab" in modules.values(),
     )
 
 
