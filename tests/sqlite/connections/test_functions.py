@@ -144,17 +144,15 @@ def test_node_that_does_not_know_the_guard_executes_nothing(db, monkeypatch):
 
 
 def test_registered_code_fails_only_where_it_is_used(db):
+    db.execute("CREATE TABLE longest (text DEFAULT (reversed('a')))")
     db.create_function("Reversed", narg=1, func=str, deterministic=True)
     db.create_function("regexp", 2, max)
     db.create_function("rank", 1, len)  # That of SQLite has no arguments.
     db.create_aggregate("longest", 1, object)
     db.create_window_function("running", 1, object)
     db.create_collation("by length", max)
-    db.executescript("""
-        CREATE TABLE longest (text DEFAULT (reversed('a')));
-        CREATE VIEW turned AS SELECT reversed(text) FROM longest;
-        INSERT INTO longest (text) VALUES ('a');
-    """)
+    db.execute("CREATE VIEW turned AS SELECT reversed(text) FROM longest")
+    db.execute("INSERT INTO longest (text) VALUES ('a')")
     for name, sql in [
         ("function Reversed", "SELECT REVERSED(1)"),
         ("function Reversed", "SELECT * FROM turned"),
