@@ -287,6 +287,11 @@ def restore(
         _restore_sqlite(
             file, service or DEFAULT_DATABASE, data, node_id, members, write=write, as_json=as_json
         )
+    elif _is_script(file):
+        raise Failed(
+            f"{file} is a script of SQL: start a cluster, and run `totora sql --write < FILE`. "
+            "Or run `sqlite3 new.db < FILE`, and restore new.db"
+        )
     elif service is not None:
         raise Failed(
             f"{file} is not a SQLite database, or it is encrypted, or its header is damaged; "
@@ -390,6 +395,12 @@ def _is_from_sqlite(file: Path) -> bool:
     _require_file(file)
     with file.open("rb") as source:
         return source.read(len(_SQLITE_MAGIC)) == _SQLITE_MAGIC
+
+
+def _is_script(file: Path) -> bool:
+    from ..support.sql_input import is_script  # Other commands of this module need nothing of SQLite.
+
+    return is_script(file)
 
 
 def _is_from_etcd(file: Path) -> bool:

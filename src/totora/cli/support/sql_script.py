@@ -163,6 +163,8 @@ def _try_pragma(part: Part, pragma: Control, pragmas: Pragmas, *, in_transaction
 
 
 def _depends_on_foreign_keys(part: Part) -> bool:
+    if part.word == "drop":
+        return "table" in islice(tokens_of(part.text), 2)
     return (
         part.word not in CONTROL_WORDS and part.word != "create" and not only_reads(statement_of(part.text))
     )

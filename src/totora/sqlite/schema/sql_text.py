@@ -118,10 +118,12 @@ def with_backticks(sql: str) -> str:
 
 def without_tables(sql: str, tables: Iterable[str]) -> str:
     """A SELECT for which `sqlite_master` lacks these tables. Any other statement stays as it is."""
+    if first_word_of(sql) != "select":
+        return sql
     statement = statement_of(sql)
     names = statement.names & _SCHEMA_TABLES
     # A common table expression has no rowids.
-    if not names or statement.first_word != "select" or "rowid" in statement.names:
+    if not names or "rowid" in statement.names:
         return sql
     listed = ", ".join(f"'{table}'" for table in tables)
     rows = f"(SELECT * FROM main.sqlite_master WHERE tbl_name NOT IN ({listed}))"
