@@ -151,12 +151,6 @@ class Account(SqlDatabase):
 """
 """Its callers have the program: see `SqlCaller`."""
 
-NAMED_FILE = """
-    def open(self, directory):
-        super().open(directory)
-        self.file = directory / "state.sqlite"
-"""
-
 SQLITE_MIGRATION = """
     migrations = {2: "UPDATE payments SET cents = 0; UPDATE payments SET cents = NULL"}
 """

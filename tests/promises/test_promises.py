@@ -2,14 +2,14 @@
 
 import asyncio
 import sqlite3
-from contextlib import closing
 from dataclasses import replace
 
 import pytest
 
 from tests.machinery import probe
-from tests.promises.kinds import KINDS, MEMORY, NAMED_FILE, SKIP_NUMBERS, VARYING_SNAPSHOTS, Kind
+from tests.promises.kinds import KINDS, MEMORY, SKIP_NUMBERS, VARYING_SNAPSHOTS, Kind
 from tests.promises.site import SEGMENT_BYTES, Site, on_call, procedure, promise
+from tests.sqlite.files import damage_rows
 from totora import (
     CommandFailed,
     ConfigurationError,
@@ -467,13 +467,10 @@ async def test_restore_repeats_no_work_at_any_node(site):
 @procedure(memory=NO_TABLES, stored=NO_TABLES, classes=NO_TABLES)
 async def test_backup_has_the_rows_of_its_node(site):
     """An edit of the file stands for any cause of a difference. It follows a backup that the node could use again."""
-    site.edit(more=NAMED_FILE)
     await site.deploy()
     await site.node(2).snapshot()
     assert [row[0] for row in site.export(await site.back_up(2))] == [10]
-    file = site.hosts[2].machine.file
-    with closing(sqlite3.connect(file)) as db, db:
-        db.execute("UPDATE payments SET cents = 99 WHERE cents")
+    damage_rows(site.hosts[2].machine, "UPDATE payments SET cents = 99 WHERE cents")
     await site.hosts[2].stop()
     await site.start(2)
     backup = await site.back_up(2)
@@ -838,8 +835,7 @@ def test_edited_file_is_found_without_a_request_and_repaired(kind, id, tmp_path,
     """Wrong code cannot make the replicas of methods differ, but another SQLite or a person can."""
 
     async def scenario(site):
-        with closing(sqlite3.connect(site.hosts[id].machine.file)) as db, db:
-            db.execute("UPDATE payments SET cents = 99")
+        damage_rows(site.hosts[id].machine, "UPDATE payments SET cents = 99")
         await site.at[2].add(0)
         await site.until(lambda: site.node(id).status().quarantined, 120)
         assert f"totora repair --id {id}" in site.problems()
@@ -849,5 +845,4 @@ def test_edited_file_is_found_without_a_request_and_repaired(kind, id, tmp_path,
         await site.until(lambda: not site.problems())
 
     site = Site(KINDS[kind], tmp_path, monkeypatch)
-    site.edit(more=NAMED_FILE)
     site.run(scenario)

@@ -13,8 +13,10 @@ def rows_in(directory):
         return db.execute(ROWS).fetchall()
 
 
-def damage_rows(machine, statement):
-    """Change the rows of an open `SqliteMachine` as a fault of its disk would: it notices nothing. Returns the result."""
+def damage_rows(machine, *statements):
+    """Change the rows of an open `SqliteMachine` as a fault of its disk would: it notices nothing. Returns the last result."""
     store = machine._SqliteMachine__store
     with closing(sqlite3.connect(store.file.path)) as db, db:
-        return db.execute(statement).fetchall()
+        *_, rows = (db.execute(each).fetchall() for each in statements)
+    store._accept_commits()
+    return rows

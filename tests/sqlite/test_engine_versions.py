@@ -4,13 +4,12 @@ from __future__ import annotations
 
 import asyncio
 import re
-import sqlite3
-from contextlib import closing
 from itertools import pairwise, product
 
 import pytest
 
 from tests.machinery.sqlite_versions import NEW, OLD, versioned_start
+from tests.sqlite.files import damage_rows
 from tests.sqlite.words import Words, add, lasting_leader, start_all, words
 from totora import ConfigurationError, RaftError, Settings, Unavailable
 from totora.errors import RepairFailed, SnapshotFailed
@@ -243,19 +242,13 @@ def test_node_that_waits_for_its_next_copy_is_not_quarantined(start):
         for _ in range(3):
             await add(leader, "'a'")
             await world.sleep(0.5)
-            with closing(sqlite3.connect(new.machine.path)) as db, db:
-                db.execute("UPDATE words SET word = 'as computed by the newer version'")
+            damage_rows(new.machine, "UPDATE words SET word = 'as computed by the newer version'")
             await world.sleep(7)
             assert new.running.status().replaced
             assert not new.running.status().quarantined
             assert not new.running.status().unacknowledged
 
-    class Located(Words):
-        def open(self, directory):
-            self.path = directory / "state.sqlite"
-            super().open(directory)
-
-    World(1, machine=Located).run(scenario)
+    World(1, machine=Words).run(scenario)
 
 
 def copy_times_s(world, host):

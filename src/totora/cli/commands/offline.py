@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import random
+from collections.abc import Iterator
 from pathlib import Path
 from typing import Any, Final
 
@@ -12,6 +13,7 @@ from ...errors import StorageError
 from ...raft.storage.frozen import Frozen, frozen
 from ...raft.storage.segment import number_of
 from ...raft.system.disk import RealDisk
+from ...raft.system.machine_directory import MACHINE_DIRECTORY
 from ..support.exits import Failed
 from ..support.options import json_option
 from ..support.text import count, escape, to_json
@@ -41,7 +43,7 @@ def verify(data_dir: Path, as_json: bool) -> None:
     try:
         with frozen(disk, random.SystemRandom()) as found:
             account = _summary(found, data_dir)
-            damages = [str(damage) for damage in found.damages()]
+            damages = [str(damage) for damage in (*found.damages(), *_sqlite_damages(data_dir))]
     except StorageError as error:
         # The newest segment is damaged, or a segment is missing. Then nothing else is known.
         account, damages = {}, [str(error)]
@@ -52,6 +54,15 @@ def verify(data_dir: Path, as_json: bool) -> None:
             print(line)
     if damages:
         raise Failed(f"{data_dir} is damaged, see above")
+
+
+def _sqlite_damages(data_dir: Path) -> Iterator[StorageError]:
+    if not (file := data_dir / MACHINE_DIRECTORY / "state.sqlite").is_file():
+        return
+    from ...sqlite.running.damage import damage_of_stopped  # Only such a directory needs SQLite.
+
+    if (damage := damage_of_stopped(file)) is not None:
+        yield StorageError(str(file), None, damage)
 
 
 def _disk(data_dir: Path) -> RealDisk:

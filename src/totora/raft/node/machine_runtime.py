@@ -28,6 +28,7 @@ from ..state.stored.engines import EngineCheck
 from ..state.stored.failed_commands import FailureRecorder
 from ..state.stored.local import LocalStored
 from ..state.stored.long_calls import StoredLongCalls
+from ..state.stored.rebuilding import Rebuilder
 from ..state.stored.saver import StoredSaver
 from ..state.stored.state import StoredState
 from ..state.stored.trials import Trials
@@ -137,6 +138,7 @@ class StoredRuntime(MachineRuntime):
         super().__init__(local, around, node, links)
         self._data = local.data
         self.migrations = Trials(self.context, local, lambda: local.data.is_stopping)
+        self._rebuilder = Rebuilder(node, self.context, local, self._auditor)
         if local.data.problem is not None:
             node.log("error", "data_check_failed", why=local.data.problem)
 
@@ -168,6 +170,7 @@ class StoredRuntime(MachineRuntime):
     def tick(self) -> None:
         self._engines.tick()
         self._failures.tick()
+        self._rebuilder.tick()
         self._long_calls.tick()
         self._log_overdue_queries()
         self.replica.checkpoints.remove_overtaken()

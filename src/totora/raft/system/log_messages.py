@@ -101,6 +101,7 @@ EVENTS: Final[Mapping[str, str]] = {
     "lease_orphaned": "{what} with token {token} is no longer renewed, and will expire: its thread or task has ended without "
     "releasing it, and nothing refers to it. Take it in a `with` block",
     "mirror_value_left_out": "a copy of a mirror leaves out the key {key}: {cause}",
+    "data_set_aside": "sets its SQLite file aside, and builds it again from its snapshot and its log: {why}",
     "data_check_failed": "has data that failed its check: {why}",
     "engine_differs": "may diverge: {why}",
     "machine_failed": "got an error from {method} of the state machine: {cause}",

@@ -9,11 +9,12 @@ import asyncio
 import json
 import re
 import sqlite3
-from contextlib import closing, suppress
+from contextlib import suppress
 from dataclasses import dataclass, field
 
 from tests.machinery import probe
 from tests.machinery.sqlite_versions import OLD
+from tests.sqlite.files import damage_rows
 from totora import RaftError, ReplayMismatch, SqliteMachine, command
 from totora.sim import Host
 
@@ -53,10 +54,6 @@ class InMemory(_Release):
 class _OnDisk(_Release, SqliteMachine):
     tables = "CREATE TABLE rows (name TEXT PRIMARY KEY, value INTEGER)"
 
-    def open(self, directory):
-        self.path = directory / "state.sqlite"
-        super().open(directory)
-
     def insert(self, name, reads, expression):
         count = self.db.execute("UPDATE rows SET value = value").rowcount if reads else 0
         statement = f"INSERT INTO rows VALUES (?, {expression}) RETURNING value"
@@ -82,8 +79,7 @@ class Recorded(_OnDisk):
 
 
 def _sql(host, statement):
-    with closing(sqlite3.connect(host.machine.path)) as db, db:
-        return db.execute(statement).fetchall()
+    return damage_rows(host.machine, statement)
 
 
 def rows_of(host):

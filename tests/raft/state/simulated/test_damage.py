@@ -1,23 +1,19 @@
 """No repair replaces two good states by a damaged one, whichever node has the damage."""
 
 import re
-import sqlite3
-from contextlib import closing, suppress
+from contextlib import suppress
 from dataclasses import replace
 
 import pytest
 
 from tests.machinery import probe
+from tests.sqlite.files import damage_rows
 from totora import RepairFailed, ReplayMismatch, Settings, SqliteMachine, command
 from totora.sim import World
 
 
 class Counters(SqliteMachine):
     tables = "CREATE TABLE counters (name TEXT PRIMARY KEY, count INTEGER)"
-
-    def open(self, directory):
-        self.path = directory / "state.sqlite"
-        super().open(directory)
 
 
 class Applied(Counters):
@@ -38,8 +34,7 @@ class Recorded(Counters):
 
 
 def sql(host, statement):
-    with closing(sqlite3.connect(host.machine.path)) as db, db:
-        return db.execute(statement).fetchall()
+    return damage_rows(host.machine, statement)
 
 
 def holders(world):

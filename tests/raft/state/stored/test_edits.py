@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import sqlite3
-from contextlib import closing
 from dataclasses import make_dataclass, replace
 from functools import partial
 from typing import Any
@@ -11,6 +9,7 @@ from typing import Any
 import pytest
 
 from tests.machinery.levels import by_level
+from tests.sqlite.files import damage_rows
 from totora import Client, ReplayMismatch, Settings, SqliteMachine
 from totora.raft.client.backup import back_up
 from totora.raft.state.replica.checkpoints import Checkpoints
@@ -680,10 +679,6 @@ def test_new_field_in_a_result_is_no_difference(annotation):
 class Prices(SqliteMachine):
     tables = "CREATE TABLE lines (price, total AS (price * 2) STORED)"
 
-    def open(self, directory):
-        self.path = directory / "state.sqlite"
-        super().open(directory)
-
     def apply(self, price: int) -> None:
         self.db.execute("INSERT INTO lines (price) VALUES (?)", (price,))
 
@@ -699,9 +694,12 @@ def test_generated_columns_fail_a_comparison_and_quarantine_nobody():
             ("* 2", "* 3"),
             ("* 3", "* 2"),
         ):  # As if another SQLite had computed the column.
-            with closing(sqlite3.connect(follower.machine.path, isolation_level=None)) as db:
-                db.executescript("UPDATE lines SET price = price; PRAGMA writable_schema = ON")
-                db.execute("UPDATE sqlite_master SET sql = replace(sql, ?, ?)", (before, after))
+            damage_rows(
+                follower.machine,
+                "UPDATE lines SET price = price",
+                "PRAGMA writable_schema = ON",
+                f"UPDATE sqlite_master SET sql = replace(sql, '{before}', '{after}')",
+            )
         ports = world.client_ports(world.fork())
         async with Client(world.addresses, machine=Prices, ports=lambda: ports) as client:
             assert "only in the generated columns of lines" in await client.compare()

@@ -235,6 +235,11 @@ class StoredAuditor(Auditor):
         self._results = _Open()
         self._update()
 
+    def lost_data(self) -> None:
+        """The node builds its data again, so old commands are judged as after a start without any."""
+        self._history.is_empty = True
+        self._admission = _Open()
+
     def restored(self) -> None:
         history, progress = self._history, self._progress
         if not progress.restore_count:  # It is the start.

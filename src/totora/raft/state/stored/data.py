@@ -27,7 +27,7 @@ from ..fingerprint.program import fingerprint_of_method
 from ..supervision.naming import Kind
 from .failures import may_be_of_storage
 from .outcomes import KEPT_BYTES_MAX, BatchOutcomes, Executed
-from .sqlite_hooks import hooks_of
+from .sqlite_hooks import NO_HOOKS, hooks_of
 
 __totora_calls_user__ = True  # `place_in` looks for the user's line only inside the calls of this module.
 
@@ -90,6 +90,7 @@ class StoredData:
     thread_id: the thread that makes the calls.
     engine: see `stored.DescribesEngine`; empty: the machine does not say.
     problem: what a `SqliteMachine` has found in the check of its file; None: nothing.
+    has_own_file: it is a `SqliteMachine`, whose file the node checks and rebuilds.
     scripts: the checksums of the scripts with which a `SqliteMachine` builds its tables, by version.
     query_threads: they call `run_query` and `stops_query`; None: queries take turns with the commands.
     scripts_file: records those that have run; None: there are no scripts, or there is no data directory.
@@ -121,6 +122,7 @@ class StoredData:
         self.thread_id = 0
         self.engine = ""
         self.problem: str | None = None
+        self.has_own_file: Final = self._hooks is not NO_HOOKS
         self.scripts: Final = self._hooks.scripts
         self.query_threads: Final = self._hooks.query_threads
         self.scripts_file: ScriptsFile | None = None
@@ -357,22 +359,34 @@ class StoredData:
         if isinstance(iterator, stored.Closable):
             iterator.close()
 
+    def check_file(self) -> None:
+        self._hooks.check_file()
+
+    def new_damage_check(self) -> Callable[[], str | None]:
+        return self._hooks.new_damage_check()
+
+    def reopen(self) -> None:
+        self._replace(self._hooks.reopen)
+
     def restore(self, parts: Iterator[bytes], saved_index: LogIndex) -> None:
         """saved_index: `applied_index` when the parts were made. Raises the errors of the machine, and ConfigurationError."""
+        self._replace(partial(self._call, "restore", parts))
+        if self.opened_index != saved_index:
+            raise ConfigurationError(
+                f"applied_index() is {self.opened_index:,} after restore(), but it was {saved_index:,} at snapshot(): "
+                "put the index into the snapshot, and restore it with the data"
+            )
+
+    def _replace(self, replace: Callable[[], None]) -> None:
         self.end_reading()
         self._version = self._forgotten_index = self._succeeded_index = 0
-        self._call("restore", parts)
+        replace()
         self._rules = 0
         self.problem = self._hooks.problem()
         self.was_restored = True
         self.is_outdated = False
         self.opened_index = self.passed_index = self.applied_index()
         self.failed = None
-        if self.opened_index != saved_index:
-            raise ConfigurationError(
-                f"applied_index() is {self.opened_index:,} after restore(), but it was {saved_index:,} at snapshot(): "
-                "put the index into the snapshot, and restore it with the data"
-            )
 
 
 def _outcomes_in(results: Results, first_index: LogIndex) -> list[object]:

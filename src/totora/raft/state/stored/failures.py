@@ -32,6 +32,10 @@ class UnrepeatableRecord(LocalFailure):
         return "Restart it with a build of its engine that has all features of the leader's"
 
 
+class FileChanged(LocalFailure):
+    """Another program has changed the file of a `SqliteMachine`. The node builds it again, and need not stop."""
+
+
 def may_be_of_storage(error: Exception) -> bool:
     """In doubt the node stops, because that can be corrected, whereas a wrong result may go unnoticed."""
     names = {kind.__name__ for kind in type(error).__mro__}

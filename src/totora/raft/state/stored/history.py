@@ -34,7 +34,7 @@ class History:
 
     own_index: see `HistoryRecord`.
     is_inherited: the data has a replay of an earlier start or of another node, which may have had another program.
-    is_empty: the node has started without usable data.
+    is_empty: the node has started without usable data, or has lost it since.
     """
 
     def __init__(
@@ -42,7 +42,7 @@ class History:
     ) -> None:
         self._program = program
         self._unchecked = deque[range]()
-        self.is_empty: Final = is_empty
+        self.is_empty = is_empty
         record = record or HistoryRecord(program)
         self.own_index = record.own_index if record.program == program else None
         self.is_inherited = 0 < record.replayed_index <= passed_index

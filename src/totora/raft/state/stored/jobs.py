@@ -7,6 +7,7 @@ from typing import TypeVar, cast
 
 from ....errors import LocalFailure
 from ...core.version_numbers import program_of
+from .failures import FileChanged
 from .local import LocalStored
 
 T = TypeVar("T")
@@ -28,10 +29,13 @@ class Jobs:
         job: Callable[[], T],
         done: Callable[[T], None],
         failed: Callable[[BaseException], None] = stop_node,
+        *,
+        void: T | None = None,
     ) -> None:
         """Run a job after all earlier ones, with the version and the rules that are in force now.
 
         failed: gets an error of the job. An error of `use_version` is not the fault of the job.
+        void: the result for `done` if the file has changed. The state is being replaced then, so no result counts.
         """
         local = self._local
         version = program_of(local.time.version)
@@ -48,6 +52,9 @@ class Jobs:
         def ended(result: T | None, error: BaseException | None) -> None:
             if error is None:
                 self._guard(done, cast(T, result))
+            elif isinstance(error, FileChanged):
+                local.on_file_changed(error)
+                self._guard(done, void)
             else:
                 self._guard(failed if has_begun else stop_node, error)
 

@@ -2,21 +2,29 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
+
 from ...core.version_numbers import program_of
 from ...schema.declarations import Declarations, Fact
 from ..apply.local_machine import LocalMachine
 from ..apply.machine_state import MachineState
+from ..apply.progress import ignore
 from ..apply.timekeeping import MachineTime
 from .data import StoredData
+from .failures import FileChanged
 from .hooks import require_usable
 from .state import StoredState
 
 
 class LocalStored(LocalMachine):
-    """data: calls the machine. stored_state: the same object as `state`. Raises ConfigurationError."""
+    """data: calls the machine. stored_state: the same object as `state`. Raises ConfigurationError.
+
+    on_file_changed: suspends the applier, and replaces the data.
+    """
 
     is_in_memory = False
     migrates_with_code = False
+    on_file_changed: Callable[[FileChanged], None] = staticmethod(ignore)
     _failed_migration: str | None = None
 
     def _set_up(self) -> tuple[MachineTime, MachineState]:

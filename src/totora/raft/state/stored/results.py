@@ -80,7 +80,7 @@ class StoredGate(CallGate):
             end = start + (recall.size or batch.count)
             self._end(recall, outcomes if isinstance(outcomes, OutcomeUnknown) else outcomes[start:end])
 
-        self._jobs.submit(partial(self._read, recall, batch), recalled)
+        self._jobs.submit(partial(self._read, recall, batch), recalled, void=recall.unknown)
 
     def _read(self, recall: _Recall, batch: Batch) -> Sequence[object] | OutcomeUnknown:
         """Runs in the thread. Like a query, it stops the node only if the storage has failed."""

@@ -12,6 +12,7 @@ from ..apply.parts import Piece
 from ..apply.progress import ignore
 from ..replica.node_context import NodeContext
 from ..replica.saver import GROUPS_IN_FLIGHT_MAX, SaveJob, StateSaver
+from .failures import FileChanged
 from .local import LocalStored
 
 GROUP_BYTES: Final = 1 << 20
@@ -34,7 +35,7 @@ class StoredSaver(StateSaver):
     def __init__(self, node: NodeContext, applier: Applier, local: LocalStored) -> None:
         super().__init__(node, applier)
         self._progress, self._data, self._state = applier.progress, local.data, local.stored_state
-        self._fail = node.fail
+        self._local, self._fail = local, node.fail
         self._group_bytes = node.settings.threshold(GROUP_BYTES)
         self._group_ended_ns = 0
         self._reading: SaveJob | None = None
@@ -90,7 +91,9 @@ class StoredSaver(StateSaver):
         return _Group(group, is_last=True)
 
     def _has_read(self, job: SaveJob, group: _Group | None, error: BaseException | None) -> None:
-        if isinstance(error, LocalFailure):
+        if isinstance(error, FileChanged):
+            self._local.on_file_changed(error)
+        elif isinstance(error, LocalFailure):
             self._fail(error)
         if self._job is not job:
             return

@@ -20,6 +20,9 @@ class SqliteHooks(NamedTuple):
     try_version: run the migrations up to a version with some rules, and undo them. Returns their error; None: success.
         Its last argument tells whether the trial is abandoned.
     problem: what the check of the open file has found; None: nothing.
+    check_file: raises FileChanged if another program has changed the file. So does each write and each reading of all rows.
+    new_damage_check: returns a function for any thread, which checks the whole file, and returns what is damaged.
+    reopen: after either finding, set the file aside, and continue with an empty one.
     """
 
     scripts: dict[int, str]
@@ -30,6 +33,9 @@ class SqliteHooks(NamedTuple):
     use_rules: Callable[[int], None]
     try_version: Callable[[int, int, Callable[[], bool]], str | None]
     problem: Callable[[], str | None]
+    check_file: Callable[[], None]
+    new_damage_check: Callable[[], Callable[[], str | None]]
+    reopen: Callable[[], None]
 
 
 NO_HOOKS: Final = SqliteHooks(
@@ -41,6 +47,9 @@ NO_HOOKS: Final = SqliteHooks(
     use_rules=lambda _: None,
     try_version=lambda _version, _rules, _is_abandoned: None,
     problem=lambda: None,
+    check_file=lambda: None,
+    new_damage_check=lambda: lambda: None,
+    reopen=lambda: None,
 )
 """Those of every other stored machine."""
 

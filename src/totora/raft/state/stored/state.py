@@ -26,6 +26,7 @@ from ...storage.audit import AuditFile, FailedCommands
 from ...storage.scripts import ScriptsFile
 from ...storage.store import LogStore
 from ...wire.entries import EntryCodec
+from ..apply.calls import KeptResults
 from ..apply.machine_state import MachineState
 from ..apply.parts import PlainCapture, StateParts, parts_of, replayed_index_in, split_time, with_stored_index
 from ..apply.timekeeping import MachineTime
@@ -136,6 +137,12 @@ class StoredState(MachineState):
             audit.update(failed=failed)
 
     # -- restores
+
+    def clear(self) -> None:
+        """Return to the state before the first entry, after a finding about the file. Not on the event loop."""
+        self._restore_time(MachineTime(None).part())
+        self.kept = KeptResults()
+        self.thread.call(self._data.reopen)
 
     def install(self, pieces: Iterator[bytes]) -> None:
         try:

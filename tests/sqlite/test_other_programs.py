@@ -1,0 +1,301 @@
+"""A node notices what other programs do to its SQLite file, and builds the file again."""
+
+import asyncio
+import os
+import shutil
+import sqlite3
+from contextlib import closing
+
+import pytest
+from click.testing import CliRunner
+
+from support.ports import free_addresses
+from tests.sqlite.connections.play import append, appending, numbers, play
+from tests.sqlite.machines import UP_TO, Anything, add, names, run_all
+from totora import Client, Node, Settings, SqliteMachine, command, query
+from totora.cli.commands.offline import verify
+from totora.raft.state.stored.failures import FileChanged
+from totora.sim import World
+from totora.sqlite.saving.plain_file import saved_rows
+
+PAGE_BYTES = 4_096
+
+
+def execute(file, statement):
+    with closing(sqlite3.connect(file)) as db, db:
+        return db.execute(statement).fetchall()
+
+
+def copy_of(file):
+    with closing(sqlite3.connect(file)) as db, closing(sqlite3.connect(file.with_name("copy"))) as copy:
+        db.backup(copy)
+    return file.with_name("copy")
+
+
+def emptied_copy(file):
+    execute(copy := copy_of(file), "DELETE FROM items")
+    return copy
+
+
+def restore(file):
+    with closing(sqlite3.connect(emptied_copy(file))) as copy, closing(sqlite3.connect(file)) as db:
+        copy.backup(db)
+
+
+def overwrite(file):
+    written_ns = file.stat().st_mtime_ns
+    shutil.copyfile(emptied_copy(file), file)
+    os.utime(
+        file, ns=(written_ns + 1_000, written_ns + 1_000)
+    )  # The test may take less than a tick of that clock.
+
+
+CHANGES = {
+    "delete": lambda file: execute(file, "DELETE FROM items"),
+    "drop": lambda file: execute(file, "DROP TABLE totora_state"),
+    "restore": restore,
+    "checkpoint": lambda file: execute(file, "PRAGMA wal_checkpoint(TRUNCATE)"),
+    "cp": overwrite,
+    "mv": lambda file: emptied_copy(file).replace(file),
+    "rm": lambda file: file.unlink(),
+    "rm wal": lambda file: file.with_name("state.sqlite-wal").unlink(),
+    "rm -r": lambda file: shutil.rmtree(file.parent),
+}
+USES = {
+    "write": lambda machine: run_all(machine, add("b")),
+    "transaction": lambda machine: machine.transaction().__enter__(),
+    "snapshot": lambda machine: machine.snapshot(),
+    "comparison": lambda machine: machine.content(),
+    "trial": lambda machine: machine.__totora_hooks__().try_version(1, 0, bool),
+    "stop": None,
+}
+
+
+@pytest.mark.parametrize("use", USES)
+@pytest.mark.parametrize("change", CHANGES)
+def test_each_use_notices_each_change_and_a_restart_does_not_forget_it(start, tmp_path, change, use):
+    machine = start()
+    run_all(machine, add("a"))
+    CHANGES[change](tmp_path / "a/state.sqlite")
+    if use != "stop":
+        with pytest.raises(FileChanged, match="another program has"):
+            USES[use](machine)
+    machine.close()
+    assert start().applied_index() == 0
+    if change in ("delete", "restore", "mv", "checkpoint"):
+        kept = execute(tmp_path / "a/former/state.sqlite", "SELECT name FROM items")
+        assert kept == ([("a",)] if change == "checkpoint" else [])
+
+
+def test_crash_after_a_finding_does_not_forget_it(start, tmp_path):
+    machine = start()
+    run_all(machine, add("a"))
+    execute(tmp_path / "a/state.sqlite", "UPDATE items SET name = 'edited'")
+    with pytest.raises(FileChanged):
+        machine.snapshot()
+    shutil.copytree(tmp_path / "a", tmp_path / "crashed")
+    assert start(name="crashed").applied_index() == 0
+    assert execute(tmp_path / "crashed/former/state.sqlite", "SELECT name FROM items") == [("edited",)]
+
+
+def test_readers_and_own_work_raise_no_alarm(start, tmp_path):
+    name = "hex(zeroblob(50000)) || (SELECT count(*) FROM items) || '-' || n"
+    large = f"INSERT INTO items (name) {UP_TO.format(40)} SELECT {name} FROM up"
+    kind = type("Shop", (Anything,), {"migrations": {2: "INSERT INTO items SELECT * FROM items"}})
+    machine, file = start(kind), tmp_path / "a/state.sqlite"
+    for _ in range(2):
+        run_all(machine, large)  # The WAL is copied in another thread.
+        copy_of(file).unlink()
+        execute(file, "PRAGMA integrity_check")
+        execute(file, "BEGIN IMMEDIATE")
+        assert "UNIQUE" in machine.__totora_hooks__().try_version(2, 0, bool)
+        with pytest.raises(ZeroDivisionError), machine.transaction():
+            _ = 1 / 0
+    machine.close()
+    assert len(names(start(kind))) == 80
+
+
+class Items(SqliteMachine):
+    tables = "CREATE TABLE items (name TEXT UNIQUE)"
+
+    def open(self, directory):
+        self.file = directory / "state.sqlite"
+        super().open(directory)
+
+
+class Applied(Items):
+    def apply(self, name: str) -> int:
+        self.db.execute("INSERT INTO items VALUES (?)", (name,))
+        return self.db.execute("SELECT count(*) FROM items").fetchone()[0]
+
+    def query(self, name: str) -> int:
+        return len(self.db.execute("SELECT 1 FROM items WHERE name = ?", (name,)).fetchall())
+
+
+class Recorded(Items):
+    @command
+    def add(self, name: str) -> int:
+        self.db.execute("INSERT INTO items VALUES (?)", (name,))
+        return self.db.execute("SELECT count(*) FROM items").fetchone()[0]
+
+    @query
+    def count(self, name: str) -> int:
+        return len(self.db.execute("SELECT 1 FROM items WHERE name = ?", (name,)).fetchall())
+
+
+async def write(host, name):
+    return await (host.machine.add(name) if isinstance(host.machine, Recorded) else host.running.apply(name))
+
+
+def set_aside(world):
+    return sorted(fields["node"] for _, _, event, fields in world.log if event == "data_set_aside")
+
+
+async def compare(world):
+    async with Client(
+        world.nodes, machine=world.machine(), ports=lambda: world.client_ports(world.fork())
+    ) as client:
+        return await client.compare(timeout_s=30)
+
+
+async def require_sound(world, count):
+    assert await write(await world.elected(), "last") == count + 1
+    assert await compare(world) is None
+    for host in world.hosts.values():
+        assert execute(host.machine.file, "SELECT count(*) FROM items") == [(count + 1,)]
+        assert host.running.status().why is None
+
+
+def run(machine, scenario, size=3):
+    World(1, size=size, machine=machine, settings=Settings(heartbeat_s=0.3, segment_bytes=1 << 16)).run(
+        scenario
+    )
+
+
+@pytest.mark.parametrize("past", ["log", "snapshot", "restart"])
+@pytest.mark.parametrize("hosts", ["leader", "all", "single"])
+@pytest.mark.parametrize("machine", [Applied, Recorded])
+def test_running_node_builds_its_file_again(machine, hosts, past):
+    async def scenario(world):
+        await world.start_all()
+        await write(await world.elected(), "a")
+        for host in world.hosts.values() if past == "snapshot" else ():
+            await host.running.snapshot()
+        await write(await world.elected(), "b")
+        await world.sleep(1)
+        if past == "restart":
+            await world.stop_all()
+            await world.start_all()
+        leader = await world.elected()
+        changed = [leader] if hosts == "leader" else list(world.hosts.values())
+        for host in changed:
+            execute(host.machine.file, "DELETE FROM items")
+        assert await write(leader, "c") == 3
+        await require_sound(world, 3)
+        assert set_aside(world) == [host.id for host in changed]
+        assert execute(leader.machine.file.parent / "former/state.sqlite", "SELECT * FROM items") == []
+
+    run(machine, scenario, size=1 if hosts == "single" else 3)
+
+
+@pytest.mark.parametrize("is_open", [False, True], ids=["before", "within"])
+def test_transaction_of_a_connection_survives_a_rebuild_of_its_leader(is_open):
+    @play()
+    async def _(world, client, leader, follower):
+        await append(database := await client(), 1)
+        transaction = await appending(database, 2) if is_open else None
+        (leader.machine_files._directory / "state.sqlite").unlink()
+        await (append(database, 2) if transaction is None else transaction.commit())
+        await append(database, 3)
+        assert await numbers(database) == [1, 2, 3]
+        assert set_aside(world) == [leader.id]
+
+
+def test_rebuild_with_edited_code_keeps_the_acknowledged_rows():
+    class Edited(Applied):
+        def apply(self, name: str) -> int:
+            return super().apply(name.upper())
+
+    async def scenario(world):
+        await world.start_all()
+        leader = await world.elected()
+        await write(leader, "a")
+        await world.sleep(6)
+        await world.stop_all()
+        world.machine = type("Applied", (Edited,), {"__module__": "edited_release"})
+        await world.start_all()
+        leader = await world.elected()
+        await write(leader, "b")
+        execute(leader.machine.file, "DELETE FROM items")
+        assert await write(leader, "c") == 3
+        await require_sound(world, 3)
+        assert execute(leader.machine.file, "SELECT min(rowid), name FROM items") == [(1, "a")]
+
+    run(Applied, scenario)
+
+
+def flip_bit_in_index(data, file):
+    ((page,),) = execute(file, "SELECT rootpage FROM sqlite_master WHERE name = 'sqlite_autoindex_items_1'")
+    data = bytearray(data)
+    data[data.index(b"bob", (page - 1) * PAGE_BYTES, page * PAGE_BYTES) + 2] ^= 1
+    return bytes(data)
+
+
+class Searched(Applied):
+    tables = f"{Items.tables}; CREATE VIRTUAL TABLE texts USING fts5(text); INSERT INTO texts VALUES ('some words')"
+
+
+@pytest.mark.parametrize("index", ["ordinary", "full-text", "header"])
+def test_verify_finds_a_damaged_index(tmp_path, index):
+    async def count_with_node(*written):
+        async with Node(1, addresses, data_dir=tmp_path, machine=Searched()) as node:
+            for name in written:
+                await node.apply(name)
+            return await node.query("bob")
+
+    def verified():
+        return CliRunner().invoke(verify, ["--data", str(tmp_path)])
+
+    addresses, file = free_addresses(1), tmp_path / "machine/state.sqlite"
+    asyncio.run(count_with_node("bob"))
+    assert verified().exit_code == 0
+    if index == "full-text":
+        execute(file, "UPDATE texts_content SET c0 = 'other words'")
+    else:
+        file.write_bytes(b"x" * 200 if index == "header" else flip_bit_in_index(file.read_bytes(), file))
+    before = {each: each.read_bytes() for each in file.parent.iterdir()}
+    found = verified()
+    assert found.exit_code == 1
+    assert "state.sqlite: damaged" in found.output
+    assert "remove its directory" in found.output
+    assert {each: each.read_bytes() for each in file.parent.iterdir()} == before
+    shutil.rmtree(file.parent)
+    assert asyncio.run(count_with_node()) == 1
+    assert verified().exit_code == 0
+
+
+def test_export_ignores_a_file_that_was_changed_before_the_stop(tmp_path):
+    async def scenario():
+        async with Node(1, free_addresses(1), data_dir=tmp_path, machine=(machine := Recorded())):
+            await machine.add("a")
+            execute(machine.file, "DELETE FROM items")
+
+    asyncio.run(scenario())
+    with saved_rows(tmp_path) as rows:
+        assert rows is None
+
+
+@pytest.mark.ci
+@pytest.mark.parametrize("change", ["delete", "rm -r"])
+def test_node_without_writes_notices_a_change(tmp_path, change):
+    async def scenario():
+        machine = Recorded()
+        async with Node(1, free_addresses(1), data_dir=tmp_path, machine=machine), asyncio.timeout(60):
+            await machine.add("a")
+            CHANGES[change](machine.file)
+            while True:
+                await asyncio.sleep(0.05)
+                if machine.file.exists() and await machine.count("a"):
+                    return
+
+    asyncio.run(scenario())
