@@ -10,6 +10,7 @@ import pytest
 from click.testing import CliRunner
 
 from support.ports import free_addresses
+from tests.machinery import probe
 from tests.sqlite.connections.play import append, appending, numbers, play
 from tests.sqlite.machines import UP_TO, Anything, add, names, run_all
 from totora import Client, Node, Settings, SqliteMachine, command, query
@@ -209,6 +210,24 @@ def test_transaction_of_a_connection_survives_a_rebuild_of_its_leader(is_open):
         await append(database, 3)
         assert await numbers(database) == [1, 2, 3]
         assert set_aside(world) == [leader.id]
+
+
+@pytest.mark.parametrize("is_slow", [False, True])
+def test_leader_hands_over_only_during_a_long_rebuild(is_slow):
+    async def scenario(world):
+        await world.start_all()
+        await write(leader := await world.elected(), "a")
+        await world.sleep(12)  # Until then, no member has measured its delays.
+        keeper = probe.replica(leader.running).context.keeper
+        keeper.stalled = is_slow
+        execute(leader.machine.file, "DELETE FROM items")
+        written = world.task(write(leader, "b"))
+        await world.sleep(3)
+        assert (await world.elected() is not leader) == is_slow
+        keeper.resume()
+        assert await written == 2
+
+    run(Recorded, scenario)
 
 
 def test_rebuild_with_edited_code_keeps_the_acknowledged_rows():

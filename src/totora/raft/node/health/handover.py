@@ -27,7 +27,7 @@ SPEEDUP_MIN: Final = 4
 _LINGERING: Final = "running an abandoned call"
 _STUCK: Final = "running a statement that cannot be interrupted"
 _REPAIRED: Final = "being repaired"
-_REBUILDING: Final = "building its data again"
+_REBUILDING: Final = "rebuilding its data"
 _NEWER: Final = "using a newer database engine"
 
 

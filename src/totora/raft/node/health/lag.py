@@ -25,6 +25,7 @@ class Lag:
     def __init__(self, engine: Engine, machine: Context | None) -> None:
         self._engine, self._raft, self._machine = engine, engine.raft, machine
         self._commit_indexes = deque([engine.raft.commit_index], PROBES_MAX)
+        self._rebuilding_probes = 0
 
     @property
     def applied_index(self) -> LogIndex:
@@ -39,10 +40,8 @@ class Lag:
 
     @property
     def is_rebuilding(self) -> bool:
-        """Whether data on disk was replaced, and has not reached its former entry again. That may take minutes."""
-        if self._machine is None or self._machine.local.is_in_memory:
-            return False
-        return self._machine.progress.readable_index() < self._machine.progress.former_index
+        """Whether replaced data on disk has lacked its former entries for a second. A shorter pause needs no handover."""
+        return self._rebuilding_probes >= PROBES_MAX
 
     def _is_old(self, index: LogIndex) -> bool:
         return index < self._commit_indexes[0]
@@ -55,6 +54,9 @@ class Lag:
     def tick(self) -> None:
         raft = self._raft
         self._commit_indexes.append(raft.commit_index)
+        if self._machine is not None and not self._machine.local.is_in_memory:
+            is_behind = self._machine.progress.readable_index() < self._machine.progress.former_index
+            self._rebuilding_probes = self._rebuilding_probes + 1 if is_behind else 0
         if self._machine is None or not isinstance(leader := raft.role, Leader):
             return
         for peer, progress in list(leader.progress.items()):
