@@ -287,11 +287,13 @@ class Repair:
         self, source: NodeId | None, claim: Claim, resolve: Callable[[RepairStatus | RaftError], None]
     ) -> None:
         """An operator asks for the state of `source`; None: of the member that the reports choose. Raises RepairFailed."""
-        if self.is_running or self._request is not None:
+        # The repair of another member may have let this node begin the same one by itself.
+        if self._request is not None or (self.is_running and source not in (None, self.source)):
             raise RepairFailed("another repair is in progress")
         if source is not None and source not in self._reports.peers:
             raise RepairFailed(f"node {source} is not another member that is connected and runs this release")
-        self._reports.forget()
+        if not self.is_running:
+            self._reports.forget()
         self._request, self._asking = _Request(source, claim, resolve), None
 
     def end_request(self, outcome: RepairStatus | RaftError) -> None:
@@ -462,12 +464,18 @@ class Repair:
         source = stage.plan.source
         report = self._reports.latest.get(source, StateReport())
         halt = halt_of(report) if stage.download is None else None
-        if not self._reports.can_supply(source) or (halt is not None and self._request is None):
+        if not self._reports.can_supply(source) or (halt is not None and not self._is_chosen(stage.plan)):
             self.give_up(f"node {source} cannot be reached, or cannot supply its state")
         elif not stage.plan.need.claim.accepts(report):
             self.give_up(f"the data of node {source} is no longer original")
         elif halt is not None and stage.plan.halt is None:
             stage.plan.halt, stage.wanted_index = halt, max(stage.wanted_index, halt.index)
+
+    def _is_chosen(self, plan: _Plan) -> bool:
+        """Whether an operator lets this halted source continue: by its name, or as a member of a halted majority."""
+        if (request := self._request) is None:
+            return False
+        return bool(plan.halt or request.source) or plan.source in self.choice(request.claim).sources
 
     def give_up(self, why: str) -> None:
         self._end_download()
