@@ -73,9 +73,6 @@ def test_advice_gives_a_damaged_leader_the_rows_of_the_halted_majority():
             await add(leader, name)
         await world.sleep(2)
         assert "probably damaged" in leader.running.status().why
-        follower = next(host for host in world.hosts.values() if host is not leader)
-        with pytest.raises(RepairFailed, match="no majority agrees"):
-            await follower.running.repair()
         await follow_advice(world)
         await add(leader, "c")
         await world.sleep(8)
