@@ -11,7 +11,6 @@ With totora:
 """
 
 from collections.abc import Callable
-from contextlib import suppress
 from functools import wraps
 from typing import Any
 
@@ -30,8 +29,11 @@ def retried(transaction: Callable[..., Any]) -> Callable[..., Any]:
     @wraps(transaction)
     def attempts(*args: Any, **kwargs: Any) -> Any:
         for _ in range(3):
-            with suppress(OperationalError):
+            try:
                 return transaction(*args, **kwargs)
+            except OperationalError as error:
+                if not str(error.orig).startswith("database is locked"):
+                    raise
         return transaction(*args, **kwargs)
 
     return attempts

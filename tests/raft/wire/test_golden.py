@@ -130,7 +130,7 @@ MESSAGES: Final = {
     ),
     "ClockReport": ("0b0000000b00000039469057920dcf18fae27693b40000"),
     "InterfaceReport": ("0d0000000d00000053d105e09255c409696e74657266616365"),
-    "RunStatement": "1200000012000000c037ca19945658cf000000012a05f200c40473746570",
+    "RunStatement": "1300000013000000cec4f7eb955658cf000000012a05f200c40473746570c2",
     "StatementAnswered": "0e0000000e0000000e945e3f945758c4057265706c79a3776879",
     "RequestClock": ("0b0000000b000000969438e69250cf000000012a05f200"),
     "ClockAnswer": ("14000000140000005509ca559351cf000000012a05f200cf18fae27693b40000"),
@@ -162,7 +162,7 @@ MESSAGES: Final = {
         "6c644f75743a2070656172c40691a470656172c0c0a0"
     ),
     "AskMachine": "1c0000001c0000009c60f29b993555cf000000012a05f200c4057175657279ce3b9aca00c300c2c2",
-    "QueryState": "08000000080000008dfcb63c973855c3c3c3c3c3",
+    "QueryState": "0900000009000000a1cae4eb983855c3c3c3c3c3c2",
     "Receiving": "0300000003000000d408e9db923963",
     "MachineAnswered": "0a0000000a000000b6f184699336559301c402910790",
     "RequestFailed": (
@@ -391,6 +391,9 @@ def test_missing_later_fields_are_accepted() -> None:
     assert receive(bytes.fromhex(EARLIER["ReadRanges"])) == [ReadRanges(97, 5_000_000_000, (1, 10, 12, 12))]
     (begin,) = receive(bytes.fromhex("0d0000000d000000920c2ea2942d58cf000000012a05f200c2"))
     assert begin == BeginBackup(88, 5_000_000_000, wants_progress=False)
+    (step,) = receive(bytes.fromhex("1200000012000000c037ca19945658cf000000012a05f200c40473746570"))
+    (state,) = receive(bytes.fromhex("08000000080000008dfcb63c973855c3c3c3c3c3"))
+    assert (step.is_repeated, state.is_statement) == (False, False)
     for name in "BackupStarted", "CommandsDone", "HealthReport", "Propose", "ProposeAccepted":
         (sample,) = (sample for sample in SAMPLES if named(sample) == name)
         assert receive(bytes.fromhex(EARLIER[name])) == [sample]

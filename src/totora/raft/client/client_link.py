@@ -147,7 +147,7 @@ class ClientLink:
             self._next_request_id,
             welcomed=self._welcomed,
             delivered=self._delivered,
-            lost=self._queries.lost,
+            lost=lambda loss: self._queries.lost(loss, self.clock.now_ns()),
             refused=self._fail_pending,
             changed=self._flush_soon,
         )
@@ -318,6 +318,7 @@ class ClientLink:
         respond: Callable[[Any], None],
         *,
         changes: bool = False,
+        is_step: bool = False,
         query: bytes | None = None,
     ) -> None:
         """Send a request with a single response. changes: one node gets all of the time; see `PendingRequest`."""
@@ -329,6 +330,7 @@ class ClientLink:
             ),
             lambda _, answer: respond(self._or_refusal(answer)),
             changes=changes,
+            is_step=is_step,
             query=query,
         )
         self._flush_soon()
@@ -354,7 +356,7 @@ class ClientLink:
             respond(answer)
 
         self._begin(at_any_node=True)
-        self._ask(message, self.deadline_ns(timeout_s), answered)
+        self._ask(message, self.deadline_ns(timeout_s), answered, is_step=True)
 
     async def read_index(self, timeout_s: float | None) -> LogIndex:
         self._begin()
@@ -643,7 +645,7 @@ class ClientLink:
             for session in self._sessions:
                 session.limit_joining(end.welcome.join_limit_bytes)
         for pending in self._pending:
-            pending.send_again(None if end is None else end.process)
+            pending.send_again(None if end is None else end.process, self.clock.now_ns())
         if self._packages is not None and end is not None:
             end.write(codec.encode(SubscribeResults(self._next_request_id(), self._interface_for(end))))
         self._flush()
@@ -762,7 +764,8 @@ class ClientLink:
         error = error_of(message)
         request_id = message.request_id
         was_running = request_id in self._queries.running
-        if any(pending.failed(node, request_id, error, message.count) for pending in self._pending):
+        now = self.clock.now_ns()
+        if any(pending.failed(node, request_id, error, message.count, now) for pending in self._pending):
             return
         if not isinstance(error, Unavailable | OutcomeUnknown):
             return

@@ -95,8 +95,9 @@ class OwnRequest(msgspec.Struct, frozen=True):
 
 def _begun(request: OwnRequest, data: bytes) -> bytes:
     """The report at the start of the data, which precedes the answer to a query that is not provably short; b"": none."""
-    for blocks_node in False, True:
-        (report,) = frame(_ENCODE(QueryState(request.turn.request_id, True, blocks_node=blocks_node)))
+    for is_statement, blocks_node in (False, False), (True, False), (False, True):
+        state = QueryState(request.turn.request_id, True, blocks_node=blocks_node, is_statement=is_statement)
+        (report,) = frame(_ENCODE(state))
         if data.startswith(report):
             return report
     return b""

@@ -9,7 +9,7 @@ from typing import Any, Final, Literal
 from msgspec import Struct
 from msgspec.structs import replace
 
-from ...errors import NotYet, OutcomeUnknown, ProtocolError, RaftError, Unavailable
+from ...errors import CommandInterrupted, NotYet, OutcomeUnknown, ProtocolError, RaftError, Unavailable
 from ...types import FAR_NS
 from ..api.ranges import RangeGroup
 from ..core.messages import RunStatement
@@ -51,22 +51,31 @@ class PendingRequest(Struct):
     respond: gets a number of parts, and their response or a RaftError.
     ranges: its parts, which a node may answer a few at a time; None: it has one part.
     changes: whether it changes something. Then it may have taken effect once it was sent.
+    is_step: whether it is a `RunStatement`.
     refusal: the error of the last node that had no answer yet.
     query: its encoding if it runs code of the user, which may end or block the node.
     losses: see `LOSSES_MAX`. was_lost_running: whether a node was lost after it had begun this query.
     only_at: the only process that may get this query again, and the error if the client reaches another one.
+    is_statement: see `QueryState`. left_ns: the rest of its timeout when it began, which does not pass while it runs.
     """
 
     message: Callable[[int, int], ClientMessage | RunStatement]
     respond: Callable[[int, Any], None]
     ranges: RangeGroup | None = None
     changes: bool = False
+    is_step: bool = False
     was_sent: bool = False
     refusal: NotYet | None = None
     query: bytes | None = None
     losses: int = 0
     was_lost_running: bool = False
     only_at: tuple[Hashable, str] | None = None
+    is_statement: bool = False
+    left_ns: int = 0
+
+    def error_after_losses(self, text: str) -> RaftError:
+        """Programs repeat a statement if its cluster was unavailable, so a statement gets another error."""
+        return CommandInterrupted(text) if self.is_statement else Unavailable(text)
 
     @property
     def count(self) -> int:
@@ -115,7 +124,9 @@ class RequestQueue:
             message = request.message(request_id, remaining_ns)
             if request_id in self._parked and isinstance(message, AskMachine):
                 message = replace(message, remaining_ns=min(remaining_ns, PARKED_NS))
-            if request.losses and isinstance(message, AskMachine):
+            if request.is_statement and isinstance(message, AskMachine):
+                message = replace(message, timeout_ns=remaining_ns)  # Its deadline has moved.
+            if request.losses and isinstance(message, AskMachine | RunStatement):
                 message = replace(message, is_repeated=True)
             yield message
 
@@ -132,6 +143,11 @@ class RequestQueue:
             return
         if state.is_safe:
             request.query = None
+        if not state.is_running:
+            self._resume_timeout(state.request_id, now)
+        elif state.is_statement and state.request_id not in self.running:
+            request.is_statement = True
+            request.left_ns = max(1, self._deadlines_ns[state.request_id] - now)
         begun_ns = self.running.get(state.request_id, now)
         self._forget_state(state.request_id)
         if state.is_running:
@@ -159,31 +175,43 @@ class RequestQueue:
         """Whether a running query continues at another node if this one is lost."""
         request = self.requests[request_id]
         is_first_loss = not (request.losses or request.was_lost_running)
-        return request.query is None or (is_first_loss and request.query in self.routine)
+        if request.query is None:
+            return True
+        return is_first_loss and (request.is_statement or request.query in self.routine)
+
+    def _resume_timeout(self, request_id: int, now: int) -> None:
+        """Call it when a query stops running without an outcome."""
+        if request_id in self.running and (request := self.requests[request_id]).is_statement:
+            self._by_deadline.put(request_id, now + request.left_ns)
 
     def _forget_state(self, request_id: int) -> None:
         self.running.pop(request_id, None)
         self._queued.discard(request_id)
 
-    def send_again(self, process: Hashable) -> None:
+    def send_again(self, process: Hashable, now: int) -> None:
         """There is another stream, to this process, so requests over the former one will not be answered."""
+        for request_id in self.running:
+            self._resume_timeout(request_id, now)
         self.running.clear()
         self._queued.clear()
         self._unsent.clear()
         for request_id, request in list(self.requests.items()):
             if request.only_at is not None and request.only_at[0] != process:
-                self.answered("", request_id, Unavailable(request.only_at[1]))
+                self.answered("", request_id, request.error_after_losses(request.only_at[1]))
         self._unsent = OrderedDict(self.requests)
 
-    def lost(self, loss: Loss) -> bool:
+    def lost(self, loss: Loss, now: int) -> bool:
         """The stream has failed. Queries that may be the cause must not end or block one node after the other.
 
         Returns whether some wait for the same process, which still runs if only the connection was reset.
         """
         waits = False
         for request_id, request in list(self.requests.items()):
+            if request.is_step and request.was_sent:
+                request.losses = 1  # The leader decides what follows; see `RunStatement`.
             if request.query is None or request_id in self._unsent:
                 continue
+            self._resume_timeout(request_id, now)
             is_running = request_id in self.running
             self._count_loss(request_id, loss)
             is_suspect = is_running or loss.cause != "useless"
@@ -192,7 +220,7 @@ class RequestQueue:
             text = f"{loss.why}; the query may be the cause, so it is not sent to another node"
             self.routine.discard(request.query)
             if loss.cause != "broken":
-                self.answered("", request_id, Unavailable(text))
+                self.answered("", request_id, request.error_after_losses(text))
             else:
                 request.only_at = loss.process, text
                 waits = True
@@ -240,12 +268,13 @@ class RequestQueue:
         if request_id in self.requests:
             self._unsent[request_id] = self.requests[request_id]
 
-    def failed(self, node: str, request_id: int, error: RaftError, count: int) -> bool:
+    def failed(self, node: str, request_id: int, error: RaftError, count: int, now: int) -> bool:
         """Like `answered`, but a request is sent again if the state machine has no answer yet.
 
         False: it is not one of these requests, or another node may be able to answer.
         """
         request = self.requests.get(request_id)
+        self._resume_timeout(request_id, now)
         self._forget_state(request_id)
         if request is None or isinstance(error, Unavailable):
             return False
@@ -271,6 +300,10 @@ class RequestQueue:
     def expire(self, now: int, why: Callable[[], str]) -> None:
         """End requests whose deadline has passed. why: returns the reason why there is no answer."""
         for request_id in list(self._by_deadline.take_due(now)):
+            # The node ends a statement at its own limit, and a silent node is left.
+            if request_id in self.running and self.requests[request_id].is_statement and now < FAR_NS:
+                self._by_deadline.put(request_id, FAR_NS)
+                continue
             request = self.requests.pop(request_id)
             self._unsent.pop(request_id, None)
             self._parked.pop(request_id, None)
@@ -285,6 +318,8 @@ class RequestQueue:
                 self._queued.remove(request_id)
                 why_not = "the query did not begin within its timeout, because the node was busy with other slow queries"
                 request.respond(1, request.refusal or Unavailable(why_not))
+            elif request.only_at is not None and request.is_statement:
+                request.respond(1, request.error_after_losses(request.only_at[1]))
             elif request.changes and request.was_sent:
                 request.respond(1, OutcomeUnknown(f"it was sent, and may still take effect: {why()}"))
             else:

@@ -511,11 +511,13 @@ class RunStatement(msgspec.Struct, frozen=True, array_like=True, tag=86):
     """A step of an open SQL transaction, from a client or a follower, for the leader. It is no part of Raft, and may be repeated.
 
     body: only `totora.sqlite.connections` reads it.
+    is_repeated: a node has got it before, and was lost without an answer. So only a leader that knows it may go on with it.
     """
 
     request_id: int
     remaining_ns: int
     body: bytes
+    is_repeated: bool = False
 
 
 class StatementAnswered(msgspec.Struct, frozen=True, array_like=True, tag=87):

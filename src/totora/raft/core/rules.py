@@ -175,6 +175,8 @@ class Rule(IntEnum):
     """The record of an INSERT has the rowid that it has chosen, and a node that gets another one halts."""
     COMPARED_BACKUPS = 12
     """A node compares the data of its stored machine with that of the members before a backup."""
+    LOST_STATEMENTS = 12
+    """A client waits for the read of a connection while it runs, and repeats it once if its node is lost."""
 
 
 RULES: Final[int] = max(Rule).value

@@ -336,6 +336,7 @@ class QueryState(msgspec.Struct, frozen=True, array_like=True, tag=56):
     is_queued: it has not begun, and waits for a thread until its timeout.
     do_commands_wait: the node applies no command until a query has ended, so later requests take longer too.
     blocks_node: the query runs on the event loop, so the node is silent until it has ended.
+    is_statement: it is the read of a connection. The node limits how long it runs, and the client repeats it once.
     """
 
     request_id: int
@@ -344,6 +345,7 @@ class QueryState(msgspec.Struct, frozen=True, array_like=True, tag=56):
     is_queued: bool = False
     do_commands_wait: bool = False
     blocks_node: bool = False
+    is_statement: bool = False
 
 
 class Receiving(msgspec.Struct, frozen=True, array_like=True, tag=57):

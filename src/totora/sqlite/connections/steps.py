@@ -40,6 +40,7 @@ class Reply(msgspec.Struct, array_like=True, frozen=True):
     answer: an encoded `Answer`. stamp: the one with which it was made. has_written: a commit has steps to record.
     loss: why the turn has ended without a commit. The transaction may be repeated.
     failure: the same, but a repetition would fail too.
+    has_vanished: after a loss: a node that may have been executing this step has not answered it.
     """
 
     token: Token | None = None
@@ -49,6 +50,7 @@ class Reply(msgspec.Struct, array_like=True, frozen=True):
     has_written: bool = False
     loss: str = ""
     failure: Failure | None = None
+    has_vanished: bool = False
 
 
 encode: Final = msgspec.msgpack.Encoder().encode

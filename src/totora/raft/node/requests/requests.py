@@ -254,10 +254,11 @@ class Requests:
         timeout_s: float | None,
         respond: Callable[[bytes | RaftError], None],
         is_gone: Callable[[], bool] = lambda: False,
+        is_repeated: bool = False,
     ) -> None:
-        """is_gone: whether the connection of its client has ended."""
+        """is_gone: whether the connection of its client has ended. is_repeated: see `RunStatement`."""
         self._lifecycle.check_open()
-        self.statements.send(body, self.deadline_ns(timeout_s), respond, is_gone)
+        self.statements.send(body, self.deadline_ns(timeout_s), respond, is_gone, is_repeated)
 
     @property
     def rules(self) -> int:

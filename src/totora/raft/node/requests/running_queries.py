@@ -1,6 +1,7 @@
 """`RunningQueries`: tells clients which of their queries this node is executing.
 
 A client waits for such a query until its timeout, and repeats it after the loss of this node only if it is routine.
+The statement of a connection has the node's time limit instead, and is repeated once.
 
 Invariant: a query of the user is reported before it begins, unless its code is provably short. Afterwards would be too late
 for one that ends or blocks the process. A connection of the program cannot send at once, so the query waits until it has.
@@ -14,9 +15,11 @@ from typing import Final, Literal, NamedTuple, TypeAlias
 
 from ....errors import Unavailable
 from ....ports import Clock
+from ...core.rules import Rule
 from ...links.interface import Client
 from ...state.apply.parked import Caller
 from ...state.apply.query_scheduler import QueryScheduler
+from ...state.supervision.naming import is_statement
 from ...wire.client import AskMachine, QueryState
 
 EARLIER_ATTEMPT_NS: Final = 1_000_000_000
@@ -61,6 +64,7 @@ class EarlierQuery(NamedTuple):
 
     client: Client
     ends_ns: int
+    awaits_statement: bool = False
 
     @property
     def is_gone(self) -> bool:
@@ -98,6 +102,7 @@ class ClientQuery:
         "_report_sent",
         "_reported",
         "_scheduler",
+        "awaits_statement",
         "client",
         "ends_ns",
     )
@@ -112,6 +117,8 @@ class ClientQuery:
     ) -> None:
         self.client = client
         self.ends_ns = queries.clock.now_ns() + message.timeout_ns
+        knows_statements = client.hello is not None and client.hello.rules >= Rule.LOST_STATEMENTS
+        self.awaits_statement = knows_statements and is_statement(query)
         self._all = queries
         self._id = message.request_id
         self._scheduler = scheduler
@@ -172,18 +179,21 @@ class ClientQuery:
         """Tell the client why it has no answer to this query, and perhaps to later requests."""
         if self._scheduler.do_commands_wait:
             self._reported = "running"
-            self.client.send(QueryState(self._id, True, self._is_safe, do_commands_wait=True))
+            self._send_state(is_running=True, do_commands_wait=True)
         else:
             self._report("running")
 
     def _report(self, state: _State, *, blocks_node: bool = False) -> None:
         if state != self._reported:
             self._reported = state
-            is_running = state == "running"
-            is_queued = state == "queued"
-            self.client.send(
-                QueryState(self._id, is_running, self._is_safe, is_queued, blocks_node=blocks_node)
+            self._send_state(
+                is_running=state == "running", is_queued=state == "queued", blocks_node=blocks_node
             )
+
+    def _send_state(self, **fields: bool) -> None:
+        self.client.send(
+            QueryState(self._id, is_safe=self._is_safe, is_statement=self.awaits_statement, **fields)
+        )
 
     def finish(self, respond: Callable[[object], None], answer: object) -> None:
         """Send the answer."""

@@ -209,7 +209,9 @@ def _serve_ranges(node: Requests, client: Client, message: ReadRanges) -> None:
 
 
 def _serve_statement(node: Requests, client: Client, message: RunStatement) -> None:
-    run = partial(node.run_statement, message.body, is_gone=lambda: client.closed)
+    run = partial(
+        node.run_statement, message.body, is_gone=lambda: client.closed, is_repeated=message.is_repeated
+    )
     _request(node, client, message, StatementAnswered, run)
 
 

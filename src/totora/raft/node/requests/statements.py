@@ -32,17 +32,21 @@ _NO_SQL: Final = "the leader does not accept SQL: its class must be a totora.sql
 _EARLIER_RULES: Final = "connections need release 0.9.0 in force on all members: finish the upgrade"
 
 Respond: TypeAlias = Callable[[bytes | RaftError], None]
-TakeStep: TypeAlias = Callable[[bytes, Respond, Callable[[], bool]], None]
-"""Gets a step at the leader, the function for its one answer, and a test of whether its client is gone."""
+TakeStep: TypeAlias = Callable[[bytes, Respond, Callable[[], bool], bool], None]
+"""Gets a step at the leader, the function for its one answer, a test of whether its client is gone, and `is_repeated`."""
 
 
 class _Step(Struct):
-    """why: it has no answer yet. sent_to, sent_ns: of its last message that may still be answered."""
+    """why: it has no answer yet. sent_to, sent_ns: of its last message that may still be answered.
+
+    is_repeated: see `RunStatement`.
+    """
 
     body: bytes
     deadline_ns: int
     respond: Respond
     is_gone: Callable[[], bool]
+    is_repeated: bool
     why: str = "no leader is known"
     sent_to: NodeId | None = None
     sent_ns: int = 0
@@ -63,13 +67,15 @@ class Statements:
         """An answer for an earlier process of this node must match no step."""
         self.take: TakeStep | None = None
 
-    def send(self, body: bytes, deadline_ns: int, respond: Respond, is_gone: Callable[[], bool]) -> None:
+    def send(
+        self, body: bytes, deadline_ns: int, respond: Respond, is_gone: Callable[[], bool], is_repeated: bool
+    ) -> None:
         """A step of this process, or of one of its clients. Raises Overloaded."""
         if self._size_bytes + len(body) > STEPS_BYTES_MAX:
             raise Overloaded(STEPS_BYTES_MAX, "bytes of statements")
         self._size_bytes += len(body)
         self._last_id += 1
-        self._steps[self._last_id] = _Step(body, deadline_ns, respond, is_gone)
+        self._steps[self._last_id] = _Step(body, deadline_ns, respond, is_gone, is_repeated)
         self._route(self._last_id)
 
     def stop(self, error: RaftError) -> None:
@@ -78,9 +84,10 @@ class Statements:
 
     def _route(self, id: int) -> None:
         step, leader, now = self._steps[id], self._raft.leader_id, self._clock.now_ns()
+        step.is_repeated |= step.sent_to not in (None, leader)
         if (take := self._taker()) is not None:
             self._forget(id)
-            take(step.body, step.respond, step.is_gone)
+            take(step.body, step.respond, step.is_gone, step.is_repeated)
             return
         if now >= step.deadline_ns or step.is_gone():
             self._end(id, Unavailable(step.why))
@@ -97,7 +104,7 @@ class Statements:
             step.why = f"node {leader}, the leader, is not connected"
         elif rules < Rule.SQL_CONNECTIONS:  # It would close the link.
             step.why = _EARLIER_RULES
-        elif self._send(leader, RunStatement(id, step.deadline_ns - now, step.body)):
+        elif self._send(leader, RunStatement(id, step.deadline_ns - now, step.body, step.is_repeated)):
             step.sent_to, step.sent_ns = leader, now
             step.why = f"node {leader}, the leader, has not answered"
         else:
@@ -131,7 +138,7 @@ class Statements:
             if (take := self._taker()) is None:
                 self._answer(peer, id, Unavailable(self._refusal()))
             else:
-                take(message.body, partial(self._answer, peer, id), lambda: False)
+                take(message.body, partial(self._answer, peer, id), lambda: False, message.is_repeated)
         elif (step := self._steps.get(id)) is not None:
             if message.refusal:
                 step.why, step.sent_to = message.refusal, None

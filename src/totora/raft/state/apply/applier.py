@@ -150,6 +150,7 @@ class Applier:
             self.wake,
             self._report_if_slow,
             around.read_time,
+            0 if around.supervisor is None else around.supervisor.command_timeout_ns,
         )
         self.queries: Final = self._new_queries(host)
         self._threaded: Final = self.queries.threaded

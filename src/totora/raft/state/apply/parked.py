@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import Any, Protocol
 
-from ....errors import NotYet
+from ....errors import CommandInterrupted, RaftError
 from ....types import FAR_NS, LogIndex
 from ...machine.deadlines import Deadlines
 from ...machine.waiters import Topic
@@ -18,6 +18,11 @@ class Caller(Protocol):
 
     @property
     def ends_ns(self) -> int: ...
+
+    @property
+    def awaits_statement(self) -> bool:
+        """Whether its query is the statement of a connection, and it waits for as long as that runs."""
+        ...
 
     @property
     def is_gone(self) -> bool:
@@ -51,7 +56,7 @@ class Query:
     """A query that needs the entries up to `index`. ask: calls the state machine, and raises its errors.
 
     deadline_ns: until then it may wait for its entries, its turn or a change.
-    refusal: the error of the state machine when it had no answer yet.
+    refusal: its error at the deadline: that of a state machine which had no answer yet, or that of a slow statement.
     is_late: its timeout has passed, and it is repeated a last time.
     waits_until_ns: its former `deadline_ns` during an attempt in a thread; None: there is no such attempt.
     """
@@ -62,7 +67,7 @@ class Query:
     ask: Callable[[], Any] = field(compare=False)
     respond: Callable[[Any], None] = field(compare=False)
     caller: Caller | None = field(default=None, compare=False)
-    refusal: NotYet | None = field(default=None, compare=False)
+    refusal: RaftError | None = field(default=None, compare=False)
     is_late: bool = field(default=False, compare=False)
     waits_until_ns: int | None = field(default=None, compare=False)
 
@@ -71,6 +76,14 @@ class Query:
         if self.waits_until_ns is None and self.caller is not None:
             self.waits_until_ns = self.deadline_ns
             self.deadline_ns = max(self.deadline_ns, self.caller.ends_ns)
+
+    def begin_statement(self, began_ns: int, limit_ns: int) -> None:
+        """The read of a connection may run as long as a statement in a transaction. Then no other node is asked."""
+        if self.caller is None or self.caller.awaits_statement:
+            self.deadline_ns = max(self.deadline_ns, began_ns + limit_ns)
+            self.refusal = CommandInterrupted(
+                f"the statement is too slow: it did not end within command_timeout_s, which is {limit_ns / 1e9:g} s"
+            )
 
     def end_attempt(self) -> None:
         """If it now waits for a change, its client expects an answer at the former deadline."""

@@ -21,7 +21,7 @@ class Host:
 
     readable_index: the entry after which the state is; 0: another thread uses the state machine.
     wake: runs a slice soon. on_end: gets the name of each slow query, and when it began.
-    read_time: see `Surroundings`.
+    read_time: see `Surroundings`. command_timeout_ns: that of the settings; 0: there is no node.
     """
 
     clock: Clock
@@ -30,6 +30,7 @@ class Host:
     wake: Callable[[], None]
     on_end: Callable[[str, int], None]
     read_time: Callable[[], int] | None
+    command_timeout_ns: int
 
 
 class QueryRunner:

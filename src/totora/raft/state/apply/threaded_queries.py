@@ -36,7 +36,7 @@ from ...machine.waiters import Wakes, topic_of
 from ...system.rate_limit import RateLimiter
 from ...wire.client import error_of, failure
 from ...wire.results import EncodedAnswer, encode_answer
-from ..supervision.naming import REPEAT_NS, Activity, QueryText, name_of_query, text_of
+from ..supervision.naming import REPEAT_NS, Activity, QueryText, is_statement, name_of_query, text_of
 from ..supervision.supervisor import WAIT_NS, SupervisedCall, Supervisor, Terms
 from .calls import Calls
 from .parked import Query
@@ -300,6 +300,8 @@ class ThreadedQueries:
         threaded = _threaded(query)
         reading.keep(threaded.view)
         threaded.method.running += 1
+        if is_statement(threaded.message):
+            query.begin_statement(began_ns, self._host.command_timeout_ns)
         wakes = Wakes(self.source.waiters())
         generation = self._calls.parked.generation
         slow = _Slow(
@@ -397,7 +399,8 @@ class ThreadedQueries:
         old = _threaded(query)
         new = ThreadedQuery(old.message, old.method)
         index = max(query.index, self._former_index)
-        self._calls.ask_again(replace(query, ask=new, index=index))
+        refusal = None if is_statement(old.message) else query.refusal  # It has not been too slow.
+        self._calls.ask_again(replace(query, ask=new, index=index, refusal=refusal))
         self._calls.reached(self._host.readable_index())
         self._host.wake()
 

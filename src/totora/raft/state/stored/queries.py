@@ -13,6 +13,7 @@ from ..apply.long_calls import LongCalls
 from ..apply.parked import Caller
 from ..apply.query_runner import Host
 from ..apply.query_scheduler import QueryScheduler
+from ..supervision.naming import is_statement
 from .data import Answer
 from .jobs import Jobs
 from .local import LocalStored
@@ -51,6 +52,7 @@ class StoredQueries(QueryScheduler):
     ) -> None:
         super().__init__(local, calls, None, host, GROUP_MAX, GROUP_NS, long_calls)
         self._data, self._jobs, self._wake = local.data, jobs, host.wake
+        self._command_timeout_ns: Final = host.command_timeout_ns
         self._is_asking = False
 
     @property
@@ -84,6 +86,8 @@ class StoredQueries(QueryScheduler):
         calls.deferred += group
         for query in group:
             query.begin_attempt()
+            if isinstance(query.ask, _Question) and is_statement(query.ask.query):
+                query.begin_statement(self._clock.now_ns(), self._command_timeout_ns)
         callers = [query.caller for query in group if query.caller is not None]
         for caller in callers:
             caller.started(in_group=True)

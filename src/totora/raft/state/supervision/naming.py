@@ -83,6 +83,11 @@ class QueryText(NamedTuple):
     shape: str
 
 
+def is_statement(query: object) -> bool:
+    """Whether `text_of` has a result. This is cheaper."""
+    return hasattr(type(query), "__totora_text__")
+
+
 def text_of(query: object) -> QueryText | None:
     """None: its method has fixed code. This runs no code of the user."""
     read: Callable[[object], QueryText] | None = getattr(type(query), "__totora_text__", None)

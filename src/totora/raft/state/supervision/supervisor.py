@@ -84,6 +84,7 @@ class Supervisor:
         self.log: Final = log
         self.tick_ns: Final = min(TICK_NS_MAX, settings.election_min_ns // 4)
         self.block_ns: Final = settings.election_min_ns * 3 // 4
+        self.command_timeout_ns: Final = settings.command_timeout_ns
         self.calls: Final[dict[SupervisedCall, None]] = {}
         self.on_stop: Final[list[Callable[[], None]]] = []
         self.stop_cause: BaseException | None = None

@@ -1,0 +1,253 @@
+"""A statement whose node vanishes is sent once more, and each error tells a program whether to try again."""
+
+import asyncio
+import sqlite3
+from contextlib import closing
+from contextvars import copy_context
+
+import pytest
+from sqlalchemy.util import greenlet_spawn
+
+from tests.sqlite.connections.play import append, appending, begin, numbers, play
+from totora import OutcomeUnknown
+from totora.sim.sqlite_connections import APPEND, LAST, Journal, execute
+from totora.sqlite.connections.dialect import AsyncConnection
+from totora.sqlite.connections.leader import turns
+from totora.sqlite.connections.leader.execution import Execution
+from totora.sqlite.methods.data import RecordedData
+
+MS = 1_000_000
+MARKED_READ = f"{LAST} -- marked"
+MARKED_WRITE = "INSERT INTO lines (place, number) VALUES (100, 100) -- marked"
+SCRIPTS = {
+    "read": [MARKED_READ],
+    "write": [MARKED_WRITE],
+    "first read of a transaction": ["BEGIN", MARKED_READ, "COMMIT"],
+    "later write of a transaction": ["BEGIN", LAST, MARKED_WRITE, "COMMIT"],
+}
+
+
+def run_script(database, script, **options):
+    def run():
+        with closing(database.connect(isolation_level=None, factory=AsyncConnection, **options)) as db:
+            return [db.execute(text).fetchall() for text in script]
+
+    return greenlet_spawn(run)
+
+
+def is_locked(error):
+    has_text = str(error).startswith("database is locked")
+    assert has_text == (error.sqlite_errorcode == sqlite3.SQLITE_BUSY), error
+    return has_text
+
+
+def watch(world, monkeypatch, script, duration_ms, on_begin=lambda host: None):
+    """Let the marked statement take this long. Returns the hosts that have begun it."""
+    hosts, outside = [], copy_context()  # Tasks that begin within a node end with it.
+
+    def begin_at(host):
+        hosts.append(host)
+        outside.run(on_begin, host)
+        return duration_ms * MS
+
+    def execute(self, sql, *more, original=Execution.execute):
+        if "marked" in sql.text:
+            host = next(each for each in world.hosts.values() if each.machine is self._database)
+            host._machine_thread.spend(begin_at(host))
+        return original(self, sql, *more)
+
+    monkeypatch.setattr(Execution, "execute", execute)
+    for host in world.hosts.values() if script == [MARKED_READ] else ():
+        host.query_ns = lambda host=host: begin_at(host)
+    return hosts
+
+
+def end_soon(world, host, after_ms):
+    """A supervisor starts it again."""
+
+    async def end():
+        await world.sleep(after_ms / 1000)
+        host.kill()
+        await world.sleep(0.2)
+        await host.start()
+
+    world.task(end())
+
+
+@pytest.mark.parametrize("after_ms", [20, 700], ids=["before a sign of life", "after one"])
+@pytest.mark.parametrize("deadly_times", [1, 9])
+@pytest.mark.parametrize("name", SCRIPTS)
+def test_statement_that_ends_its_node_is_sent_once_more(name, deadly_times, after_ms, monkeypatch):
+    @play()
+    async def _(world, client, leader, follower):
+        def on_begin(host):
+            if len(hosts) <= deadly_times:
+                end_soon(world, host, after_ms)
+
+        await append(database := await client(), 1)
+        hosts = watch(world, monkeypatch, SCRIPTS[name], 900, on_begin)
+        if deadly_times == 1:
+            await run_script(database, SCRIPTS[name])
+        else:
+            with pytest.raises(sqlite3.OperationalError, match="may be the cause") as raised:
+                await run_script(database, SCRIPTS[name])
+            assert not is_locked(raised.value), "a retry loop would send it to the next nodes"
+        await world.sleep(3)
+        assert len(hosts) == 2
+        has_written = deadly_times == 1 and "write" in name
+        for host in world.hosts.values():
+            host.query_ns = lambda: 0
+        assert await numbers(database) == [1, 100][: 1 + has_written]
+
+
+def test_follower_does_not_forward_a_statement_to_one_leader_after_another(monkeypatch):
+    @play()
+    async def _(world, client, leader, follower):
+        hosts = watch(world, monkeypatch, [MARKED_WRITE], 900, lambda host: end_soon(world, host, 20))
+        with pytest.raises(sqlite3.OperationalError, match="may be the cause"):
+            await run_script(await client(follower.id), [MARKED_WRITE])
+        await world.sleep(3)
+        assert len(hosts) == 2
+
+
+def test_statement_that_has_waited_for_its_turn_ends_only_two_nodes(monkeypatch):
+    @play()
+    async def _(world, client, leader, follower):
+        hosts = watch(world, monkeypatch, [MARKED_WRITE], 900, lambda host: end_soon(world, host, 20))
+        first = await appending(await client(), 1)
+        second = asyncio.ensure_future(run_script(await client(), [MARKED_WRITE]))
+        await world.sleep(0.5)
+        first.rollback()
+        with pytest.raises(sqlite3.OperationalError, match="may be the cause"):
+            await second
+        assert len(hosts) == 2
+
+
+def test_orderly_changes_of_the_leader_are_no_losses(monkeypatch):
+    @play()
+    async def _(world, client, leader, follower):
+        def on_begin(host):
+            if len(hosts) <= 3:
+                host.running.transfer(host.id % 3 + 1)
+
+        hosts = watch(world, monkeypatch, [MARKED_WRITE], 300, on_begin)
+        await run_script(database := await client(), [MARKED_WRITE])
+        assert (len(hosts), await numbers(database)) == (4, [100])
+
+
+def test_transaction_that_only_waits_outlasts_three_leaders(monkeypatch):
+    @play()
+    async def _(world, client, leader, follower):
+        database = await client()
+        with monkeypatch.context() as patch:
+            patch.setattr(
+                turns.Turns, "open", lambda *_: None
+            )  # As if other writers were ahead at each leader.
+            waiting = world.task(run_script(database, [MARKED_WRITE], timeout=60))
+            for _ in range(3):
+                await asyncio.gather(
+                    *(host.start() for host in world.hosts.values() if host.id <= 3 and not host.up)
+                )
+                await world.sleep(3)
+                (await world.elected_among(*world.nodes)).kill()
+        await waiting
+        assert await numbers(database) == [100]
+
+
+class InTurns(Journal):
+    query_threads = 0
+
+
+@pytest.mark.parametrize("at_node", [False, True], ids=["client", "node"])
+def test_read_may_run_as_long_as_a_statement_of_a_transaction(at_node, monkeypatch):
+    @play(command_timeout_s=12)
+    async def _(world, client, leader, follower):
+        database = follower.machine if at_node else await client()
+        watch(world, monkeypatch, [MARKED_READ], 11_000)
+        assert await run_script(database, [MARKED_READ]) == [[]]
+        hosts = watch(world, monkeypatch, [MARKED_READ], 13_000)
+        with pytest.raises(sqlite3.OperationalError, match=r"too slow.*command_timeout_s") as raised:
+            await run_script(database, [MARKED_READ])
+        assert not is_locked(raised.value)
+        assert len(hosts) == 1
+        assert await run_script(database, [MARKED_READ], timeout=14) == [[]], "as in release 0.9.0"
+
+
+def test_read_in_the_thread_of_the_machine_has_the_same_limit(monkeypatch):
+    @play(InTurns, command_timeout_s=12)
+    async def _(world, client, leader, follower):
+        def ask(self, *arguments, original=RecordedData.ask):
+            leader._machine_thread.spend(durations_ms.pop(0) * MS)
+            return original(self, *arguments)
+
+        durations_ms = [11_000, 13_000]
+        monkeypatch.setattr(RecordedData, "ask", ask)
+        database = await client(leader.id)
+        assert await run_script(database, [LAST]) == [[]]
+        with pytest.raises(sqlite3.OperationalError, match="too slow"):
+            await run_script(database, [LAST])
+
+
+@pytest.mark.parametrize("how", ["kill", "stop"])
+def test_long_read_has_its_timeout_again_for_the_next_node(how, monkeypatch):
+    @play()
+    async def _(world, client, leader, follower):
+        hosts = watch(world, monkeypatch, [MARKED_READ], 20_000)
+        answer = world.task(run_script(await client(), [MARKED_READ]))
+        await world.sleep(15)
+        hosts[0].kill() if how == "kill" else await hosts[0].stop()
+        assert (await answer, len(hosts)) == ([[]], 2)
+
+
+@pytest.mark.parametrize("name", SCRIPTS)
+@pytest.mark.parametrize("survivors", [0, 1])
+def test_cluster_that_cannot_be_reached_is_locked_after_the_timeout(name, survivors):
+    @play()
+    async def _(world, client, leader, follower):
+        await append(database := await client(), 1)
+        for id in list(world.nodes)[survivors:]:
+            world.hosts[id].kill()
+        began_ns = world.loop.now_ns
+        with pytest.raises(sqlite3.OperationalError) as raised:
+            await run_script(database, SCRIPTS[name], timeout=7)
+        assert is_locked(raised.value)
+        assert 7_000 <= (world.loop.now_ns - began_ns) / MS < 8_500
+
+
+def test_full_queue_is_a_locked_database(monkeypatch):
+    @play()
+    async def _(world, client, leader, follower):
+        monkeypatch.setattr(turns, "TRANSACTIONS_MAX", 0)
+        with pytest.raises(sqlite3.OperationalError, match="too many writers") as raised:
+            await run_script(await client(), [MARKED_WRITE])
+        assert is_locked(raised.value)
+
+
+@pytest.mark.parametrize("at_node", [False, True], ids=["client", "node"])
+def test_commit_waits_while_its_node_applies_the_entry(at_node, monkeypatch):
+    @play()
+    async def _(world, client, leader, follower):
+        def slowly(self, run, original=RecordedData.execute):
+            if self._target is follower.machine:
+                follower._machine_thread.spend(30_000 * MS)
+            return original(self, run)
+
+        transaction = begin(follower.machine if at_node else await client(follower.id), 5)
+        await execute(transaction, APPEND, 1, None)
+        monkeypatch.setattr(RecordedData, "execute", slowly)
+        began_ns = world.loop.now_ns
+        await transaction.commit()
+        assert world.loop.now_ns - began_ns >= 30_000 * MS
+
+
+def test_commit_without_a_majority_is_unknown_after_the_timeout():
+    @play()
+    async def _(world, client, leader, follower):
+        transaction = await appending(await client(), 1, timeout_s=7)
+        for host in world.hosts.values():
+            if host.up and host is not leader:
+                host.kill()
+        began_ns = world.loop.now_ns
+        with pytest.raises(OutcomeUnknown):
+            await transaction.commit()
+        assert 7_000 <= (world.loop.now_ns - began_ns) / MS < 7_100
