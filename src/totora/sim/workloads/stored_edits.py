@@ -24,6 +24,7 @@ from ...raft.client.backup import back_up
 from ...raft.state.stored.auditor import NO_VOTE
 from ...raft.storage import restoring
 from ...raft.storage.backup import BackupWriter, open_backup
+from ...raft.wire.client import Agreement
 from ...types import LogIndex
 from ..env.clock import EPOCH_NS, MS
 from ..env.disk import MemoryDisk
@@ -314,9 +315,8 @@ class EditedCluster:
             for host in (original, *others):
                 await host.running.query(None)
             source = pick(rng, others)
-        await back_up(
-            [source.address], world.client_ports(rng), partial(BackupWriter, folder, "b"), TIMEOUT_S
-        )
+        begin = partial(BackupWriter, folder, "b")
+        await back_up([source.address], world.client_ports(rng), begin, TIMEOUT_S, needs=Agreement.DIFFERENT)
         for host in self._members:
             await host.stop()
             host.wipe()

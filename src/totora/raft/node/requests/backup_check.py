@@ -29,9 +29,9 @@ class BackupCheck:
     def __init__(self, replica: Replica, on_progress: Callable[[], None]) -> None:
         self._replica, self._context, self._auditor = replica, replica.context, replica.auditor
         self._on_progress = on_progress
-        self._old_reports: Final = replica.auditor.reports.latest
+        self._old_reports: dict[NodeId, StateReport] = {}
         self._first_index: LogIndex = 0
-        self._restored_index: Final = self._context.progress.restored_index
+        self._restored_index: LogIndex = 0
         self._pauses = list(PAUSES_NS)
         self._pause_ns = self._until_ns = self._saved_index = self._step_count = 0
         self.agreement: Agreement | None = None
@@ -72,6 +72,8 @@ class BackupCheck:
     def run(self, done: Callable[[], None]) -> None:
         """Call this once the commit index is confirmed."""
         self._first_index = self._context.raft.commit_index
+        self._restored_index = self._context.progress.restored_index
+        self._old_reports = self._auditor.reports.latest
         self._step(done)
 
     def _step(self, done: Callable[[], None]) -> None:

@@ -493,12 +493,12 @@ class Requests:
                 resolve(outcome)
             elif replica is None:
                 self.describe_backup(resolve)
+            elif not is_ready(replica):
+                try_later(outcome)
             elif check is not None and check.agreement is None:
                 check.run(partial(confirmed, outcome))
             elif check is not None and (found := check.describe(LOG_ONLY)).agreement < needs:
                 self.describe_backup(resolve, found)
-            elif not is_ready(replica):
-                try_later(outcome)
             elif not (replica.auditor.may("send") or (is_forced and replica.auditor.may("save"))):
                 resolve(Unavailable(str(replica.auditor.difference)))
             elif replica.auditor.audit.lacks_snapshot and not (check and check.is_halted):
