@@ -46,13 +46,24 @@ class Step(msgspec.Struct, array_like=True, gc=False):
     seed: bytes
 
 
-class StepWithRowid(Step, array_like=True, gc=False):
-    """Each step is decoded as this, but only an INSERT is written so (`Rule.CHOSEN_ROWIDS`).
+class Results(msgspec.Struct, array_like=True, frozen=True, gc=False):
+    """What a step needs in place of Python functions (`Rule.SQL_FUNCTIONS`).
 
-    rowid: `last_insert_rowid()` after it. None: it has added no row.
+    kinds: for each function that it may call, whether that is an aggregate. values: by a digest of the call.
+    """
+
+    kinds: dict[str, bool]
+    values: dict[bytes, Any]
+
+
+class StepWithRowid(Step, array_like=True, gc=False, omit_defaults=True):
+    """Each step is decoded as this, but it is written so only if it needs one of these fields.
+
+    rowid: `last_insert_rowid()` after an INSERT (`Rule.CHOSEN_ROWIDS`). None: it has added no row.
     """
 
     rowid: int | None = None
+    results: Results | None = None
 
 
 class NewKey(msgspec.Struct, array_like=True, frozen=True, gc=False):

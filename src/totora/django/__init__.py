@@ -1,0 +1,9 @@
+"""The Django backend `"ENGINE": "totora.django"`, and its nodes: `totora run totora.django:service`.
+
+- `functions`: Django's SQL functions, bounded so that none can stop a node.
+- `nodes`: the service of a Django project's nodes.
+"""
+
+from .nodes import SqlDatabase, database, service
+
+__all__ = ["SqlDatabase", "database", "service"]
