@@ -260,6 +260,27 @@ def flip_bit_in_index(data, file):
     return bytes(data)
 
 
+@pytest.mark.parametrize("is_leader", [True, False])
+@pytest.mark.parametrize("machine", [Applied, Recorded])
+def test_comparison_finds_a_damaged_index(machine, is_leader, tmp_path):
+    async def scenario(world):
+        await world.start_all()
+        await write(await world.elected(), "bob")
+        await world.sleep(1)
+        host = world.hosts[1]
+        await host.stop()
+        (tmp_path / "copy").write_bytes(data := host.machine_files.image["state.sqlite"])
+        host.machine_files.replace({"state.sqlite": flip_bit_in_index(data, tmp_path / "copy")})
+        await host.start()
+        await (await world.elected()).running.transfer(1 if is_leader else 2)
+        assert "node 1 had a damaged file" in await compare(world)
+        await require_sound(world, 1)
+        assert execute(host.machine.file, "SELECT name FROM items WHERE name = 'bob'") == [("bob",)]
+        assert set_aside(world) == [1]
+
+    run(machine, scenario)
+
+
 class Searched(Applied):
     tables = f"{Items.tables}; CREATE VIRTUAL TABLE texts USING fts5(text); INSERT INTO texts VALUES ('some words')"
 

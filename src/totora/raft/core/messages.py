@@ -387,6 +387,18 @@ class Provenance(msgspec.Struct, frozen=True, array_like=True):
     continued: RepairStatus | None = None
 
 
+class FileCheck(msgspec.Struct, frozen=True, array_like=True):
+    """The check of the whole file of a `SqliteMachine`, which `totora compare` begins with.
+
+    wanted: a leader asks for the check with this number; 0: for none.
+    done: the number of the last check of this node. failure: the end of a sentence about it. Empty: the file was sound.
+    """
+
+    wanted: int = 0
+    done: int = 0
+    failure: str = ""
+
+
 class DataReport(msgspec.Struct, frozen=True, array_like=True):
     """What a node knows about the data of its stored machine.
 
@@ -395,6 +407,7 @@ class DataReport(msgspec.Struct, frozen=True, array_like=True):
     awaited_index: asks the leader to log its results up to this entry; 0: for none.
     unlogged_index: the first entry whose result it could still log.
     derived_difference: the derived values that differed at its last comparison. Empty: none did.
+    check: None: it runs release 0.9.0 or earlier.
     """
 
     original_index: LogIndex
@@ -402,6 +415,7 @@ class DataReport(msgspec.Struct, frozen=True, array_like=True):
     awaited_index: LogIndex
     unlogged_index: LogIndex
     derived_difference: str
+    check: FileCheck | None = None
 
 
 class StateReport(msgspec.Struct, frozen=True, array_like=True, tag=15):

@@ -7,10 +7,14 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Final
 
+from msgspec.structs import replace
+
 from ....errors import ConfigurationError, RaftError, Unavailable
 from ....types import FAR_NS, LogIndex, Term
 from ...state.replica.full_comparison import STEP_NS, FullComparison
 from ...state.replica.replica import Replica
+from ...state.stored.auditor import StoredAuditor
+from ...state.stored.local import LocalStored
 
 CONNECT_TIMEOUTS: Final = 2
 """A comparison waits for this many election timeouts for a member that is not connected."""
@@ -20,7 +24,7 @@ CONNECT_TIMEOUTS: Final = 2
 class _Request:
     """index: the end of the log when it arrived. absent_ns: the end of the wait for members to connect.
 
-    verdict_ns: when a difference that was found is reported.
+    verdict_ns: when a difference that was found is reported. has_checked: all members have checked their files.
     """
 
     comparison: FullComparison
@@ -30,6 +34,7 @@ class _Request:
     deadline_ns: int
     resolve: Callable[[str | RaftError | None], None]
     verdict_ns: int = FAR_NS
+    has_checked: bool = False
 
 
 class Comparisons:
@@ -54,6 +59,7 @@ class Comparisons:
         self._is_busy = True
         absent_ns = context.clock.now_ns() + CONNECT_TIMEOUTS * context.settings.election_max_ns
         comparison = FullComparison(self._replica)
+        self._ask_for_check(context.clock.now_ns())
         self._step_later(
             _Request(comparison, raft.current_term, raft.log.last_index, absent_ns, deadline_ns, resolve)
         )
@@ -64,16 +70,43 @@ class Comparisons:
 
     def _step(self, request: _Request) -> None:
         comparison = request.comparison
-        obstacle = self._obstacle(request)
-        if obstacle is None:
+        obstacle = self._obstacle(request) or self._review_checks(request)
+        if obstacle is None and request.has_checked:
             comparison.step()
         if obstacle is None and not self._is_decided(request):
             self._step_later(request)
         else:
             self._is_busy = False
+            self._ask_for_check(0)
             request.resolve(
                 obstacle or comparison.difference or self._failure(request) or comparison.derived_difference
             )
+
+    def _ask_for_check(self, number: int) -> None:
+        auditor, local = self._replica.auditor, self._context.local
+        if isinstance(auditor, StoredAuditor) and isinstance(local, LocalStored) and local.data.has_own_file:
+            auditor.file_check = replace(auditor.file_check, wanted=number)
+
+    def _review_checks(self, request: _Request) -> str | None:
+        """Equal rows say nothing about indexes, so each member first checks its own file. Returns a sentence about a failure."""
+        auditor = self._replica.auditor
+        if request.has_checked or not (isinstance(auditor, StoredAuditor) and auditor.file_check.wanted):
+            request.has_checked = True
+            return None
+        reports = {**auditor.reports.polled, self._raft.id: auditor.report()}
+        missing = []
+        for id in request.comparison.missing:
+            report = reports.get(id)
+            check = report and report.data and report.data.check  # Earlier releases report none.
+            if report is None or (check and check.done != auditor.file_check.wanted):
+                missing.append(id)
+            elif check and check.failure:
+                return f"node {id} {check.failure}"
+        request.has_checked = not missing
+        if missing:
+            request.comparison.missing = missing
+            auditor.ask_members()
+        return None
 
     def _is_decided(self, request: _Request) -> bool:
         """Two members may differ before the third has reported. A moment later it is known which of them is wrong."""

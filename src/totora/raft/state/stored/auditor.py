@@ -16,7 +16,7 @@ from msgspec.structs import replace
 from ....errors import RaftError, ReplayMismatch
 from ....types import FAR_NS, NUMBER_MAX, LogIndex, NodeId, RepairStatus
 from ...core.batch import Batch
-from ...core.messages import DataReport, Message, StateReport
+from ...core.messages import DataReport, FileCheck, Message, StateReport
 from ...storage.audit import Contradiction, Found, MismatchCause
 from ..replica.checkpoints import INTERVAL_NS, Checkpoints
 from ..replica.checksum_writer import QUIET_NS
@@ -107,6 +107,7 @@ class StoredAuditor(Auditor):
         self._absent_ns = self._evidence_ns = FAR_NS
         self._asked_ns = -FAR_NS
         """When the node last asked for a comparison of its unconfirmed data."""
+        self.file_check = FileCheck()
         super().__init__(context, checkpoints, opened, send)
 
     def _new_comparer(self, *, is_changed: bool) -> StoredComparer:
@@ -267,6 +268,7 @@ class StoredAuditor(Auditor):
             awaited_index=progress.replayed_index if history.unchecked_index else 0,
             unlogged_index=progress.digests.first_index if progress.digests else progress.applied_index + 1,
             derived_difference=self._comparer.derived_difference,
+            check=self.file_check,
         )
         # A comparison must be able to confirm unconfirmed data, so only `original_index` shows that.
         return replace(report, data=data)
