@@ -15,8 +15,8 @@ compile() {
 for name in dev bench etcd; do
     compile ${UPGRADE:+--upgrade} "requirements/$name.in" --output-file "requirements/$name.txt"
 done
-# The same versions, but only what the tests or the demo need; and the lowest versions that pyproject.toml allows.
-for name in test demo; do
+# The same versions, but only what the tests, the demo or Django need; and the lowest versions that pyproject.toml allows.
+for name in test demo django; do
     compile --constraints requirements/dev.txt "requirements/$name.in" --output-file "requirements/$name.txt"
 done
 compile --resolution lowest-direct --extra cli --extra etcd --extra speed --extra sqlalchemy pyproject.toml \
