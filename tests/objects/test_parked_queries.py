@@ -17,9 +17,9 @@ def test_one_waiting_query_keeps_its_short_timeout():
     for _ in range(3):
         pending.add(PendingRequest(lambda id, _: AskMachine(id, 1, b"query"), lambda *_: None), FAR_NS)
     for id in timeouts():
-        pending.failed("node", id, NotYet(), 1)
+        pending.failed("node", id, NotYet(), 1, 0)
     assert timeouts() == {1: PARKED_NS, 2: PARKED_NS, 3: 1}
-    pending.failed("node", 3, NotYet(), 1)
+    pending.failed("node", 3, NotYet(), 1, 0)
     assert timeouts() == {3: 1}
     pending.answered("node", 2, None)
     pending.answered("node", 3, None)

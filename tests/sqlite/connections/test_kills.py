@@ -12,13 +12,12 @@ from sqlalchemy.exc import OperationalError
 
 from support.waiting import eventually_in_thread
 from tests.cli.shell import Cluster
-from tests.machinery.levels import level
 from totora import Client, OutcomeUnknown
 from totora.sqlite import SqlDatabase
 
 pytestmark = [pytest.mark.ci, pytest.mark.alone]
 
-KILLS = 20 if level() == "all" else 3
+KILLS = 20
 TABLES = {
     "own keys": "CREATE TABLE named (name TEXT PRIMARY KEY) WITHOUT ROWID",
     "rowids": "CREATE TABLE numbered (name TEXT UNIQUE)",
