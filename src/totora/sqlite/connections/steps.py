@@ -12,6 +12,10 @@ from .statements import Failure, Sql
 POLL_NS: Final = 400_000_000
 """The leader replies within this time. A client that must wait then asks again, which shows that it is alive."""
 
+STATEMENTS_MAX: Final = 256
+MORE_BYTES_MAX: Final = 32 << 10
+"""The limits for the statements that share a step, and for their answers. A follower may forward them as a datagram."""
+
 Token: TypeAlias = tuple[int, int]
 """A term and a number, which name one turn. The command of a transaction may get another turn, for example at a new leader."""
 
@@ -22,6 +26,8 @@ class Step(msgspec.Struct, array_like=True, frozen=True):
     number: counts its steps from 1. action: "ask": the leader has acknowledged this step, and owes its answer.
     stamp: the time and the seed of the statement's first execution, if this is a repetition.
     wait_ns: for the answer, at most `POLL_NS`.
+    more: the next statements, with their stamps. The leader executes as many as it chooses, and one of 0.9.0 none.
+        It stops after an error. In a first execution, each gets the `last_rowid` of the answer before it.
     """
 
     id: bytes
@@ -31,6 +37,7 @@ class Step(msgspec.Struct, array_like=True, frozen=True):
     sql: Sql | None = None
     stamp: Stamp | None = None
     wait_ns: int = POLL_NS
+    more: list[tuple[Sql, Stamp | None]] = []
 
 
 class Reply(msgspec.Struct, array_like=True, frozen=True):
@@ -41,6 +48,8 @@ class Reply(msgspec.Struct, array_like=True, frozen=True):
     loss: why the turn has ended without a commit. The transaction may be repeated.
     failure: the same, but a repetition would fail too.
     has_vanished: after a loss: a node that may have been executing this step has not answered it.
+    more: the answers and stamps of the further statements that it has executed.
+    position: after a failure: how many statements of the step had succeeded.
     """
 
     token: Token | None = None
@@ -51,6 +60,12 @@ class Reply(msgspec.Struct, array_like=True, frozen=True):
     loss: str = ""
     failure: Failure | None = None
     has_vanished: bool = False
+    more: list[tuple[bytes, Stamp | None]] = []
+    position: int = 0
+
+    @property
+    def answers(self) -> list[tuple[bytes, Stamp | None]]:
+        return [(self.answer, self.stamp), *self.more]
 
 
 encode: Final = msgspec.msgpack.Encoder().encode
