@@ -5,6 +5,7 @@
 - `continuation`: lets a node pass the records that a halted majority has given its own outcomes.
 - `data`: executes a group of calls in the machine's thread, and makes an entry of each.
 - `declared`: the types of the calls and results of a class.
+- `deferred_keys`: tells whether a commit would fail for a deferred foreign key.
 - `draws`: the clock and the random numbers of SQL.
 - `keys`: the outcomes of the calls with an idempotency key.
 - `parameters`: turns the parameters of a statement into plain values.

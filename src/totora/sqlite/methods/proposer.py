@@ -23,6 +23,7 @@ from ...raft.core.messages import RefusalReason
 from ...raft.core.proposals import is_appended
 from ...raft.core.roles import Leader
 from ...raft.core.summary import HOLDER_MASK
+from ...raft.core.version_numbers import library_of, library_version
 from ...raft.state.observers import Observer
 from ...raft.state.replica.context import Context
 from ...raft.state.stored.call_watch import CallWatch
@@ -299,6 +300,10 @@ class Proposer(Observer):
         if self._group is not group:
             return
         is_current = origin == self._origin()
+        if is_current and group.needed_rules > library_of(self._state.log.summary.machine_version):
+            # The calls run again after this entry, which keeps earlier releases away from their records.
+            self._context.engine.keep_time(machine_version=library_version(group.needed_rules))
+            is_current = False
         if is_current and is_complete and self._grow(group):
             self._submit(group, origin)
             return

@@ -52,6 +52,11 @@ _ENDS_BATCH: Final = (
 )
 _OWN_SETTINGS: Final = "totora sets the PRAGMAs: to read a table's columns, use pragma_table_info()"
 REFUSAL_OF_FILE_DETAIL: Final = "{} describes the file, which differs between replicas: read it in a query"
+REFUSAL_OF_DEFERRING: Final = (
+    "a deferred foreign key is checked at the commit, which includes other commands: "
+    "remove INITIALLY DEFERRED"
+)
+_DEFERRING: Final = ("initially", "deferred")
 
 _REFUSED_BEGINNINGS: Final = {
     "pragma": _OWN_SETTINGS,
@@ -61,9 +66,7 @@ _REFUSED_PAIRS: Final = {
     ("or", "rollback"): _ENDS_BATCH,
     ("conflict", "rollback"): _ENDS_BATCH,
     ("(", "rollback"): _ENDS_BATCH,
-    ("initially", "deferred"): (
-        "a deferred foreign key is checked at the commit, which includes other commands: remove INITIALLY DEFERRED"
-    ),
+    _DEFERRING: REFUSAL_OF_DEFERRING,
 }
 
 
@@ -271,6 +274,12 @@ def arguments_at(tokens: list[str], start: int) -> list[list[str]]:
         else:
             arguments[-1].append(token)
     return [each for each in arguments if each]
+
+
+def defers_keys(sql: str) -> bool:
+    """Whether it defines a deferred foreign key."""
+    may_defer = first_word_of(sql) in ("create", "alter") and "deferred" in sql.lower()
+    return may_defer and _DEFERRING in pairwise(tokens_of(sql))
 
 
 def refusals_in_command(tokens: list[str]) -> Iterator[str]:

@@ -1,0 +1,124 @@
+"""`DeferredKeys`: tells whether a commit would fail for a deferred foreign key, without trying it.
+
+SQLite counts the violations of a transaction, but `sqlite3` cannot read that count. An insert of a parent searches for its
+children only while the count is not zero, and a generated column of two temporary tables notices that search.
+
+Each command must leave the count at zero. So it begins with zero on every node, and the COMMIT of a node cannot fail.
+"""
+
+from __future__ import annotations
+
+import sqlite3
+from contextlib import closing, suppress
+from functools import cache
+from typing import Final
+
+from ..guards.hidden_tables import schema_of
+from ..schema.own_tables import OWN
+from ..schema.sql_text import defers_keys
+
+_PARENT, _CHILD, _KEY = "totora (parent)", "totora (child)", "totora (key)"
+PROBE_NAMES: Final = frozenset((_PARENT, _CHILD, _KEY))
+
+_CREATE: Final = (
+    f'CREATE TEMP TABLE "{_PARENT}" (id PRIMARY KEY) WITHOUT ROWID',
+    f"""CREATE TEMP TABLE "{_CHILD}" (id PRIMARY KEY, parent AS ("{_KEY}"(id))
+        REFERENCES "{_PARENT}" DEFERRABLE INITIALLY DEFERRED) WITHOUT ROWID""",
+    f'INSERT INTO temp."{_CHILD}" VALUES (0)',
+)
+_ADD_CHILDREN: Final = (
+    "WITH RECURSIVE ids (id) AS (VALUES (1) UNION ALL SELECT id + 1 FROM ids WHERE id < {}) "
+    f'INSERT INTO temp."{_CHILD}" SELECT id FROM ids'
+)
+_REMOVE_CHILDREN: Final = f'DELETE FROM temp."{_CHILD}" WHERE id > 0'
+_SIZES: Final = [8**power for power in range(7)]
+"""The sign of a larger count stays unknown, which only costs the better message."""
+
+_ORPHANS: Final = f"{OWN}SELECT DISTINCT [table], parent FROM temp.pragma_foreign_key_check LIMIT 5"
+
+
+class DeferredKeys:
+    """Those of one connection. Create it outside of a transaction. Its methods raise sqlite3.Error.
+
+    are_used: the schema has such a key, or has had one. A violation can outlive its table.
+    """
+
+    def __init__(self, connection: sqlite3.Connection) -> None:
+        self._connection: Final = connection
+        self._has_searched = self._are_orphans = self.are_used = False
+        connection.create_function(_KEY, 1, self._key_of, deterministic=True)
+        self._execute(*_CREATE)
+
+    def _key_of(self, id: int) -> int | None:
+        self._has_searched = True
+        return id if id and self._are_orphans else None
+
+    def _execute(self, *statements: str) -> None:
+        for sql in statements:
+            self._connection.execute(OWN + sql)
+
+    def follow_schema(self, after: int) -> None:
+        self.are_used = self.are_used or any(map(defers_keys, schema_of(self._connection, after)))
+
+    def is_zero(self) -> bool:
+        """Its time does not depend on the size of the data."""
+        self._has_searched = False
+        self._execute(f'INSERT INTO temp."{_PARENT}" VALUES (0)')
+        is_zero = not self._has_searched
+        self._execute(f'DELETE FROM temp."{_PARENT}"')
+        return is_zero
+
+    def is_below_zero(self) -> bool:
+        """For a count that is not zero. Its time grows with the count."""
+        for size in _SIZES:
+            for are_counted in (False, True):
+                self._execute("SAVEPOINT totora_sign")
+                # Deleting orphans lowers the count until it is zero. So this ends at zero from 1 to `size` if their insert
+                # was not counted, and otherwise from `-size` to -1.
+                self._are_orphans = are_counted
+                self._execute(_ADD_CHILDREN.format(size))
+                self._are_orphans = True
+                self._execute(_REMOVE_CHILDREN)
+                is_found = self.is_zero()
+                self._execute("ROLLBACK TO totora_sign", "RELEASE totora_sign")
+                if is_found:
+                    return are_counted
+        return False
+
+    def describe_orphans(self) -> str:
+        """Why a count below zero is refused. Call this on the data before the command. It may read all tables."""
+        tables: list[str] = []
+        with suppress(sqlite3.OperationalError):  # The parent of another key may lack its index.
+            rows = self._connection.execute(_ORPHANS).fetchall()
+            tables = [f"{table} (without a row in {parent})" for table, parent in rows]
+        return (
+            f": this transaction repairs earlier orphans in {', '.join(tables) or 'its tables'} while it violates a key, "
+            "so SQLite has lost count. Repair them in a transaction of their own: PRAGMA foreign_key_check lists them"
+        )
+
+
+@cache
+def refusal_of_build() -> str | None:
+    """The probe relies on an optimization that SQLite does not document. None: it works with this build."""
+    with closing(sqlite3.connect(":memory:", isolation_level=None)) as connection, suppress(sqlite3.Error):
+        keys = DeferredKeys(connection)
+        connection.executescript(
+            "PRAGMA foreign_keys = ON; CREATE TABLE t (id PRIMARY KEY, up REFERENCES t DEFERRABLE INITIALLY DEFERRED); BEGIN"
+        )
+        found = [keys.is_zero()]
+        for row in ((1, 2), (2, None)):
+            connection.execute("INSERT INTO t VALUES (?, ?)", row)
+            found.append(keys.is_zero())
+        if found == [True, False, True]:
+            return None
+    return (
+        f"totora cannot check deferred foreign keys with SQLite {sqlite3.sqlite_version}: "
+        "use another version of SQLite, or remove INITIALLY DEFERRED"
+    )
+
+
+def violation(detail: str = "") -> sqlite3.IntegrityError:
+    error = sqlite3.IntegrityError(f"FOREIGN KEY constraint failed{detail}")
+    error.sqlite_errorcode = sqlite3.SQLITE_CONSTRAINT_FOREIGNKEY
+    error.sqlite_errorname = "SQLITE_CONSTRAINT_FOREIGNKEY"
+    return error
