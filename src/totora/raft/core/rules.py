@@ -173,6 +173,8 @@ class Rule(IntEnum):
 
     CHOSEN_ROWIDS = 12
     """The record of an INSERT has the rowid that it has chosen, and a node that gets another one halts."""
+    OWN_OUTCOMES = 12
+    """Nodes know the entry with which a halted majority continues. Release 0.9.0 ignores it, and stays halted."""
     COMPARED_BACKUPS = 12
     """A node compares the data of its stored machine with that of the members before a backup."""
     LOST_STATEMENTS = 12

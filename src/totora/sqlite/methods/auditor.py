@@ -145,17 +145,14 @@ class RecordedAuditor(StoredAuditor):
         )
 
     def received(self, peer: NodeId, report: StateReport) -> None:
-        chosen = (
-            report.chosen_halt if self._context.raft.rules_known.get(peer, 0) >= Rule.CHOSEN_ROWIDS else None
-        )
-        if chosen is None:
+        chosen = report.chosen_halt
+        if chosen is None or self._context.raft.rules_known.get(peer, 0) < Rule.OWN_OUTCOMES:
             self._choosers -= {peer}
         elif report.chosen_index:
             self.continuation.append(chosen)
         elif report.wanted_index and chosen == self._halt and peer not in self._choosers:
             self._choosers |= {peer}
-            if not self.repair.is_running:
-                self.repair.begin_continuing()
+            self.repair.begin_continuing()
         if report.was_repaired:  # An operator waits for the end of the difference.
             self._copy_ns = 0
         super().received(peer, report)
@@ -184,18 +181,13 @@ class RecordedAuditor(StoredAuditor):
         self._may_continue = may_continue(halted, reports, raft.configuration)
         if self._may_continue:
             # Only a node that already refuses calls is called damaged.
-            damaged = next((id for id in passed if reports[id].is_quarantined), None)
+            id = next((id for id in passed if reports[id].is_quarantined), None)
             if raft.id in passed:
                 self._quarantine(halt, f"{found} it with the same SQLite, so its data is probably damaged")
-            elif damaged is not None:
-                self._advice = (
-                    f"{found} node {damaged}, which is probably damaged: run `totora repair --id {damaged}`"
-                )
+            elif id is not None:
+                self._advice = f"{found} node {id}, which is probably damaged: run `totora repair --id {id}`"
             else:
-                self._advice = (
-                    f"{found} the leader that wrote it with the same SQLite: "
-                    f"keep their rows with `totora repair --id {halted[0]}`"
-                )
+                self._advice = f"{found} its leader: keep their rows with `totora repair --id {halted[0]}`"
         elif ahead := next((id for id in passed if not reports[id].is_quarantined), None):
             repairs = " and ".join(f"`totora repair --id {id} --from {ahead}`" for id in halted)
             self._advice = (
@@ -227,7 +219,7 @@ class RecordedAuditor(StoredAuditor):
         """The applier has passed this entry of a leader."""
         if (halt := continued_in(batch)) is None:
             return
-        outcomes = self.continuation.take_differing()
+        outcomes, self.continuation.own.differing = self.continuation.own.differing, {}
         undone = tuple(index for index, is_undone in outcomes.items() if is_undone)
         recounted = tuple(index for index, is_undone in outcomes.items() if not is_undone)
         for event, indexes in ("records_undone", undone), ("records_recounted", recounted):
@@ -236,9 +228,7 @@ class RecordedAuditor(StoredAuditor):
         # A saved state does not say in which way its records were passed, so only a comparison judges that.
         saved_index = min(self._progress.restored_index, self._checkpoints.index)
         if max(self.audit.continued_index, saved_index) < halt.index:
-            self._quarantine(
-                halt, f"the others have continued with their own outcome for entry {halt.index:,}"
-            )
+            self._quarantine(halt, f"the others have kept their own outcome for entry {halt.index:,}")
         self.compare_after(self._context.raft.commit_index + 1)
         self.repair.continued(undone[:LISTED_MAX], recounted[:LISTED_MAX])
 

@@ -18,7 +18,6 @@ import msgspec
 from ...errors import RaftError
 from ...raft.core.batch import Batch, Kind
 from ...raft.core.messages import Halt
-from ...raft.state.apply.progress import ignore
 from ...raft.state.apply.reading import LogReader
 from ...raft.state.apply.stages import BETWEEN_BATCHES
 from ...raft.state.replica.audit_keeper import AuditKeeper
@@ -55,16 +54,12 @@ class _Search:
     declare: Callable[[], None]
     is_waiting: bool = False
 
-    def declare_once(self) -> None:
-        declare, self.declare = self.declare, ignore
-        declare()
-
 
 class Continuation:
-    """That of one node."""
+    """That of one node. own: what the machine's thread knows of it."""
 
     def __init__(self, context: Context, reader: LogReader, audit: AuditKeeper, own: OwnOutcomes) -> None:
-        self._context, self._reader, self._audit, self._own = context, reader, audit, own
+        self._context, self._reader, self._audit, self.own = context, reader, audit, own
         self._search: _Search | None = None
         self._appended: tuple[Term, Halt] | None = None
 
@@ -76,11 +71,6 @@ class Continuation:
             self._context.engine.keep_time(msgspec.msgpack.encode(Continued(halt)))
         if raft.log.last_index > last_index:
             self._appended = raft.current_term, halt
-
-    def take_differing(self) -> dict[LogIndex, bool]:
-        """See `OwnOutcomes`."""
-        differing, self._own.differing = self._own.differing, {}
-        return differing
 
     def stopped(self, halt: Halt, declare: Callable[[], None]) -> None:
         """The applier has stopped. `declare` is called if the committed log does not let it continue."""
@@ -94,23 +84,19 @@ class Continuation:
             return
         last_index = context.applier.source.commit_index
         if search.halt.outcome and search.next_index <= last_index:
-            search.is_waiting = True
-            self._reader.load_stored(
-                search.next_index, last_index, partial(context.guard, self._read, search)
-            )
-        else:
-            search.declare_once()
+            search.is_waiting, read = True, partial(context.guard, self._read, search)
+            self._reader.load_stored(search.next_index, last_index, read)
+        elif context.local.halt_reason is None:
+            search.declare()
 
     def _read(self, search: _Search, batches: list[Batch] | RaftError) -> None:
         if isinstance(batches, RaftError):  # The node stops.
             return
         for batch in batches:
-            halt = continued_in(batch)
+            halt, index = continued_in(batch), batch.first_index
             # A restart or a snapshot may lie among these records.
             if halt is not None and (halt == search.halt or halt.index < search.halt.index):
-                self._audit.record_continued(
-                    batch.first_index, partial(self._resume, search, batch.first_index)
-                )
+                self._audit.record_continued(index, partial(self._resume, search, index))
                 return
             search.next_index = batch.last_index + 1
         search.is_waiting = False
@@ -121,9 +107,10 @@ class Continuation:
         if search.restore_count != context.progress.restore_count:  # A snapshot has replaced the data.
             return
         if error is not None:  # The next search tries again.
-            search.declare_once()
+            if context.local.halt_reason is None:
+                search.declare()
             return
-        self._search, self._own.last_index = None, index
+        self._search, self.own.last_index = None, index
         context.progress.stage, context.local.halt_reason = BETWEEN_BATCHES, None
         context.applier.review_release()
         context.applier.wake()

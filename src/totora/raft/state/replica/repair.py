@@ -259,7 +259,7 @@ class Repair:
     def _earlier_release(self) -> str | None:
         """Why a halted majority cannot continue now. Release 0.9.0 stops with an error if it gets its own halt."""
         rules = self._context.raft.rules_known
-        earlier = [peer for peer in self._reports.peers if rules[peer] < Rule.CHOSEN_ROWIDS]
+        earlier = [peer for peer in self._reports.peers if rules[peer] < Rule.OWN_OUTCOMES]
         return f"node {earlier[0]} runs an earlier totora: upgrade or stop it first" if earlier else None
 
     @property
@@ -381,27 +381,17 @@ class Repair:
     # -- the stages
 
     def begin_continuing(self) -> None:
-        """An operator has chosen the rows of this halted node. Call this only if no repair is running."""
-        if (refusal := self._earlier_release) is not None:
-            self.give_up(refusal)
-        else:
+        """An operator has chosen the rows of this halted node."""
+        if not self.is_running:
             self._begin(self._context.raft.id, Need(Claim("contradicted")), halt_of(self._judge.report()))
+            self.review()  # It may be refused before it leaves a file.
 
     def continued(self, undone: tuple[LogIndex, ...], recounted: tuple[LogIndex, ...]) -> None:
         """The node has passed the entry that lets it continue. See `RepairStatus`."""
         if isinstance(stage := self._stage, _Continuing):
-            self._stage, self._asking = _Idle(), None
-            source, index, path = stage.plan.source, self._progress.applied_index, stage.path
-            self._end(
-                RepairStatus(
-                    source=source,
-                    index=index,
-                    copy=path,
-                    majority_copy=path,
-                    undone=undone,
-                    recounted=recounted,
-                )
-            )
+            self._stage, self._asking, path = _Idle(), None, stage.path
+            status = RepairStatus(source=stage.plan.source, index=self._progress.applied_index, copy=path)
+            self._end(replace(status, majority_copy=path, undone=undone, recounted=recounted))
 
     def _begin(self, source: NodeId, need: Need, halt: Halt | None = None) -> None:
         if self._checkpoints.quarantine is not None or self._checkpoints.is_disputed:
