@@ -5,15 +5,18 @@ from __future__ import annotations
 import signal
 import sqlite3
 import sys
-from collections.abc import Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import closing
 from functools import partial
-from typing import Final
+from typing import Final, cast
 
 import click
 
 from ...errors import ConfigurationError, OutcomeUnknown, RaftError
 from ...sqlite import SqlDatabase
+from ...sqlite.connections.client.connection import Connection
+from ...sqlite.connections.client.scripts import answers_to
+from ...sqlite.connections.client.transaction import statements_before
 from ..support import ctrl_c
 from ..support.cluster_options import ClusterOptions, cluster_options
 from ..support.exits import Failed, Interrupted, Undecided, discard
@@ -71,35 +74,39 @@ def sql(options: ClusterOptions, text: str | None, write: bool, name: str) -> No
     else:
         require_reads(parts)
     with new_client(options, machine=database), closing(database.connect(timeout=options.timeout_s)) as db:
-        _execute(options, db, f"PRAGMA foreign_keys = {has_keys:d}")
+        db.execute(f"PRAGMA foreign_keys = {has_keys:d}")
+        execute = partial(_results_of, options, cast(Connection, db))
         if write:
-            _print_committed(options, *_transact(options, db, parts, has_keys))
+            _print_committed(options, *_transact(execute, parts, has_keys))
             return
-        for part in parts:
-            _execute(options, db, part.text, f"{part.place}: ").print(as_json=options.as_json)
+        for result in execute(parts):
+            result.print(as_json=options.as_json)
 
 
 def _transact(
-    options: ClusterOptions, db: sqlite3.Connection, parts: list[Part], has_keys: bool
+    execute: Callable[[list[Part]], Iterator[Result]], parts: list[Part], has_keys: bool
 ) -> tuple[list[Result], int | None]:
     """See `counted`. It prints nothing, because a slow reader of the output would keep the other writers waiting."""
-    _execute(options, db, "BEGIN IMMEDIATE")
-    results = [_execute(options, db, part.text, f"{part.place}: ") for part in parts]
-    outcome = counted(parts, results, _execute(options, db, INDIRECT_TABLES.format(has_keys)).rows)
+    _, *results, indirect = execute(
+        [Part(0, "BEGIN IMMEDIATE"), *parts, Part(0, INDIRECT_TABLES.format(has_keys))]
+    )
     try:
-        _execute(options, db, "COMMIT")
+        (_,) = execute([Part(0, "COMMIT")])
     except OutcomeUnknown as error:
         raise Undecided(f"{_MAY_HAVE_COMMITTED} ({error})") from error
     except KeyboardInterrupt:
         ctrl_c.received.add(signal.SIGINT)
         raise Interrupted(signal.SIGINT, _MAY_HAVE_COMMITTED) from None
-    return outcome
+    return counted(parts, results, indirect.rows)
 
 
-def _execute(options: ClusterOptions, db: sqlite3.Connection, statement: str, place: str = "") -> Result:
-    """place: for the message. Raises Failed if the statement has had no effect, and OutcomeUnknown."""
+def _results_of(options: ClusterOptions, db: Connection, parts: list[Part]) -> Iterator[Result]:
+    """Raises Failed if a statement has had no effect, and OutcomeUnknown."""
+    done = 0
     try:
-        return Result.of(db.execute(statement))
+        for answer in answers_to(db, [part.text for part in parts]):
+            yield Result.of(answer)
+            done += 1
     except (sqlite3.Error, ConfigurationError) as error:
         if is_of_another_type(error):
             raise Failed(
@@ -108,7 +115,8 @@ def _execute(options: ClusterOptions, db: sqlite3.Connection, statement: str, pl
             ) from error
         if isinstance(cause := error.__cause__, RaftError):
             raise Failed(run(partial(why_failed, options, cause), "at once", use_uvloop=False)) from error
-        raise Failed(f"{place}{error}") from error
+        part = parts[done + statements_before(error)]
+        raise Failed(f"{part.place}: {error}" if part.number else str(error)) from error
 
 
 def _print_committed(options: ClusterOptions, results: Sequence[Result], changes: int | None) -> None:

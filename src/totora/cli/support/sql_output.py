@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-import sqlite3
 import sys
 from typing import Any, Final, NamedTuple, Self
 
 from ...raft.schema.json_scalars import write_bytes, write_float
+from ...sqlite.connections.statements import Answer
 from .text import escape, is_colorful, table, to_json
 
 COLUMN_WIDTH_MAX: Final = 60
@@ -21,10 +21,8 @@ class Result(NamedTuple):
     changes: int | None
 
     @classmethod
-    def of(cls, cursor: sqlite3.Cursor) -> Self:
-        rows = cursor.fetchall()
-        columns = [name for name, *_ in cursor.description or ()]
-        return cls(columns, rows, None if cursor.rowcount < 0 else cursor.rowcount)
+    def of(cls, answer: Answer) -> Self:
+        return cls(list(answer.names or ()), answer.rows, None if answer.rowcount < 0 else answer.rowcount)
 
     def print(self, *, as_json: bool) -> None:
         if as_json:  # The rows are lists, because two columns may have one name.

@@ -40,13 +40,13 @@ _UNKNOWN_WORD: Final = "no statement begins like this: check the spelling, or wr
 class Part(NamedTuple):
     """A statement, without a byte-order mark before it. `sqlite3` counts no rows after one.
 
-    number: counts from 1. table: the one whose rows it changes, if its first word is in `COUNTS_ROWS`.
+    number: counts from 1; 0: totora has added it. table: the one whose rows it changes, if its first word is in `COUNTS_ROWS`.
     """
 
     number: int
     text: str
-    word: str
-    table: str
+    word: str = ""
+    table: str = ""
 
     @property
     def place(self) -> str:

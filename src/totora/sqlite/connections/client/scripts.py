@@ -1,0 +1,82 @@
+"""Executes the statements of a script, many in one round trip.
+
+Outside of a transaction, the statements of one round trip are committed together. Each error keeps those before it.
+"""
+
+from __future__ import annotations
+
+import sqlite3
+from collections.abc import Iterator, Sequence
+from itertools import takewhile
+from typing import TYPE_CHECKING, Final
+
+from ....config import BATCH_BYTES_MAX
+from ...methods.recording import only_reads
+from ...running.commands import CHANGES_SCHEMA
+from ...schema.sql_text import COUNTS_ROWS, first_word_of, statement_of
+from ..statements import Answer, operational_error
+from ..steps import STATEMENTS_MAX
+from .controls import CONTROL_WORDS, control_of
+from .transaction import statements_before
+
+if TYPE_CHECKING:
+    from .connection import Connection
+
+_WRITES: Final = COUNTS_ROWS | CHANGES_SCHEMA
+_STEP_BYTES_MIN: Final = 8
+"""What a record needs for a statement besides its text."""
+
+
+def answers_to(connection: Connection, texts: Sequence[str]) -> Iterator[Answer]:
+    """One for each statement. Raises the first error; `statements_before` tells how many it has left without an answer."""
+    words = list(map(first_word_of, texts))
+    done, count = 0, STATEMENTS_MAX
+    while done < len(texts):
+        is_open = connection.in_transaction
+        if (is_open and not done) or (not is_open and words[done] in ("begin", "savepoint")):
+            _require_room(texts, words, done)
+        if words[done] in CONTROL_WORDS:
+            yield connection._execute(texts[done], ())
+            done += 1
+            continue
+        group = texts[
+            done : done + max(1, _joining(texts[done : done + count], words[done : done + count], is_open))
+        ]
+        try:
+            answers = connection._execute_some(group)
+        except sqlite3.Error as error:
+            if not is_open:  # It has also undone the statements before it.
+                yield from answers_to(connection, group[: statements_before(error)])
+            raise
+        yield from map(Answer.checked, answers)
+        done += len(answers)
+        if (
+            len(group) > 1
+        ):  # A leader of 0.9.0 executes only the first, and the others would be sent again and again.
+            count = min(max(2 * len(answers), count // 2), STATEMENTS_MAX)
+
+
+def _joining(texts: Sequence[str], words: list[str], is_open: bool) -> int:
+    """How many can travel together. A read outside of a transaction must not wait for writers, or keep them waiting."""
+    for number, word in enumerate(words):
+        if word in CONTROL_WORDS or not (
+            is_open or word in _WRITES or not only_reads(statement_of(texts[number]))
+        ):
+            return number
+    return len(words)
+
+
+def _require_room(texts: Sequence[str], words: list[str], start: int) -> None:
+    """Refuse the transaction from here on if no record can hold it. Otherwise it would keep other writers waiting in vain."""
+    ends = ("commit", "end", "rollback", *(["release"] if words[start] != "begin" else []))
+
+    def continues(at: int) -> bool:
+        return words[at] not in ends or control_of(texts[at], ()).action == "rollback to"
+
+    writes = [texts[at] for at in takewhile(continues, range(start, len(texts))) if words[at] in _WRITES]
+    size_bytes = sum(len(text.encode()) for text in set(writes)) + _STEP_BYTES_MIN * len(writes)
+    if size_bytes > BATCH_BYTES_MAX:
+        raise operational_error(
+            f"the statements of this transaction have over {size_bytes:,} bytes, but a record holds "
+            f"{BATCH_BYTES_MAX:,}, so none was executed. Divide it into several transactions"
+        )
