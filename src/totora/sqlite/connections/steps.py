@@ -16,6 +16,9 @@ STATEMENTS_MAX: Final = 256
 MORE_BYTES_MAX: Final = 32 << 10
 """The limits for the statements that share a step, and for their answers. A follower may forward them as a datagram."""
 
+CHECK_KEYS: Final = Sql("COMMIT", [])
+"""Its answer has the failure that deferred foreign keys would give a commit now. The transaction stays open."""
+
 Token: TypeAlias = tuple[int, int]
 """A term and a number, which name one turn. The command of a transaction may get another turn, for example at a new leader."""
 
@@ -50,6 +53,7 @@ class Reply(msgspec.Struct, array_like=True, frozen=True):
     has_vanished: after a loss: a node that may have been executing this step has not answered it.
     more: the answers and stamps of the further statements that it has executed.
     position: after a failure: how many statements of the step had succeeded.
+    may_violate_keys: a deferred foreign key was violated after any execution within this step. See `CHECK_KEYS`.
     """
 
     token: Token | None = None
@@ -62,6 +66,7 @@ class Reply(msgspec.Struct, array_like=True, frozen=True):
     has_vanished: bool = False
     more: list[tuple[bytes, Stamp | None]] = []
     position: int = 0
+    may_violate_keys: bool = False
 
     @property
     def answers(self) -> list[tuple[bytes, Stamp | None]]:
