@@ -5,9 +5,11 @@ from __future__ import annotations
 import math
 import re
 import sqlite3
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import closing
 from functools import lru_cache, partial
-from typing import Any, Final
+from operator import length_hint
+from typing import Any, Final, NoReturn, TypeAlias
 
 import regex
 from django.db.backends.sqlite3 import _functions
@@ -15,10 +17,18 @@ from django.db.backends.sqlite3 import _functions
 from ..sqlite.db.python_functions import Declaration
 from ..sqlite.running.checked import ROW_BYTES_MAX
 
+_Function: TypeAlias = Callable[..., Any]
+
 MATCH_S_MAX: Final = 1.0
-PATTERN_SIZE_MAX: Final = 250_000
-"""Of a pattern whose repetitions are written out. `regex` does that with the GIL, and needs 100 bytes for each character."""
 PATTERNS_MAX: Final = 8
+PATTERN_CHARACTERS_MAX: Final = 10_000
+# The time limit of `regex` does not cover the following work.
+UNROLLED_CHARACTERS_MAX: Final = 250_000
+"""It writes out each repetition while it holds the GIL, and needs about 100 bytes for a character."""
+LITERAL_CHARACTERS_MAX: Final = 500
+"""It prepares the search for a literal text in cubic time, also with the GIL."""
+COMPARISONS_MAX: Final = 1_000_000_000
+"""It may compare each character of a set with each one of the text."""
 DATE_CHARACTERS_MAX: Final = 1_000
 """Django splits a date into an object for each word."""
 AGGREGATED_VALUES_MAX: Final = 1_000_000
@@ -29,22 +39,32 @@ _FLAGS: Final = re.compile(r"\(\?(?=[\w-]*[:)])[\w-]*[xfV]")
 """With these, the text does not show the size of a pattern."""
 
 
-def _require(is_bounded: object, limit: str) -> None:
-    if not is_bounded:
-        raise sqlite3.NotSupportedError(f"{limit}, because it could otherwise stop a node of totora")
+def _refuse(problem: str, remedy: str) -> NoReturn:
+    raise sqlite3.NotSupportedError(f"{problem}, which could stop a node of totora: {remedy}")
+
+
+def _unrolled_length(pattern: str) -> int:
+    """An upper bound, which assumes that each repeated group contains all the rest."""
+    repetitions = [(is_of_group, int(least or 1) + 1) for is_of_group, least in _REPETITION.findall(pattern)]
+    of_groups = math.prod(copies for is_of_group, copies in repetitions if is_of_group)
+    of_others = max((copies for is_of_group, copies in repetitions if not is_of_group), default=1)
+    return len(pattern) * of_groups * of_others
+
+
+def _literal_length(pattern: str) -> int:
+    """An upper bound. A literal text continues past a `|` only through a group or a set."""
+    longest = max(map(len, re.split(r"(?<!\\)\|", pattern)))
+    return min(len(pattern), longest * (1 + 2 * (pattern.count("(") + pattern.count("["))))
 
 
 @lru_cache(PATTERNS_MAX)
 def _compiled(pattern: str) -> regex.Pattern[str]:
-    _require(
-        len(pattern) <= PATTERN_SIZE_MAX // 25, "a regular expression must have at most 10,000 characters"
-    )
-    _require(not _FLAGS.search(pattern), "a regular expression cannot have the flags x, f and V")
-    repetitions = [(is_of_group, int(least or 1) + 1) for is_of_group, least in _REPETITION.findall(pattern)]
-    of_groups = math.prod(copies for is_of_group, copies in repetitions if is_of_group)
-    of_others = max((copies for is_of_group, copies in repetitions if not is_of_group), default=1)
-    size = len(pattern) * of_groups * of_others
-    _require(size <= PATTERN_SIZE_MAX, "this regular expression must have fewer or smaller repetitions")
+    if len(pattern) > PATTERN_CHARACTERS_MAX or _literal_length(pattern) > LITERAL_CHARACTERS_MAX:
+        _refuse("this regular expression is too long", "divide it, and join the filters with Q objects")
+    if _FLAGS.search(pattern):
+        _refuse("this regular expression has the flag x, f or V", "write it without that flag")
+    if _unrolled_length(pattern) > UNROLLED_CHARACTERS_MAX:
+        _refuse("this regular expression repeats too much", "use smaller counts, or fewer repeated groups")
     return regex.compile(pattern, regex.VERSION0, cache_pattern=False)
 
 
@@ -52,76 +72,71 @@ def _regexp(_original: object, pattern: str | None, text: object) -> bool | None
     """Django uses `re`, which has no time limit, and keeps the GIL."""
     if pattern is None or text is None:
         return None
+    compiled, text = _compiled(pattern), str(text)
+    if len(pattern) * len(text) > COMPARISONS_MAX:
+        _refuse("this regular expression is too long for so long a text", "shorten one of them")
     try:
-        return bool(_compiled(pattern).search(str(text), timeout=MATCH_S_MAX, concurrent=True))
+        return bool(compiled.search(text, timeout=MATCH_S_MAX, concurrent=True))
     except (TimeoutError, MemoryError):
-        raise sqlite3.NotSupportedError(
-            f"a regular expression did not end within {MATCH_S_MAX:g} s for one value: simplify it"
-        ) from None
+        _refuse(f"this regular expression needs over {MATCH_S_MAX:g} s or too much memory", "simplify it")
 
 
-def _require_copies(text: object, count: object) -> None:
-    """Python builds the text before SQLite can refuse its size."""
-    if isinstance(text, str | bytes) and isinstance(count, int):
-        _require(len(text) * count <= ROW_BYTES_MAX, f"a text must have at most {ROW_BYTES_MAX:,} characters")
+def _require_product(first: object, second: object) -> None:
+    """Python multiplies a text by a number before SQLite can refuse the size."""
+    for text, count in ((first, second), (second, first)):
+        if isinstance(text, str | bytes) and isinstance(count, int) and len(text) * count > ROW_BYTES_MAX:
+            _refuse(f"this text would have over {ROW_BYTES_MAX:,} characters", "use a smaller number")
 
 
-def _repeat(original: Callable[..., Any], text: object, count: object) -> Any:
-    _require_copies(text, count)
-    _require_copies(count, text)  # Python multiplies in both orders.
-    return original(text, count)
-
-
-def _pad(original: Callable[..., Any], text: object, length: object, filling: object) -> Any:
-    _require_copies(filling, length)
-    _require_copies(length, filling)
-    return original(text, length, filling)
-
-
-def _of_dates(original: Callable[..., Any], *arguments: object) -> Any:
-    for each in arguments:
-        if isinstance(each, str | bytes) and len(each) > DATE_CHARACTERS_MAX:
-            _require(False, f"a date or a time must have at most {DATE_CHARACTERS_MAX:,} characters")
+def _lengthening(original: _Function, *arguments: object) -> Any:
+    """REPEAT, LPAD and RPAD multiply their last two arguments."""
+    _require_product(*arguments[-2:])
     return original(*arguments)
 
 
-def _of_durations(original: Callable[..., Any], connector: object, left: object, right: object) -> Any:
-    calculate = partial(_of_dates, original, connector)
-    return _repeat(calculate, left, right) if "*" in str(connector) else calculate(left, right)
+def _of_dates(original: _Function, *arguments: object) -> Any:
+    if max(map(length_hint, arguments)) > DATE_CHARACTERS_MAX:
+        _refuse(f"this date has over {DATE_CHARACTERS_MAX:,} characters", "use the function only for dates")
+    return original(*arguments)
 
 
-def _aggregate(original: Any) -> type:
-    class Bounded(original):  # type: ignore[misc]
-        def step(self, value: object) -> None:
-            if len(self) >= AGGREGATED_VALUES_MAX:
-                _require(False, f"StdDev and Variance accept at most {AGGREGATED_VALUES_MAX:,} values")
-            if isinstance(
-                value, str | bytes
-            ):  # Django would fail too, but only after it has kept all of them.
-                raise TypeError
-            super().step(value)
-
-    return Bounded
+def _of_durations(original: _Function, connector: object, left: object, right: object) -> Any:
+    if isinstance(connector, str) and connector.strip() == "*":
+        _require_product(left, right)
+    return _of_dates(original, connector, left, right)
 
 
-def _of_dates_and_times(*names: str) -> dict[str, Callable[..., Any]]:
-    return {f"django_{name}": partial(partial, _of_dates) for name in names}
+def _bounded_aggregate(original: Any) -> type:
+    def step(values: list[object], value: object) -> None:
+        if len(values) >= AGGREGATED_VALUES_MAX:
+            _refuse(f"StdDev or Variance has over {AGGREGATED_VALUES_MAX:,} values", "use fewer rows")
+        if isinstance(value, str | bytes):  # Django would fail too, but only after it has kept all of them.
+            raise TypeError
+        original.step(values, value)
+
+    return type(original.__name__, (original,), {"step": step})
 
 
-BOUNDS: Final[dict[str, Callable[[Any], Any]]] = {
-    # The time and the memory of these are proportional to the size of their arguments.
-    **dict.fromkeys(("bitxor", "cot", "rand", "reverse"), lambda original: original),
-    **dict.fromkeys(("md5", "sha1", "sha224", "sha256", "sha384", "sha512"), lambda original: original),
-    **dict.fromkeys(("stddev_pop", "stddev_samp", "var_pop", "var_samp"), _aggregate),
-    **_of_dates_and_times("date_extract", "date_trunc", "datetime_cast_date", "datetime_cast_time"),
-    **_of_dates_and_times("datetime_extract", "datetime_trunc", "timestamp_diff"),
-    **_of_dates_and_times("time_diff", "time_extract", "time_trunc"),
-    **dict.fromkeys(("lpad", "rpad"), partial(partial, _pad)),
-    "django_format_dtdelta": partial(partial, _of_durations),
-    "regexp": partial(partial, _regexp),
-    "repeat": partial(partial, _repeat),
+_LINEAR: Final = ("bitxor", "cot", "md5", "rand", "reverse", "sha1", "sha224", "sha256", "sha384", "sha512")
+"""Their time and memory are proportional to the size of their arguments."""
+_AGGREGATES: Final = ("stddev_pop", "stddev_samp", "var_pop", "var_samp")
+_BOUNDS: Final[dict[str, _Function]] = {
+    "django_date_extract": _of_dates,
+    "django_date_trunc": _of_dates,
+    "django_datetime_cast_date": _of_dates,
+    "django_datetime_cast_time": _of_dates,
+    "django_datetime_extract": _of_dates,
+    "django_datetime_trunc": _of_dates,
+    "django_format_dtdelta": _of_durations,
+    "django_time_diff": _of_dates,
+    "django_time_extract": _of_dates,
+    "django_time_trunc": _of_dates,
+    "django_timestamp_diff": _of_dates,
+    "lpad": _lengthening,
+    "regexp": _regexp,
+    "repeat": _lengthening,
+    "rpad": _lengthening,
 }
-"""What makes each function of Django safe. Nodes lack the others, until somebody has checked them."""
 
 
 class _Listing(sqlite3.Connection):
@@ -139,23 +154,31 @@ class _Listing(sqlite3.Connection):
 
 
 def functions_of_django() -> dict[str, Any]:
-    listing = _Listing()
-    try:
+    with closing(_Listing()) as listing:
         _functions.register(listing)
-    finally:
-        listing.close()
     return listing.found
 
 
+def _checked_functions() -> Iterator[tuple[str, _Function]]:
+    """Nodes lack a new function of Django until it is listed here. They also lack SIGN, which SQLite has."""
+    for name, original in functions_of_django().items():
+        if name in _LINEAR:
+            yield name, original
+        elif name in _AGGREGATES:
+            yield name, _bounded_aggregate(original)
+        elif name in _BOUNDS:
+            yield name, partial(_BOUNDS[name], original)
+
+
 DECLARATION: Final = Declaration(
-    {name: BOUNDS[name](original) for name, original in functions_of_django().items() if name in BOUNDS},
+    dict(_checked_functions()),
     if_missing=(
         "the node that has answered runs another service, such as the default one, or an earlier Django: start every "
         "node with `totora run totora.django:service`"
     ),
     if_stored=(
-        "Django computes it in Python, so an upgrade of Django or of the time zones could change its results. Remove "
-        "this Index, CheckConstraint, UniqueConstraint or GeneratedField from the model and its migrations. Store the "
-        "value in an ordinary field instead, or check it with a validator"
+        "an upgrade of Django or of the time zones could change its results. Remove this Index, CheckConstraint, "
+        "UniqueConstraint or GeneratedField from the model and from the migration that adds it, and use an ordinary "
+        "field or a validator instead. If db.sqlite3 already has it, first remove it there with a new migration"
     ),
 )

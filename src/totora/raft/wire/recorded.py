@@ -56,13 +56,15 @@ class Results(msgspec.Struct, array_like=True, frozen=True, gc=False):
     values: dict[bytes, Any]
 
 
-class StepWithRowid(Step, array_like=True, gc=False, omit_defaults=True):
-    """Each step is decoded as this, but it is written so only if it needs one of these fields.
-
-    rowid: `last_insert_rowid()` after an INSERT (`Rule.CHOSEN_ROWIDS`). None: it has added no row.
-    """
+class StepWithRowid(Step, array_like=True, gc=False):
+    """An INSERT (`Rule.CHOSEN_ROWIDS`). rowid: `last_insert_rowid()` after it. None: it has added no row."""
 
     rowid: int | None = None
+
+
+class StepWithResults(StepWithRowid, array_like=True, gc=False):
+    """Each step is decoded as this, but only one that may call a Python function is written so."""
+
     results: Results | None = None
 
 
@@ -91,7 +93,7 @@ class Recorded(_Head, frozen=True, tag=_TAG):
     call: bytes
     result: bytes = b"\xc0"
     raised: Raised | None = None
-    steps: list[StepWithRowid] = []
+    steps: list[StepWithResults] = []
     key: NewKey | None = None
     is_repeated: bool = False
 

@@ -7,6 +7,7 @@
 - `declared`: the types of the calls and results of a class.
 - `deferred_keys`: tells whether a commit would fail for a deferred foreign key.
 - `draws`: the clock and the random numbers of SQL.
+- `function_results`: records what Python functions return in a write, so that no other node calls them.
 - `keys`: the outcomes of the calls with an idempotency key.
 - `parameters`: turns the parameters of a statement into plain values.
 - `proposer`: decides when the leader executes calls, and whether it may append their records.

@@ -90,8 +90,9 @@ def names_in(sql: str) -> frozenset[str]:
 
 
 def calls_in(sql: str) -> set[str]:
-    """All names that may be called as a function, in lower case."""
-    return {unquoted(name) for name, following in pairwise(tokens_of(sql)) if following == "("}
+    """All names that may be called as a function, in lower case. The operator REGEXP calls one that SQLite lacks."""
+    pairs = pairwise(tokens_of(sql))
+    return {unquoted(name) for name, following in pairs if following == "(" or name == "regexp"}
 
 
 def with_prefix(sql: str, names: Set[str], prefix: str) -> str:

@@ -10,6 +10,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from ...db.python_functions import Declaration
 from ...schema.sql_text import statement_of
 from ..statements import NULL_IN_TEXT, WITHOUT, Answer, Failure
 from .pragmas import Pragmas
@@ -43,7 +44,8 @@ def _functions_of_sqlite() -> frozenset[tuple[str, int]]:
 
 
 class Functions:
-    def __init__(self, pragmas: Pragmas) -> None:
+    def __init__(self, pragmas: Pragmas, of_nodes: Declaration) -> None:
+        self._of_nodes: Final = of_nodes
         self._pragmas: Final = pragmas
         self._reasons: Final[dict[tuple[str, str], str]] = {}
         """Why a "function" or a "collation" with this name in lower case cannot be used."""
@@ -70,9 +72,9 @@ class Functions:
     def _excluded_from(self, text: str) -> list[str]:
         excluded = ["like"] if self._pragmas.is_like_case_sensitive else []
         if self._reasons:
-            mentioned = statement_of(text).names
+            possible = statement_of(text).names.union(self._of_nodes.functions)
             functions = (name for kind, name in list(self._reasons) if kind == "function")
-            excluded += (name for name in functions if name in mentioned or _OF_OTHER_BUILDS.fullmatch(name))
+            excluded += (name for name in functions if name in possible or _OF_OTHER_BUILDS.fullmatch(name))
         return excluded
 
     def explained(self, text: str, answer: Answer) -> Answer:
@@ -84,6 +86,8 @@ class Functions:
             reason = _LIKE
         elif missing := _MISSING.search(error):
             reason = self._reasons.get((missing[1], missing[2].lower()))
+            if reason is None and missing[2].lower() in self._of_nodes.functions:
+                reason = f"{error}, because {self._of_nodes.if_missing}"
         elif NULL_IN_TEXT in error and "\0" not in text and (excluded := self._excluded_from(text)):
             reason = _OLD_NODE.format(" or ".join(f"{name}()" for name in excluded))
         return answer if reason is None else replace(answer, failure=Failure("NotSupportedError", reason))

@@ -1,0 +1,115 @@
+"""`FunctionResults`: the leader records what Python functions return in a write, so that no other node calls them.
+
+A result is found by a digest of its call, because another SQLite may visit the rows in another order.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Set
+from functools import partial
+from hashlib import blake2b
+from typing import Any, Final
+
+import msgspec
+
+from ...raft.wire.recorded import Results
+from ..db.python_functions import Aggregate, PythonFunctions
+from ..guards.hidden_tables import schema_of
+from ..schema.sql_text import calls_in
+
+_KEY_BYTES: Final = 12
+_ENCODE: Final = msgspec.msgpack.Encoder().encode
+
+
+def _digest(*call: object) -> int:
+    return int.from_bytes(blake2b(_ENCODE(call), digest_size=_KEY_BYTES).digest())
+
+
+class FunctionResults(PythonFunctions):
+    """Call one of the methods `begin_...` before each statement."""
+
+    _is_read = False
+    _room_bytes: int | None = None
+    """For the results of a write. None: they are given."""
+    _called_in_schema: frozenset[str] = frozenset()
+
+    def begin_read(self) -> None:
+        self._is_read, self._room_bytes = True, None
+
+    def begin_write(self, sql: str, names: Set[str], room_bytes: int) -> Results | None:
+        """Returns what the write will fill, if it may call a function. names: those in its text."""
+        self.begin_repetition(None)
+        needed = self._called_in_schema
+        if not self._kinds.keys().isdisjoint(names):
+            needed |= self._called_in(sql)
+        if not needed:
+            return None
+        self._room_bytes = room_bytes
+        return Results({name: self._kinds[name] for name in sorted(needed)}, self._values)
+
+    def begin_repetition(self, results: Results | None) -> None:
+        """A script has no results, because each node runs it by itself. Raises sqlite3.Error."""
+        self._is_read, self._room_bytes = False, None
+        self._values: dict[bytes, Any] = {} if results is None else results.values
+        self.rewind()
+        if results is not None and not results.kinds.items() <= self._kinds.items():
+            self._register(results.kinds)
+            self.follow_schema(0)
+
+    def rewind(self) -> None:
+        self._counts: dict[bytes, int] = {}
+        self._size_bytes = 0
+        if self._room_bytes is not None:
+            self._values.clear()
+
+    def follow_schema(self, after: int) -> None:
+        """To compile a write, a node needs the functions of defaults, views and triggers. after: see `last_kept_by`."""
+        if self._kinds:
+            earlier = self._called_in_schema if after else frozenset[str]()
+            self._called_in_schema = earlier.union(*map(self._called_in, schema_of(self._connection, after)))
+
+    def _called_in(self, sql: str) -> set[str]:
+        lower = sql.lower()
+        suspects = {name for name in self._kinds if name in lower}  # Splitting it into tokens is far slower.
+        return suspects and suspects & calls_in(sql)
+
+    def _call(self, name: str, *arguments: object) -> Any:
+        if self._is_read:
+            return super()._call(name, *arguments)
+        return self._result(name, _digest(name, *arguments), partial(super()._call, name, *arguments))
+
+    def _new_aggregate(self, name: str) -> Aggregate:
+        if self._is_read:
+            return super()._new_aggregate(name)
+        real = _UNUSED if self._room_bytes is None else super()._new_aggregate(name)
+        total = 0
+
+        def step(*row: object) -> None:
+            nonlocal total
+            total += _digest(name, *row)  # A sum does not depend on the order of the rows.
+            real.step(*row)
+
+        return Aggregate(step, lambda: self._result(name, total, real.finalize))
+
+    def _result(self, name: str, digest: int, compute: Callable[[], Any]) -> Any:
+        """The first result of a call has `key`. A later one that differs, as with RAND(), has `own_key`."""
+        key, values = (digest % 256**_KEY_BYTES).to_bytes(_KEY_BYTES), self._values
+        number = self._counts[key] = self._counts.get(key, 0) + 1
+        own_key = key + _ENCODE(number)
+        if self._room_bytes is None:
+            if key not in values:
+                self._refuse(f"the log has no result for this call of {name}()")
+            return values.get(own_key, values[key])
+        encoded = _ENCODE(result := compute())
+        if key not in values or _ENCODE(values[key]) != encoded:
+            values[own_key if key in values else key] = result
+            self._size_bytes += len(own_key) + len(encoded)
+        if self._size_bytes > self._room_bytes:
+            self._refuse(
+                f"a write records each result of {name}(), and these exceed the {self._room_bytes:,} bytes of a "
+                "transaction: find the rows with a read, and change fewer of them at a time"
+            )
+        return result
+
+
+_UNUSED: Final = Aggregate(lambda *_: None, lambda: None)

@@ -1,0 +1,1 @@
+"""The Django backend and its nodes."""

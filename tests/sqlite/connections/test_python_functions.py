@@ -1,0 +1,242 @@
+"""The leader records what Python functions return in a write. No other node calls one, whatever functions it has."""
+
+import sqlite3
+from contextlib import closing
+from itertools import count
+
+import pytest
+
+from tests.machinery.connections import in_async_transaction
+from tests.sqlite.connections.play import begin, play
+from totora import command
+from totora.raft.core.rules import Rule
+from totora.raft.core.version_numbers import library_of
+from totora.sim.sqlite_connections import Journal, read
+from totora.sqlite.connections.statements import Sql
+from totora.sqlite.db.python_functions import NO_FUNCTIONS, Declaration
+from totora.sqlite.methods.function_results import FunctionResults
+
+CALLS = []
+"""Of all nodes. Each result tells how many came before it."""
+
+
+def noted(*arguments):
+    CALLS.append(arguments)
+    return f"{arguments} {len(CALLS)}"
+
+
+class Gathered(list):
+    step = list.append
+
+    def finalize(self):
+        return noted(*sorted(self))
+
+
+FUNCTIONS = {
+    "noted": noted,
+    "gathered": Gathered,
+    "regexp": lambda pattern, text: bool(noted()) and pattern in text,
+    "same": lambda value: value,
+    "inverse": lambda number: 1 / number,
+}
+DECLARATION = Declaration(FUNCTIONS, "it is the wrong service", "it may change")
+
+
+class Declaring(Journal):
+    __totora_functions__ = DECLARATION
+
+    @command
+    def run(self, texts: list[str]) -> None:
+        for text in texts:
+            self.db.execute(text)
+
+
+SCHEMA = ["CREATE TABLE t (a UNIQUE, b)", "INSERT INTO t (a) VALUES ('x'), ('y'), ('z')"]
+WRITES = {
+    "each row": ["UPDATE t SET b = NoTeD(a)"],
+    "the same call": ['UPDATE t SET b = "noted" /* */ ()'],
+    "no call": ["DELETE FROM t WHERE a = 'none' AND noted(b)", "UPDATE t SET b = noted()"],
+    "operator": ["DELETE FROM t WHERE a REGEXP 'y'"],
+    "aggregate": ["INSERT INTO t SELECT gathered(a), gathered(a = 'x') FROM t GROUP BY a = 'x'"],
+    "empty aggregate": ["INSERT INTO t SELECT noted(), gathered(a) FROM t WHERE a = 'none'"],
+    "returning": ["INSERT INTO t VALUES (1, 2) RETURNING noted(a)"],
+    "types": [
+        "INSERT INTO t (b) VALUES (same(1)), (same(1.0)), (same('1')), (same(x'31')), (same(NULL)), (noted())"
+    ],
+    "default": [
+        "CREATE TABLE u (a, b DEFAULT (noted()))",
+        "INSERT INTO u (a) VALUES (1)",
+        "ALTER TABLE u RENAME TO v",
+    ],
+    "trigger": [
+        "CREATE TRIGGER g AFTER DELETE ON t BEGIN INSERT INTO t VALUES (noted(old.a), 1); END",
+        "SAVEPOINT s",
+        "DROP TRIGGER g",
+        "ROLLBACK TO s",
+        "DELETE FROM t WHERE a = 'x'",
+    ],
+    "view": ["CREATE VIEW w AS SELECT gathered(a) AS c FROM t", "CREATE TABLE u AS SELECT * FROM w"],
+}
+FAILING = {
+    "violation": ["INSERT OR FAIL INTO t VALUES (noted(), 1), ('x', noted())"],
+    "error": ["UPDATE t SET b = noted()", "UPDATE t SET b = inverse(a < 'z')", "UPDATE t SET a = noted(b)"]
+    * 2,
+}
+
+
+async def contents(host):
+    tables = await read(host.machine, "SELECT name FROM sqlite_master WHERE name IN ('t', 'u', 'v')")
+    return repr([await read(host.machine, f"SELECT * FROM {name}") for (name,) in tables])
+
+
+async def commit(database, texts):
+    """Returns the errors."""
+    transaction = begin(database)
+    answers = [await transaction.execute(Sql(text, [[]])) for text in texts]
+    await transaction.commit()
+    return [each.failure.text for each in answers if each.failure is not None]
+
+
+async def restart_without_functions(world, host):
+    def lacking():
+        machine = Declaring()
+        machine.db._functions = NO_FUNCTIONS
+        return machine
+
+    await host.stop()
+    world.machine = lacking
+    await host.start()
+    world.machine = Declaring
+
+
+@pytest.mark.parametrize("case", [*WRITES, *FAILING, "method"])
+def test_only_the_leader_calls_a_function(case):
+    @play(Declaring)
+    async def _(world, client, leader, follower):
+        await commit(leader.machine, SCHEMA)
+        if (
+            case == "returning"
+        ):  # The first use is repeated once the log requires the rule, with another answer.
+            await commit(leader.machine, WRITES["each row"])
+        await follower.stop()
+        CALLS.clear()
+        if case == "method":
+            await leader.machine.run([*WRITES["trigger"], *WRITES["each row"]])
+        else:
+            errors = await commit(leader.machine, (WRITES | FAILING)[case])
+            assert bool(errors) == (case in FAILING), errors
+        rows, calls = await contents(leader), len(CALLS)
+        assert calls
+        assert library_of(leader.raft.log.summary.machine_version) >= Rule.SQL_FUNCTIONS
+        await restart_without_functions(world, follower)
+        assert [await contents(world.hosts[id]) for id in (1, 2, 3)] == [rows] * 3
+        await follower.running.repair(leader.id)
+        assert await contents(follower) == rows
+        await commit(leader.machine, ["ALTER TABLE t RENAME a TO c"])  # It compiles all views and triggers.
+        assert await contents(follower) == rows
+        assert len(CALLS) == calls
+
+
+def test_reads_and_other_writes_leave_the_way_back_to_an_earlier_release():
+    @play(Declaring)
+    async def _(world, client, leader, follower):
+        texts = [
+            *SCHEMA,
+            'ALTER TABLE t ADD "noted"',
+            "UPDATE t SET noted = 'same(1)'",
+            "SELECT same(a) FROM t",
+        ]
+        assert await commit(leader.machine, texts) == []
+        assert await read(follower.machine, "SELECT same(noted) FROM t LIMIT 1") == [("same(1)",)]
+        assert library_of(leader.raft.log.summary.machine_version) < Rule.SQL_FUNCTIONS
+
+
+@pytest.mark.parametrize("first", ["SELECT 1", "BEGIN"])
+@pytest.mark.parametrize("has_seen_record", [False, True])
+def test_node_without_a_function_says_so(first, has_seen_record):
+    def use(db):
+        for text in "SELECT same(1)", "SELECT gathered(a) FROM t", "INSERT INTO u DEFAULT VALUES":
+            db.execute(first)
+            with pytest.raises(sqlite3.NotSupportedError, match="because it is the wrong service"):
+                db.execute(text)
+            db.rollback()
+
+    @play(Declaring)
+    async def _(world, client, leader, follower):
+        await commit(leader.machine, [*SCHEMA, "CREATE TABLE u (a DEFAULT (noted()))"])
+        await contents(follower)
+        await restart_without_functions(world, follower)
+        if has_seen_record:
+            await commit(leader.machine, ["UPDATE t SET b = (SELECT same(gathered(a)) FROM t)"])
+        await contents(follower)
+        await leader.running.transfer(follower.id)
+        await in_async_transaction(await client(follower.id), use)
+
+
+@pytest.mark.parametrize("use", ["same(a)", "a REGEXP 'x'", '"Same" (a)'])
+def test_no_index_check_or_generated_column_can_use_a_function(use):
+    @play(Declaring)
+    async def _(world, client, leader, follower):
+        definitions = [
+            "CREATE INDEX i ON t (({}))",
+            "; CREATE UNIQUE INDEX i ON t (a) WHERE {}",
+            "CREATE TABLE u (a CHECK ({}))",
+            "CREATE TABLE u (a, b, CONSTRAINT c CHECK (b OR ({})))",
+            "CREATE TABLE u (a, b GENERATED ALWAYS AS ({}) STORED)",
+            "ALTER TABLE t ADD c CHECK ({})",
+            "ALTER TABLE t ADD c AS ({})",
+        ]
+        allowed = ['CREATE TABLE same (a, "regexp" CHECK ("regexp" > 0))', "CREATE INDEX j ON same (a)"]
+        errors = await commit(
+            leader.machine, [*SCHEMA, *(each.format(use) for each in definitions), *allowed]
+        )
+        assert len(errors) == len(definitions)
+        assert all(each.endswith("(), because it may change") for each in errors), errors
+
+
+def test_results_beyond_a_record_fail_only_their_statement():
+    @play(Declaring)
+    async def _(world, client, leader, follower):
+        large = "UPDATE t SET b = length(same(a || hex(zeroblob(2000000))))"
+        (error,) = await commit(leader.machine, [*SCHEMA, large])
+        assert "change fewer of them at a time" in error
+        assert await read(follower.machine, "SELECT count(*), count(b) FROM t") == [(3, 0)]
+
+
+def test_function_of_a_connection_never_passes_for_that_of_the_nodes():
+    def use(db):
+        db.execute("CREATE VIEW w AS SELECT noted()")
+        db.create_function("noted", 0, str)
+        for text in "SELECT noted()", "SELECT * FROM w", "INSERT INTO t (a) SELECT * FROM w":
+            with pytest.raises(sqlite3.NotSupportedError, match="this connection has registered"):
+                db.execute(text)
+        with pytest.raises(sqlite3.NotSupportedError, match="belongs to totora"):
+            db.execute("UPDATE t SET b = same(totora_is_in_doubt())")
+        assert db.execute("SELECT same(a) FROM t LIMIT 1").fetchall() == [("x",)]
+
+    @play(Declaring)
+    async def _(world, client, leader, follower):
+        await commit(leader.machine, SCHEMA)
+        await in_async_transaction(await client(), use, detect_types=sqlite3.PARSE_DECLTYPES)
+
+
+def test_results_do_not_depend_on_the_order_of_rows_and_none_is_guessed():
+    def refuse(reason):
+        refusals.append(reason)
+        raise sqlite3.NotSupportedError
+
+    query = "SELECT a, same(a), (SELECT gathered(a) FROM t) FROM t"
+    refusals, numbers = [], count()
+    with closing(sqlite3.connect(":memory:")) as here, closing(sqlite3.connect(":memory:")) as there:
+        here.executescript("CREATE TABLE t (a); INSERT INTO t VALUES (1), (2), (3)")
+        there.executescript("CREATE TABLE t (a); INSERT INTO t VALUES (3), (1), (2)")
+        counting = Declaration({**FUNCTIONS, "same": lambda _: next(numbers)})
+        leader = FunctionResults(here, counting, refuse, lambda: None)
+        follower = FunctionResults(there, NO_FUNCTIONS, refuse, lambda: None)
+        results = leader.begin_write(query, {"same"}, 1_000)
+        rows = here.execute(query).fetchall()
+        follower.begin_repetition(results)
+        assert sorted(there.execute(query)) == rows
+        with pytest.raises(sqlite3.OperationalError):
+            there.execute("SELECT same(4)")
+        assert refusals == ["the log has no result for this call of same()"]
