@@ -1,5 +1,8 @@
 """The Django backend `"ENGINE": "totora.django"`, and its nodes: `totora run totora.django:service`.
 
+- `base`: Django's backend for SQLite, on a connection to the cluster.
+- `checks`: the system checks of the backend.
+- `creation`: the temporary node of a project's tests.
 - `functions`: Django's SQL functions, bounded so that none can stop a node.
 - `nodes`: the service of a Django project's nodes.
 """

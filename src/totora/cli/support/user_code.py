@@ -60,7 +60,8 @@ def import_service(name: str) -> Service:
     found = import_named(name)
     if not isinstance(found, Service):
         raise Failed(f"{name} is not a Service: {_advice(name.partition(':')[0])}")
-    _warn_of_djangos_time_zone()
+    if not name.startswith("totora."):  # Those services have no commands of the user.
+        _warn_of_djangos_time_zone()
     return found
 
 

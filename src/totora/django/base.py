@@ -1,0 +1,133 @@
+"""`DatabaseWrapper`: Django's backend for SQLite, on a connection to the cluster. Django looks for this module."""
+
+# pyright: basic, reportAssignmentType=false, reportIncompatibleMethodOverride=false
+
+from __future__ import annotations
+
+import sqlite3
+import sys
+from collections.abc import Iterable, Mapping
+from contextlib import closing
+from functools import cache, cached_property
+from itertools import chain, islice
+from typing import Any, Self
+
+from django.core.exceptions import ImproperlyConfigured
+from django.db import Error
+from django.db.backends.base.client import BaseDatabaseClient
+from django.db.backends.sqlite3 import base, features, operations
+from django.utils.asyncio import async_unsafe
+
+from ..errors import ConfigurationError
+from ..sqlite.connections.client.cursor import Cursor
+from .checks import second_alias
+from .creation import DatabaseCreation, database_of_process
+from .nodes import SqlDatabase
+
+
+class FormatCursor(Cursor):
+    """It accepts Django's placeholders, `%s` and `%(name)s`."""
+
+    convert_query: Any = base.SQLiteCursorWrapper.convert_query
+
+    def execute(self, sql: str, params: Any = None) -> Self:
+        if params is None:
+            return super().execute(sql)
+        return super().execute(self._text_for(sql, params), params)
+
+    def executemany(self, sql: str, param_list: Iterable[Any]) -> Self:
+        sets = iter(param_list)
+        first = list(islice(sets, 1))
+        return super().executemany(self._text_for(sql, *first), chain(first, sets))
+
+    def _text_for(self, sql: str, params: object = ()) -> str:
+        text: str = self.convert_query(sql, param_names=list(params) if isinstance(params, Mapping) else None)
+        return text
+
+
+def _since(*version: int) -> cached_property[Any]:
+    return cached_property(lambda self: self.connection.get_database_version() >= version)
+
+
+class DatabaseFeatures(features.DatabaseFeatures):
+    """Django derives these from the SQLite of this process, which executes nothing."""
+
+    can_return_columns_from_insert = _since(3, 35)
+    can_alter_table_drop_column = _since(3, 35, 5)
+    supports_aggregate_order_by_clause = _since(3, 44)
+    max_query_params = 999  # That of Django 5.2. Later releases would call `getlimit`.
+    supports_json_field = True  # Django would try it in a transaction, which waits for all writers.
+    can_clone_databases = False
+
+
+class DatabaseOperations(operations.DatabaseOperations):
+    def force_group_by(self) -> list[str]:
+        return ["GROUP BY TRUE"] if self.connection.get_database_version() < (3, 39) else []
+
+    def _quote_params_for_last_executed_query(self, params: Iterable[object]) -> tuple[str, ...]:
+        """With DEBUG, Django would send a second statement for each one."""
+        with closing(sqlite3.connect(":memory:")) as local:
+            return tuple(local.execute("SELECT quote(?)", (each,)).fetchone()[0] for each in params)
+
+
+class DatabaseClient(BaseDatabaseClient):
+    executable_name = "totora"
+
+    @classmethod
+    def settings_to_cmd_args_env(cls, settings_dict: object, parameters: list[str]) -> tuple[list[str], None]:
+        """The command `totora` is missing from PATH unless the virtual environment is activated."""
+        return [sys.executable, "-m", "totora", "sql", *parameters], None
+
+
+@cache
+def _oldest_sqlite(database: SqlDatabase, timeout_s: float) -> tuple[int, ...]:
+    """A process asks once, because Django opens a connection for each request."""
+    connection: Any = database.connect(timeout=timeout_s)
+    try:
+        return tuple(connection._sqlite_version())
+    except ConfigurationError as error:  # `makemigrations` needs no database, but tolerates no other error.
+        reason = str(error).replace("MODULE:service", "totora.django:service")
+        raise sqlite3.OperationalError(reason) from error
+    finally:
+        connection.close()
+
+
+class DatabaseWrapper(base.DatabaseWrapper):
+    client_class = DatabaseClient
+    creation_class = DatabaseCreation
+    features_class = DatabaseFeatures
+    ops_class = DatabaseOperations
+
+    def get_connection_params(self) -> dict[str, Any]:
+        if problem := second_alias():  # Web servers run no system checks.
+            raise ImproperlyConfigured(problem)
+        self.settings_dict["NAME"] = self.settings_dict["NAME"] or "totora"  # The base class needs one.
+        return {**super().get_connection_params(), "database": None}
+
+    @async_unsafe
+    def get_new_connection(self, conn_params: dict[str, Any]) -> sqlite3.Connection:
+        self.get_database_version()  # Django expects an error here if it has no database.
+        connection = database_of_process().connect(**conn_params)
+        for command in filter(str.strip, ("PRAGMA foreign_keys = ON", *self.init_commands)):
+            connection.execute(command)
+        return connection
+
+    def get_database_version(self) -> tuple[int, ...]:
+        with self.wrap_database_errors:
+            return _oldest_sqlite(database_of_process(), self.settings_dict["OPTIONS"].get("timeout", 5.0))
+
+    def create_cursor(self, name: object = None) -> FormatCursor:
+        return FormatCursor(self.connection)
+
+    def commit(self) -> None:
+        """`atomic` rolls back only after Django's errors. After `OutcomeUnknown`, the connection would stay unusable."""
+        try:
+            super().commit()
+        except Error:
+            raise
+        except BaseException:
+            self.rollback()
+            raise
+
+    def is_in_memory_db(self) -> bool:
+        return False

@@ -1,0 +1,42 @@
+"""The system checks of the backend. Loading the backend registers them, so a project needs no further app."""
+
+from __future__ import annotations
+
+from typing import Any, Final
+
+from django.core import checks
+from django.db import connections
+
+ENGINE: Final = "totora.django"
+
+
+def _aliases() -> list[str]:
+    return [alias for alias, options in connections.settings.items() if options["ENGINE"] == ENGINE]
+
+
+def second_alias() -> str | None:
+    """Why the settings are refused, if several aliases have this engine."""
+    if len(aliases := _aliases()) < 2:
+        return None
+    return (
+        f"The aliases {' and '.join(map(repr, aliases))} have the ENGINE {ENGINE!r}, but a cluster has one database, "
+        "whose tables they would share. Keep one of them, or give the others another engine."
+    )
+
+
+def check_settings(**_: object) -> list[Any]:
+    warnings = [
+        checks.Warning(
+            f"With ATOMIC_REQUESTS in DATABASES[{alias!r}], the whole cluster serves one page at a time, because it "
+            "runs one transaction at a time, also if that only reads.",
+            hint="Remove that setting, and use transaction.atomic() in the views that write.",
+            id="totora.W001",
+        )
+        for alias in _aliases()
+        if connections.settings[alias]["ATOMIC_REQUESTS"]
+    ]
+    problem = second_alias()
+    return [checks.Error(problem, id="totora.E001"), *warnings] if problem else warnings
+
+
+checks.register(check_settings)
