@@ -4,6 +4,7 @@
 # The newest Python runs the broad set of tests, the lowest dependencies the small one, and the other Pythons the smallest.
 # TESTS=... replaces all sets.
 # `tools/pythons.sh install` only creates the environments.
+# `tools/pythons.sh django` creates .venv-django with the newest Django, which needs Python 3.12, for tests/django.
 # `tools/pythons.sh test SEED` or `install SEED` uses only the environment that this number chooses, with the smallest set.
 set -eu
 
@@ -45,9 +46,16 @@ find_python() {
     return 1
 }
 
-# run_tests NAME PYTHON REQUIREMENTS...
-run_tests() {
-    name=$1 venv=build/pythons/$1 python=$2
+install_newest() {
+    if ! find_python "$newest" >/dev/null && command -v micromamba >/dev/null; then
+        micromamba create --yes --quiet --prefix "$PWD/$conda_prefix" --override-channels --channel conda-forge \
+            "python=$newest" >/dev/null || echo "note: micromamba cannot install Python $newest" >&2
+    fi
+}
+
+# install VENV PYTHON REQUIREMENTS...
+install() {
+    venv=$1 python=$2
     shift 2
     printf '%-9s %s\n' pythons "$action: $("$python" --version), $*"
     [ -x "$venv/bin/python" ] || "$python" -m venv "$venv"
@@ -56,6 +64,13 @@ run_tests() {
             --only-binary :all: --requirement "requirements/$requirements"
     done
     "$venv/bin/python" -m pip --disable-pip-version-check install --quiet --no-deps --no-build-isolation --no-index --editable .
+}
+
+# run_tests NAME PYTHON REQUIREMENTS...
+run_tests() {
+    name=$1
+    shift
+    install "build/pythons/$name" "$@"
     [ "$action" != install ] || return 0
     "$venv/bin/totora" demo --entries "$entries" --json >build/pythons/demo.json || { cat build/pythons/demo.json; exit 1; }
     # shellcheck disable=SC2086
@@ -63,6 +78,15 @@ run_tests() {
 }
 
 mkdir -p build/pythons
+if [ "$action" = django ]; then
+    if python=$(find_python 3.14 || find_python 3.13 || find_python 3.12 || { install_newest; find_python "$newest"; }); then
+        install .venv-django "$python" django.txt
+    else
+        echo 'note: the newest Django is not tested, because it needs Python 3.12 or newer' >&2
+    fi
+    exit
+fi
+
 environments=
 for version in $supported; do
     [ "$version" = "$own" ] || environments="$environments $version"
@@ -80,9 +104,8 @@ is_chosen() {
     case " $chosen " in *" $1 "*) ;; *) return 1 ;; esac
 }
 
-if is_chosen "$newest" && ! find_python "$newest" >/dev/null && command -v micromamba >/dev/null; then
-    micromamba create --yes --quiet --prefix "$PWD/$conda_prefix" --override-channels --channel conda-forge \
-        "python=$newest" >/dev/null || echo "note: micromamba cannot install Python $newest" >&2
+if is_chosen "$newest"; then
+    install_newest
 fi
 
 # Many tests of the broad set wait for timeouts, so it gets as many workers as in the Makefile.
