@@ -181,6 +181,8 @@ class Rule(IntEnum):
     """A client waits for the read of a connection while it runs, and repeats it once if its node is lost."""
     SQL_FUNCTIONS = 12
     """A SQLite record can have the results of Python functions, which other nodes use in place of their own."""
+    DEFERRED_KEYS = 12
+    """A connection can define a deferred foreign key, and no SQLite command can leave one violated."""
 
 
 RULES: Final[int] = max(Rule).value
