@@ -1,16 +1,21 @@
 """A node stops fetching at the limit of a result."""
 
+import gc
 import sqlite3
 import tracemalloc
+from contextlib import ExitStack, closing
 
 import msgspec
 import pytest
 
+from support.waiting import HANG_S
 from tests.sqlite.connections.play import begin, play
 from totora.sim.sqlite_connections import execute, read
 from totora.sqlite.connections import statements
 from totora.sqlite.connections.statements import Answer, Sql, answer_of
 from totora.sqlite.db import kept_rows
+from totora.sqlite.default import connect, service
+from totora.sqlite.methods.recording import Record
 
 LIMIT_BYTES = 1 << 20
 NUMBERS = "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n LIMIT 500)"
@@ -65,3 +70,28 @@ def test_refusal_needs_little_more_memory_than_the_limit(entrance, value, monkey
             tracemalloc.stop()
         assert peak_bytes < 5 * LIMIT_BYTES
         assert await read(database, "SELECT * FROM parents") == []
+
+
+@pytest.mark.ci
+def test_ended_statements_wait_for_no_collection_of_garbage(monkeypatch):
+    """Python counts objects, not bytes, so a few large ones would fill the memory before a collection."""
+    monkeypatch.setattr(statements, "ENCODED_BYTES_MAX", 5_000)
+
+    def count():
+        return sum(type(each) in (Record, statements._Rows) for each in gc.get_objects())
+
+    with (
+        service.testing(),
+        closing(connect(timeout=HANG_S, isolation_level=None)) as db,
+        ExitStack() as stack,
+    ):
+        db.execute("CREATE TABLE t (a)")
+        gc.collect()
+        gc.disable()
+        stack.callback(gc.enable)
+        before = count()
+        for _ in range(10):
+            db.execute("INSERT INTO t VALUES (1)")
+            with pytest.raises(sqlite3.DataError):
+                db.execute("SELECT zeroblob(9000)")
+        assert count() <= before + 2  # A thread may still have its last job.
