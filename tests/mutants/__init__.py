@@ -13,6 +13,7 @@ from typing import Final
 
 from .bug import Bug
 from .bugs import (
+    deferred_keys,
     dictionary,
     effects,
     elections,
@@ -65,6 +66,7 @@ AREAS: Final = {
     "holding": holding.BUGS,
     "sqlite_methods": sqlite_methods.BUGS,
     "sqlite_connections": sqlite_connections.BUGS,
+    "deferred_keys": deferred_keys.BUGS,
     "timers": timers.BUGS,
     "transactions": transactions.BUGS,
     "effects": effects.BUGS,

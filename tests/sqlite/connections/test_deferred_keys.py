@@ -1,5 +1,6 @@
 """Deferred foreign keys work as in `sqlite3`, and no command leaves a violation for the COMMIT of a node."""
 
+import asyncio
 import sqlite3
 from collections import Counter
 from contextlib import closing, contextmanager
@@ -7,10 +8,27 @@ from random import Random
 
 import pytest
 
+from support.ports import free_addresses
+from support.waiting import HANG_S, eventually_in_thread
 from tests.machinery.levels import by_level
-from totora import command
+from tests.machinery.nodes import QUICK
+from tests.sqlite import existing
+from tests.sqlite.connections.play import begin, play
+from tests.sqlite.files import damage_rows
+from totora import ConfigurationError, Node, command
+from totora.raft.core import versions
+from totora.raft.core.rules import Rule
+from totora.raft.core.version_numbers import library_of
+from totora.raft.session import engine
 from totora.sim import Cluster
+from totora.sim.sqlite_connections import PAUSES_S, ConnectedCluster, Journal, execute, read
 from totora.sqlite import SqlDatabase
+from totora.sqlite.connections.client.transaction import _Attempt
+from totora.sqlite.connections.statements import Sql
+from totora.sqlite.guards.rowids import INSERTS_WITH_TRIGGER
+from totora.sqlite.methods.deferred_keys import DeferredKeys, refusal_of_build
+from totora.sqlite.methods.runtime import RecordedApplier
+from totora.sqlite.schema.sql_text import statements_of
 
 DEFERRED = "DEFERRABLE INITIALLY DEFERRED"
 SCHEMA = f"""
@@ -109,3 +127,271 @@ def test_method_must_leave_no_violation():
         with pytest.raises(sqlite3.IntegrityError, match=r"^FOREIGN KEY constraint failed$"):
             database.run.wait(["INSERT INTO p VALUES (2, NULL)", "DELETE FROM p WHERE id = 1"])
         assert rows_of(db) == [[(1, None)], [(1, 1)], [], []]
+
+
+@pytest.mark.parametrize("count", [2, 700])
+def test_count_below_zero_is_refused_with_the_names_of_the_orphans(count):
+    with connected() as (_, db):
+        db.execute("PRAGMA foreign_keys = OFF")
+        db.executemany("INSERT INTO c VALUES (NULL, ?)", [(1,)] * count)
+        db.executescript("PRAGMA foreign_keys = ON; BEGIN; SAVEPOINT s")
+        db.executemany("INSERT INTO c VALUES (NULL, ?)", [(2,)] * count)
+        with pytest.raises(sqlite3.IntegrityError, match=r"^FOREIGN KEY constraint failed$"):
+            db.commit()
+        db.execute("ROLLBACK TO s")
+        db.execute("INSERT INTO p VALUES (3, 1), (1, NULL)")
+        with pytest.raises(sqlite3.IntegrityError, match=r"earlier orphans in c \(without a row in p\)"):
+            db.commit()
+        db.execute("ROLLBACK TO s")
+        db.execute("INSERT INTO p VALUES (1, NULL)")  # As the message advises.
+        db.commit()
+        assert db.execute("PRAGMA foreign_key_check").fetchall() == []
+
+
+def test_failed_insert_leaves_no_count_behind_among_many_inserts():
+    with connected(3) as (_, db):
+        for number, columns in enumerate(("a, b", "b, a")):
+            keys = columns.replace("a", "a REFERENCES p").replace("b", f"b REFERENCES p {DEFERRED}")
+            db.executescript(f"CREATE TABLE both{number} ({keys}); BEGIN")
+            insert = f"INSERT INTO both{number} VALUES (?, ?)"
+            db.executemany(insert, [(None, None)] * (INSERTS_WITH_TRIGGER + 1))
+            with pytest.raises(sqlite3.IntegrityError):
+                db.execute(insert, (1, 1))
+            db.commit()
+
+
+def test_deferred_key_lifts_no_other_refusal():
+    with connected() as (database, db):
+        for sql in (
+            f"CREATE TABLE x (p REFERENCES p {DEFERRED}, q UNIQUE ON CONFLICT ROLLBACK)",
+            'DELETE FROM "totora (child)"',
+            'INSERT INTO p VALUES ("totora (key)"(1), NULL)',
+        ):
+            with pytest.raises(sqlite3.NotSupportedError):
+                db.execute(sql)
+        with pytest.raises(sqlite3.NotSupportedError, match="remove INITIALLY DEFERRED"):
+            database.run.wait([f"CREATE TABLE x (p REFERENCES p {DEFERRED})"])
+
+
+# -- several nodes
+
+
+async def commit_all(database, *texts):
+    transaction = begin(database, keys=True)
+    try:
+        for text in texts:
+            await execute(transaction, text)
+        await transaction.commit()
+    finally:
+        transaction.rollback()
+
+
+def test_transaction_that_is_repeated_on_other_rows_stays_open_for_a_correction():
+    @play(Family)
+    async def _(world, client, leader, follower):
+        await commit_all(follower.machine, *statements_of(SCHEMA), "INSERT INTO p VALUES (1, NULL)")
+        transaction = begin(follower.machine, keys=True)
+        await execute(transaction, "INSERT INTO c VALUES (1, 1)")
+        leader.kill()
+        await follower.machine.run.using(timeout_s=30)(["DELETE FROM p"])
+        with pytest.raises(sqlite3.IntegrityError):
+            await transaction.commit()
+        await execute(transaction, "INSERT INTO p VALUES (1, NULL)")
+        await transaction.commit()
+        assert await read(follower.machine, "SELECT * FROM c, p") == [(1, 1, 1, None)]
+
+
+def test_client_that_ignores_a_violation_cannot_commit_it(monkeypatch):
+    ignored = property(lambda _: False, lambda *_: None)
+    monkeypatch.setattr(_Attempt, "may_violate_keys", ignored, raising=False)
+
+    @play(Family)
+    async def _(world, client, leader, follower):
+        await commit_all(follower.machine, *statements_of(SCHEMA))
+        with pytest.raises(sqlite3.OperationalError, match="has had no effect"):
+            await commit_all(follower.machine, "INSERT INTO c VALUES (1, 1)")
+        assert await read(follower.machine, "SELECT * FROM c") == []
+
+
+@pytest.mark.ci
+def test_repair_undoes_a_record_whose_key_held_only_at_a_damaged_leader():
+    @play(Family)
+    async def _(world, client, leader, follower):
+        await commit_all(leader.machine, *statements_of(SCHEMA))
+        await world.sleep(0.5)
+        damage_rows(leader.machine, "INSERT INTO p VALUES (1, NULL)")
+        await leader.machine.run(["INSERT INTO c VALUES (1, 1), (2, NULL)"])
+        await world.sleep(5)
+        assert "deferred foreign keys held at the leader" in str(world.log)
+        await leader.running.repair(follower.id)
+        await commit_all(follower.machine, "INSERT INTO c VALUES (3, 3)", "INSERT INTO p VALUES (3, NULL)")
+        assert await read(follower.machine, "SELECT * FROM c") == [(3, 3)]
+
+
+# -- earlier releases, and other builds
+
+
+@contextmanager
+def former_release():
+    with pytest.MonkeyPatch.context() as patch:
+        for module in engine, versions:
+            patch.setattr(module, "known_rules", lambda: Rule.SQL_CONNECTIONS)
+        yield
+
+
+def test_first_deferred_key_waits_for_all_members_and_lets_the_log_require_rules_12():
+    @play(Family)
+    async def _(world, client, leader, follower):
+        await follower.stop()
+        with former_release():
+            await follower.start()
+        await world.sleep(2)
+        with pytest.raises(sqlite3.NotSupportedError, match=r"0\.10\.0 on all members"):
+            await commit_all(leader.machine, *statements_of(SCHEMA))
+        await follower.stop()
+        await follower.start()
+        await world.sleep(2)
+        assert library_of(leader.raft.log.summary.machine_version) == Rule.SQL_CONNECTIONS
+        await commit_all(leader.machine, *statements_of(SCHEMA))
+        assert library_of(leader.raft.log.summary.machine_version) == Rule.DEFERRED_KEYS
+
+
+def test_build_whose_probe_is_blind_refuses_deferred_keys(tmp_path, monkeypatch):
+    @play(Family)
+    async def _(world, client, leader, follower):
+        await commit_all(leader.machine, *statements_of(SCHEMA))
+        monkeypatch.setattr(DeferredKeys, "is_zero", lambda _: True)
+        for module in "methods.recording", "adoption.schemas":
+            monkeypatch.setattr(f"totora.sqlite.{module}.refusal_of_build", refusal_of_build.__wrapped__)
+        await follower.stop()
+        await follower.start()
+        await commit_all(leader.machine, "INSERT INTO p VALUES (1, NULL)")
+        assert await read(follower.machine, "SELECT id FROM p") == [(1,)]
+        await leader.running.transfer(follower.id)
+        for sql in "INSERT INTO c VALUES (1, 2)", f"CREATE TABLE x (p REFERENCES p {DEFERRED})":
+            with pytest.raises(sqlite3.NotSupportedError, match="cannot check deferred"):
+                await commit_all(follower.machine, sql)
+            with pytest.raises(sqlite3.NotSupportedError):
+                await follower.machine.run([sql])
+
+    assert (
+        "cannot check deferred"
+        in existing.restore(existing.execute(tmp_path / "app.db", SCHEMA), None).output
+    )
+
+
+@pytest.mark.ci
+def test_adopted_file_keeps_its_keys_and_keeps_the_former_release_away(tmp_path):
+    file = existing.execute(
+        tmp_path / "app.db", f"{SCHEMA} INSERT INTO p VALUES (1, 1); INSERT INTO c VALUES (1, 9)"
+    )
+    nodes = free_addresses(1)
+    listed = ("--nodes", "1={}:{}".format(*nodes[1]), "--timeout", HANG_S)
+
+    def start(folder, database):
+        return Node(1, nodes, machine=database, data_dir=tmp_path / folder, settings=QUICK)
+
+    def refuses_former_release(folder):
+        with (
+            former_release(),
+            pytest.raises(ConfigurationError, match="upgrade totora here"),
+            start(folder, SqlDatabase()),
+        ):
+            pass
+
+    assert existing.restore(file, None, "--write", nodes=nodes).exit_code == 0
+    refuses_former_release("1")
+    with start("1", SqlDatabase()):
+        script = "PRAGMA foreign_keys = ON; INSERT INTO c VALUES (2, 2); INSERT INTO p VALUES ({}, NULL)"
+        result = existing.totora("sql", "--write", script.format(3), *listed)
+        assert (result.exit_code, "FOREIGN KEY constraint failed" in result.output) == (1, True)
+        assert existing.totora("sql", "--write", script.format(2), *listed).exit_code == 0
+        assert existing.totora("backup", tmp_path / "backup", *listed).exit_code == 0
+    assert (
+        existing.totora(
+            "restore", tmp_path / "backup", "--data", tmp_path / "2", "--id", 1, "--write"
+        ).exit_code
+        == 0
+    )
+    refuses_former_release("2")
+    out = existing.export(tmp_path / "2", tmp_path / "out.db")
+    assert existing.select(out, "SELECT * FROM c") == [(1, 9), (2, 2)]
+    assert existing.schema_of(out).count(DEFERRED) == SCHEMA.count(DEFERRED)
+
+    # A class with migrations takes the data over, and its connections always have foreign keys.
+    migrations = {
+        2: "CREATE TABLE IF NOT EXISTS c (id); DELETE FROM c WHERE id = 1; ALTER TABLE c RENAME TO children"
+    }
+    later = type("SqlDatabase", (SqlDatabase,), {"migrations": migrations})()
+    with start("1", later) as node, closing(later.connect(timeout=HANG_S, isolation_level=None)) as db:
+        eventually_in_thread("version 2 is in force", lambda: node.status().upgrade.version_in_force == 2)
+        with pytest.raises(sqlite3.IntegrityError):
+            db.execute("DELETE FROM p")
+        assert db.execute("SELECT * FROM children").fetchall() == [(2, 2)]
+
+
+# -- random runs
+
+
+class Chain(Journal):
+    @command
+    def link(self, number: int, is_complete: bool) -> None:
+        for sql in LINKING[: 1 + is_complete]:
+            self.db.execute(sql, {"n": number})
+
+
+LINKS = f"CREATE TABLE IF NOT EXISTS links (id PRIMARY KEY, next REFERENCES links {DEFERRED}) WITHOUT ROWID"
+LINKING = ("INSERT INTO links VALUES (:n, -:n)", "INSERT INTO links VALUES (-:n, :n)")
+
+
+class KeyedCluster(ConnectedCluster):
+    """Half of its writes add a pair of rows that refer to each other, or try to commit only the first."""
+
+    async def _transact(self, database, rng):
+        if rng.random() < 0.5:
+            return await super()._transact(database, rng)
+        transaction, parameters = begin(database, 5, keys=True), [{"n": rng.getrandbits(48)}]
+        await execute(transaction, LINKS)
+        for sql in LINKING:
+            (await transaction.execute(Sql(sql, parameters))).checked()
+            await asyncio.sleep(rng.choice(PAUSES_S))
+            if sql == LINKING[0]:
+                with pytest.raises(sqlite3.IntegrityError):
+                    await transaction.commit()
+        await transaction.commit()
+        return "linked"
+
+    async def _write_alone(self, database, rng):
+        if rng.random() < 0.5:
+            return await super()._write_alone(database, rng)
+        try:
+            await database.link(rng.getrandbits(48), is_complete := rng.random() < 0.5)
+        except sqlite3.IntegrityError:
+            assert not is_complete
+            return "refused"
+        assert is_complete, "no method commits a violation"
+        return "linked"
+
+    async def _check(self, hosts):
+        await super()._check(hosts)
+        first, *others = [await read(host.machine, "SELECT * FROM links") for host in hosts]
+        assert {id for id, _ in first} == {following for _, following in first}
+        assert all(each == first for each in others)
+
+
+@pytest.mark.ci
+@pytest.mark.parametrize("seed", range(by_level(quick=1, ci=2)))
+def test_no_violation_is_committed_under_faults(seed, monkeypatch):
+    decode, required = RecordedApplier._decode, set()
+
+    def noting(applier, batch):
+        if any(DEFERRED.encode() in bytes(each) for each in batch.each_payload()):
+            required.add(library_of(batch.machine_version))
+        return decode(applier, batch)
+
+    monkeypatch.setattr(RecordedApplier, "_decode", noting)
+    cluster = KeyedCluster(seed, Chain)
+    cluster.run()
+    assert min(required) >= Rule.DEFERRED_KEYS
+    assert cluster.counts["linked"] > 0
+    assert cluster.counts["refused"] > 0

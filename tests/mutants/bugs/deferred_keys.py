@@ -1,0 +1,32 @@
+"""Bugs in the check of deferred foreign keys. Their random runs are those of a test, which has its own clients."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from tests.mutants.bug import Bug, Mistake
+from totora.sqlite.methods.proposer import Proposer
+from totora.sqlite.methods.recording import RecordingConnection
+
+__all__ = ["BUGS"]
+
+
+def _bug(name: str, breaks: str, test: str, mistake: Mistake) -> Bug:
+    tests = [test, "test_no_violation_is_committed_under_faults"]
+    return Bug(name, breaks, "design/sqlite-connections.md", [mistake], tests=tests)
+
+
+BUGS: Final = (
+    _bug(
+        "method_leaves_a_violated_key",
+        "Each command leaves SQLite's count of violations at zero.",
+        "test_method_must_leave_no_violation",
+        (RecordingConnection.record, "raise error", "pass"),
+    ),
+    _bug(
+        "deferred_key_before_its_rules_are_required",
+        "The log requires rules 12 before a record defines a deferred key.",
+        "test_first_deferred_key_waits_for_all_members_and_lets_the_log_require_rules_12",
+        (Proposer._end, "group.needed_rules >", "0 >"),
+    ),
+)
