@@ -122,6 +122,14 @@ def test_costly_pattern_is_refused(pattern, length, statement, db, monkeypatch):
         db.execute(statement, ("a" * length + "!", pattern))
 
 
+@pytest.mark.parametrize("name", sorted(name for name, each in DECLARED.items() if isinstance(each, type)))
+def test_aggregate_has_the_result_of_django(name, db):
+    text = f"SELECT {name}(column1) FROM (VALUES (7), (3), (11))"
+    with closing(sqlite3.connect(":memory:")) as plain:
+        _functions.register(plain)
+        assert db.execute(text).fetchall() == plain.execute(text).fetchall()
+
+
 def test_aggregate_keeps_a_bounded_list(db, monkeypatch):
     monkeypatch.setattr(functions, "AGGREGATED_VALUES_MAX", 100)
     endless = "WITH n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n) SELECT var_pop({}) FROM n"

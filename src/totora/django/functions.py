@@ -106,20 +106,42 @@ def _of_durations(original: _Function, connector: object, left: object, right: o
     return _of_dates(original, connector, left, right)
 
 
-def _bounded_aggregate(original: Any) -> type:
-    def step(values: list[object], value: object) -> None:
-        if len(values) >= AGGREGATED_VALUES_MAX:
-            _refuse(f"StdDev or Variance has over {AGGREGATED_VALUES_MAX:,} values", "use fewer rows")
-        if isinstance(value, str | bytes):  # Django would fail too, but only after it has kept all of them.
-            raise TypeError
-        original.step(values, value)
-
-    return type(original.__name__, (original,), {"step": step})
+def _add_number(values: list[object], value: object) -> None:
+    if len(values) >= AGGREGATED_VALUES_MAX:
+        _refuse(f"this aggregate has over {AGGREGATED_VALUES_MAX:,} values", "use fewer rows")
+    if isinstance(value, str | bytes):  # Django cannot compute with these, but would first keep all of them.
+        raise TypeError
+    values.append(value)
 
 
-_LINEAR: Final = ("bitxor", "cot", "md5", "rand", "reverse", "sha1", "sha224", "sha256", "sha384", "sha512")
+def _add_first(values: list[object], value: object) -> None:
+    if not values:
+        values.append(value)
+
+
+_LINEAR: Final = frozenset(
+    (
+        "bitxor",
+        "cot",
+        "md5",
+        "rand",
+        "reverse",
+        "sha1",
+        "sha224",
+        "sha256",
+        "sha384",
+        "sha512",
+        "uuidv4",
+        "uuidv7",
+    )
+)
 """Their time and memory are proportional to the size of their arguments."""
-_AGGREGATES: Final = ("stddev_pop", "stddev_samp", "var_pop", "var_samp")
+_STEPS: Final = {
+    "any_value": _add_first,
+    **dict.fromkeys(("bit_and", "bit_or", "bit_xor"), _add_number),
+    **dict.fromkeys(("stddev_pop", "stddev_samp", "var_pop", "var_samp"), _add_number),
+}
+"""Each aggregate of Django is a list. These replace its method `step`."""
 _BOUNDS: Final[dict[str, _Function]] = {
     "django_date_extract": _of_dates,
     "django_date_trunc": _of_dates,
@@ -164,8 +186,8 @@ def _checked_functions() -> Iterator[tuple[str, _Function]]:
     for name, original in functions_of_django().items():
         if name in _LINEAR:
             yield name, original
-        elif name in _AGGREGATES:
-            yield name, _bounded_aggregate(original)
+        elif name in _STEPS:
+            yield name, type(name, (original,), {"step": _STEPS[name]})
         elif name in _BOUNDS:
             yield name, partial(_BOUNDS[name], original)
 
@@ -173,8 +195,8 @@ def _checked_functions() -> Iterator[tuple[str, _Function]]:
 DECLARATION: Final = Declaration(
     dict(_checked_functions()),
     if_missing=(
-        "the node that has answered runs another service, such as the default one, or an earlier Django: start every "
-        "node with `totora run totora.django:service`"
+        "the node that has answered runs another service, such as the default one, or an earlier Django or "
+        "Python: start every node with `totora run totora.django:service`"
     ),
     if_stored=(
         "an upgrade of Django or of the time zones could change its results. Remove this Index, CheckConstraint, "

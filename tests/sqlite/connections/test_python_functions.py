@@ -8,12 +8,15 @@ import pytest
 
 from tests.machinery.connections import in_async_transaction
 from tests.sqlite.connections.play import begin, play
+from tests.sqlite.groups import run_group
 from totora import command
 from totora.raft.core.rules import Rule
 from totora.raft.core.version_numbers import library_of
+from totora.raft.wire.recorded import decode_recorded
 from totora.sim.sqlite_connections import Journal, read
 from totora.sqlite.connections.statements import Sql
 from totora.sqlite.db.python_functions import NO_FUNCTIONS, Declaration
+from totora.sqlite.methods.data import RecordedData
 from totora.sqlite.methods.function_results import FunctionResults
 
 CALLS = []
@@ -149,6 +152,17 @@ def test_reads_and_other_writes_leave_the_way_back_to_an_earlier_release():
         assert await commit(leader.machine, texts) == []
         assert await read(follower.machine, "SELECT same(noted) FROM t LIMIT 1") == [("same(1)",)]
         assert library_of(leader.raft.log.summary.machine_version) < Rule.SQL_FUNCTIONS
+
+
+@pytest.mark.parametrize("rules", [Rule.SQL_FUNCTIONS - 1, Rule.SQL_FUNCTIONS])
+def test_write_with_a_function_is_refused_while_a_member_has_earlier_rules(rules, tmp_path):
+    with closing(RecordedData(Declaring())) as leader:
+        leader.open(tmp_path)
+        leader.use_rules(rules)
+        entries = run_group(leader, [[*SCHEMA, "SELECT noted()"], WRITES["each row"]], Declaring)
+    plain, calling = map(decode_recorded, entries)
+    assert plain.raised is None
+    assert ("upgrade all nodes" in str(calling.raised)) == (not calling.steps) == (rules < Rule.SQL_FUNCTIONS)
 
 
 @pytest.mark.parametrize("first", ["SELECT 1", "BEGIN"])
