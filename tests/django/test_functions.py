@@ -14,6 +14,7 @@ from itertools import product
 import pytest
 from django.db.backends.sqlite3 import _functions
 
+from tests.machinery.pages import ROOT
 from tests.sqlite.existing import export, restore, select
 from totora import Service, Settings
 from totora.django import SqlDatabase, functions
@@ -21,6 +22,10 @@ from totora.sim import Cluster
 from totora.sqlite import default
 
 DECLARED = functions.DECLARATION.functions
+NEWEST = ROOT / ".venv-django/bin/python"
+LACKS = (
+    [] if NEWEST.exists() else [pytest.mark.lacks("the newest Django, which `make setup-django` installs")]
+)
 MOMENT = "2024-03-31 23:30:00"
 
 
@@ -32,9 +37,19 @@ def db():
         yield db
 
 
-def test_each_function_of_django_was_checked():
-    """If this fails, read the new function, bound its time and memory, and list it in `totora.django.functions`."""
-    assert functions.functions_of_django().keys() - DECLARED.keys() == {"sign"}
+@pytest.mark.ci
+@pytest.mark.parametrize(
+    "python", [pytest.param(sys.executable, id="own"), pytest.param(NEWEST, id="newest", marks=LACKS)]
+)
+def test_each_function_of_django_was_checked_and_loads_without_settings(python):
+    """If Django has a new function, read it, bound its time and memory, and list it in `totora.django.functions`."""
+    code = (
+        "from django.conf import settings; from totora.django import functions, service; "
+        "print(settings.configured, functions.functions_of_django().keys() - functions.DECLARATION.functions.keys())"
+    )
+    assert (
+        subprocess.check_output([python, "-c", code], cwd=ROOT / "src", text=True).strip() == "False {'sign'}"
+    )
 
 
 def test_new_function_of_django_is_not_declared(monkeypatch):
@@ -47,14 +62,6 @@ def test_no_function_hides_one_of_sqlite():
     """Otherwise a node that has met it in a record could not repeat that of a leader without it."""
     with closing(sqlite3.connect(":memory:")) as empty:
         assert DECLARED.keys().isdisjoint(name for name, *_ in empty.execute("PRAGMA function_list"))
-
-
-@pytest.mark.ci
-def test_service_loads_without_settings():
-    code = (
-        "import django.conf, totora.django; totora.django.service; assert not django.conf.settings.configured"
-    )
-    subprocess.run([sys.executable, "-c", code], check=True)
 
 
 @pytest.mark.parametrize(
