@@ -1,0 +1,393 @@
+"""Each remedy that totora prints for a damaged or differing node is carried out, word by word, on real processes.
+
+The messages are found in the source, so a new one fails here until it has a case, or a reason in `OTHER_SUBJECTS`.
+"""
+
+import ast
+import re
+import shutil
+import sqlite3
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+
+from support.source import SOURCE, source_path
+from tests.cli.advice.site import Site
+
+JUDGES = [
+    source_path(name)
+    for name in (
+        *("raft/state/replica", "raft/state/stored", "raft/session/differences.py", "raft/storage/audit.py"),
+        *("sqlite/methods/auditor.py", "sqlite/disk", "sqlite/saving", "sqlite/store.py"),
+    )
+]
+"""Each order to the reader counts in these files. Elsewhere, only the words of `REPAIRS` do."""
+
+REPAIRS = re.compile(r"totora (repair|acknowledge)|builds it again")
+ORDER = re.compile(
+    r"(^|[:,.;] (and |or )?)([Rr]estart|[Ss]tart|[Rr]emove|move|delete|run|name|choose|replace|[Uu]pgrade|correct|check) \w"
+)
+
+OTHER_SUBJECTS = {
+    "a wrong setting or program": (
+        "udp carries",
+        "keep_until_trimmed is for",
+        "would change stored data without an index",
+        "cannot be called like that",
+        "cannot skip entries",
+        "is not from a SqliteMachine",
+        "was not written by totora",
+        "__post_init__",
+        "cannot restore its own checkpoint",
+        "lone surrogate",
+    ),
+    "the node does it by itself": ("sets its SQLite file aside", "had a damaged file"),
+    "a failed snapshot, a lost checkpoint and a changed file at once": ("is older than a repair",),
+    "an edit of the program": (
+        "the type of its results has changed",
+        "start this node again when a member runs",
+        "before you change the program",
+        "the original data could not be copied",
+        "with code that may have changed",
+        "have different scripts",
+    ),
+    "the check of a file after a change of SQLite": (
+        "as before, and correct that",
+        "could not be checked",
+        "may be unusable",
+    ),
+}
+
+CASES = {}
+
+
+def case(*parts, kind="Words", size=3):
+    """parts: of the messages whose remedies it carries out. It returns the words that the cluster must have then."""
+
+    def register(function):
+        CASES[function.__name__] = function, parts, kind, size
+        return function
+
+    return register
+
+
+def texts_in(node):
+    if isinstance(node, ast.JoinedStr):
+        yield "".join(part.value if isinstance(part, ast.Constant) else "{}" for part in node.values)
+    elif isinstance(node, ast.Constant) and isinstance(node.value, str):
+        yield node.value
+    elif not isinstance(node, ast.Assert) and not (
+        isinstance(node, ast.Expr) and isinstance(node.value, ast.Constant)
+    ):
+        for child in ast.iter_child_nodes(node):
+            yield from texts_in(child)
+
+
+def messages():
+    for path in sorted(SOURCE.rglob("*.py")):
+        is_judge, source = any(map(path.is_relative_to, JUDGES)), path.read_text(encoding="utf-8")
+        if is_judge or REPAIRS.search(source):
+            yield from (
+                each
+                for each in texts_in(ast.parse(source))
+                if REPAIRS.search(each) or (is_judge and ORDER.search(each))
+            )
+
+
+# -- SQLite methods
+
+
+def damage_leader(site):
+    site.write("will")
+    site.edit(1, "DELETE FROM words")
+    site.lead(1)
+    site.write("lost", 1)  # It gets the rowid of the first word.
+
+
+@case("remove the cause, and ", "run `totora repair --id ", "which is probably damaged")
+def damaged_leader(site):
+    damage_leader(site)
+    site.status_says(r"node 1 differs from a majority: .*? run `totora repair --id 1`")
+    (text,) = site.run_commands(site.status_says(r"which is probably damaged: .*?`.*?`"))
+    assert re.search(r"entries that were undone: \d+", text)
+    assert words_in(site, re.search(r"the former ones in (\S+)", text)[1]) == ["will"]
+    return ["will"]
+
+
+@case("keep their rows with")
+def damaged_leader_is_gone(site):
+    damage_leader(site)
+    site.stop(1)
+    site.run_commands(site.status_says(r"keep their rows with `.*?`"))
+    assert site.read(2) == ["will"]
+    site.start(1)
+    site.run_commands(site.status_says(r"node 1 differs from a majority: .*?`.*?`"))
+    return ["will"]
+
+
+@case("runs an earlier totora")
+def damaged_leader_has_an_earlier_release(site):
+    damage_leader(site)
+    with site.stopped(1):
+        site.cause(1, rules=11)
+    site.status_says("probably damaged")
+    assert "node 1 runs an earlier totora: upgrade or stop it" in site.refusal("repair --id 2")
+    with site.stopped(1):
+        site.cause(1)
+    site.run_commands(site.status_says(r"which is probably damaged: .*?`.*?`"))
+    return ["will"]
+
+
+@case("or run `totora repair` for it", "name the member whose state", "no room for another replaced state")
+def damaged_follower(site):
+    site.write("will")
+    site.settle()
+    assert "name the member" in site.refusal("repair --id 3")
+    for _ in range(3):
+        site.must("repair --id 3 --from 2")
+    site.edit(3, "DELETE FROM words")
+    site.lead(1)
+    site.write("kept")
+    site.status_says(r"node 3: this node cannot repeat entry .*? or run `totora repair` for it")
+    files = Path(
+        re.search(r"check (\S+) for data that you need, and move or delete", site.refusal("repair --id 3"))[1]
+    )
+    for file in files.parent.glob(files.name):
+        file.unlink()
+    site.must("repair --id 3")
+    return ["will", "kept"]
+
+
+def halt_newer_majority(site):
+    for id in 2, 3:
+        with site.stopped(id):
+            site.cause(id, minor=54)
+    site.write("will")
+    site.lead(1)
+    site.call("remove_if", "minor() = 50")
+    return site.status_says(r"keep the acknowledged data with .*? or theirs with `.*?`").split("or theirs")
+
+
+def finish_upgrade(site):
+    site.settle()
+    with site.stopped(1):
+        site.cause(1, minor=54)
+    site.cause(4, minor=54)
+
+
+@case("keep the acknowledged data with", "`totora repair --id {} --from {}`")
+def other_sqlite_and_acknowledged_rows(site):
+    site.run_commands(halt_newer_majority(site)[0])
+    finish_upgrade(site)
+    return []
+
+
+@case("or theirs with")
+def other_sqlite_and_rows_of_the_majority(site):
+    site.run_commands(halt_newer_majority(site)[1])
+    finish_upgrade(site)
+    return ["will"]
+
+
+@case("Upgrade its engine", "Restart it with a build", "start a member that can repeat it")
+def engines_lack_a_function(site):
+    site.write("recent()")
+    site.settle()
+    site.stop(1, 2, 3)
+    for id, minor in (2, 40), (3, 54):
+        site.cause(id, minor=minor, lacks=True)
+        shutil.rmtree(site.data(id) / "machine")
+    site.start(2, 3)
+    site.status_says(
+        "node 2: .*? Upgrade its engine and restart it.*? node 3: .*? Restart it with a build of its engine"
+    )
+    assert "start a member that can repeat it" in site.refusal("repair --id 2")
+    with site.stopped(2, 3):
+        site.start(1)
+        site.cause(2)
+        site.cause(3)
+    return ["new"]
+
+
+@case("correct the tables and run")
+def engine_refuses_the_snapshot(site):
+    site.call("add_index")
+    site.write("will")
+    site.settle()
+    site.must("snapshot --id 3")
+    site.cause(3, lacks=True)
+    site.rebuild(3)
+    site.status_says(
+        "node 3: this node cannot restore its snapshot: .*? correct the tables and run `totora repair` for it"
+    )
+    site.call("drop_index")
+    site.must("repair --id 3")
+    return ["will"]
+
+
+# -- damaged files
+
+
+@case(
+    "remove its directory, and the node builds it again",
+    "move the data elsewhere",
+    "delete that file, start the node",
+)
+def damaged_files(site):
+    site.write("will")
+    site.settle()
+    with site.stopped(3):
+        site.file(3).write_bytes(b"no database" * 1_000)
+    shutil.rmtree(Path(re.search(r"(/\S+state.sqlite): .*: remove its directory", site.failure(3))[1]).parent)
+    site.start(3)
+    site.settle()
+
+    with site.stopped(2, 3):
+        shutil.copy(site.file(2), site.file(3))
+    assert "move the data elsewhere" in site.failure(3)
+    site.file(3).parent.rename(site.folder / "elsewhere")
+    site.start(3)
+    site.settle()
+
+    with site.stopped(3):
+        (site.data(3) / "AUDIT").write_text("no audit")
+    Path(
+        re.search(r"(/\S+) is damaged, .*: delete that file, start the node, and run", site.failure(3))[1]
+    ).unlink()
+    site.start(3)
+    site.settle()
+    site.must("repair --id 3 --from 1")
+    return ["will"]
+
+
+# -- every node executes the commands
+
+
+def drift(site, *ids):
+    site.lead(1)
+    for id in ids:
+        site.cause(id, drift=str(id))
+    site.write("will", 1)
+    site.settle()
+    for id in ids:
+        site.cause(id)
+    site.totora("compare")
+
+
+def words_in(site, file):
+    site.must(f"export --data {file} --sqlite {site.folder}/plain.db --force")
+    with closing(sqlite3.connect(site.folder / "plain.db")) as db:
+        return [word for (word,) in db.execute("SELECT word FROM words")]
+
+
+def choose_a_state(site, words):
+    command = re.search(
+        r"run `totora (.*?)` for each other node", site.status_says("choose a state: take a backup .*")
+    )[1]
+    found = {}
+    for id in site.members:
+        site.must(f"backup {site.folder}/{id}.backup --id {id}")
+        found[id] = words_in(site, site.folder / f"{id}.backup")
+    chosen = next(id for id in found if found[id] == words)
+    for id in found.keys() - {chosen}:
+        site.must(command.replace("CHOSEN", str(chosen)).replace("N", str(id)))
+    return words
+
+
+@case("choose a state: take a backup", "because the other members differ too", kind="Applied")
+def members_differ(site):
+    drift(site, 3)
+    site.status_says("node 3 differs from a majority")
+    drift(site, 2)
+    site.status_says("choose a state, because the other members differ too")
+    site.joiner_differs = True  # The log alone does not give the chosen state.
+    return choose_a_state(site, ["will", "will2"])
+
+
+@case("which computes them again", kind="Applied", size=2)
+def generated_columns_differ(site):
+    site.write("will")
+    redefine = "PRAGMA writable_schema = ON; UPDATE sqlite_master SET sql = replace(sql, '{}', '{}')".format
+    site.edit(2, redefine("upper", "lower"), "UPDATE words SET word = word", redefine("lower", "upper"))
+    site.lead(1)
+    command = re.search(r"run `totora (.*?)` for each", site.totora("compare")[1])[1]
+    for id, other in (1, 2), (2, 1):
+        site.must(command.replace("N", str(id)).replace("OTHER", str(other)))
+    return ["will"]
+
+
+@case(
+    "restart it without the data of its machine", "restart the node without the data", kind="WithoutSnapshots"
+)
+def machine_without_snapshots_differs(site):
+    drift(site, 3)
+    site.status_says("node 3 differs .*? restart it without the data of its machine")
+    assert "restart the node without the data of its machine" in site.refusal("repair --id 3")
+    site.rebuild(3)
+    site.run_commands(site.status_says("`totora acknowledge --id 3`"))
+    return ["will"]
+
+
+@case(
+    "restart it; if the difference remains", "restart the node, which executes the log again", kind="Inexact"
+)
+def state_without_checkpoints_differs(site):
+    drift(site, 3)
+    site.status_says("node 3 differs .*? restart it; if the difference remains")
+    assert "restart the node" in site.refusal("repair --id 3")
+    site.stop(3)
+    site.start(3)
+    site.run_commands(site.status_says(r"node 3 has found a difference: .*? run `totora acknowledge .*?`"))
+    return ["will"]
+
+
+@case("remove the cause, and run `totora acknowledge", kind="InMemory")
+def replay_differs(site):
+    site.lead(1)
+    with site.stopped(3):
+        site.write("will")
+        index = site.settle().last_index
+        site.until("the log has its result", lambda: site.settle().last_index > index)
+        site.cause(3, drift="?")
+    advice = site.status_says(r"node 3 has found a difference: .*? run `.*?`")
+    site.cause(3)
+    site.run_commands(advice)
+    return ["will"]
+
+
+@case("because it is the only member", kind="InMemory")
+def quarantined_node_is_recovered(site):
+    drift(site, 3)
+    site.status_says("node 3 differs from a majority")
+    site.stop(1, 2, 3)
+    site.must(f"recover --data {site.data(3)} --write")
+    site.members = [3]
+    site.start(3)
+    site.status_says(r"move its \*.checkpoint files and AUDIT elsewhere while it is stopped")
+    with site.stopped(3):
+        for file in *site.data(3).glob("*.checkpoint"), site.data(3) / "AUDIT":
+            file.rename(site.folder / file.name)
+    return ["will"]
+
+
+def test_each_message_has_a_case():
+    parts = [part for _, parts, _, _ in CASES.values() for part in parts]
+    parts += [part for each in OTHER_SUBJECTS.values() for part in each]
+    found = list(messages())
+    assert not [each for each in found if not any(part in each for part in parts)], "messages without a case"
+    assert not [part for part in parts if not any(part in each for each in found)], "cases without a message"
+
+
+@pytest.mark.ci
+@pytest.mark.parametrize("name", CASES)
+def test_remedy_works(name, tmp_path):
+    carry_out, parts, kind, size = CASES[name]
+    site = Site(tmp_path, kind, size)
+    with site.processes:
+        site.start(*site.members)
+        site.settle()
+        words = carry_out(site)
+        for part in parts:
+            assert re.search(re.escape(part).replace(r"\{\}", ".+"), site.seen), "the operator has read it"
+        site.require_health(words)
