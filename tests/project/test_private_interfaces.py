@@ -31,6 +31,10 @@ PERMITTED = {
     "sys._current_frames": ("raft/system/call_threads.py", "raft/system/interpreter.py"),  # And this one.
     "os._exit": ("",),  # So does that of `os`.
     "_thread.RLock": ("raft/system/native_threads.py",),  # The only one that gevent leaves unchanged.
+    # Django has no public list of its SQL functions. tests/django/test_functions.py notices a change.
+    **{
+        f"django.db.backends.sqlite3._functions{name}": ("django/functions.py",) for name in ("", ".register")
+    },
     **{
         f"asyncio.{name}": ("sim/env/clock.py",)
         for name in ("_set_running_loop", "_enter_task", "_leave_task")
