@@ -72,7 +72,7 @@ def repeat(tmp_path):
     ],
 )
 def test_follower_halts_at_another_rowid(repeat, damage, statements):
-    with pytest.raises(UnrepeatableRecord, match=r"rowid \d+ at the leader.*rowid \d+ here") as raised:
+    with pytest.raises(UnrepeatableRecord, match=r"left the rowid \d+ instead of \d+ here") as raised:
         repeat(damage, statements.split(";"))
     assert raised.value.outcome
 

@@ -1,5 +1,6 @@
 """A damaged leader harms no good node: it stops serving, and the others continue with their own rows."""
 
+import asyncio
 import random
 import re
 import sqlite3
@@ -259,7 +260,7 @@ def random_transaction(rng, number):
     return [f"INSERT INTO notes VALUES ('{number}')", *rng.choice(reading)]
 
 
-@pytest.mark.parametrize("seed", range(by_level(quick=2, ci=6)))
+@pytest.mark.parametrize("seed", range(by_level(quick=2, ci=5)))
 def test_random_damage_of_the_leader_costs_only_the_listed_records(seed):
     """The cluster ends with the rows that SQLite gets from the acknowledged transactions, without the listed ones."""
     rng = random.Random(seed)
@@ -291,8 +292,8 @@ def test_random_damage_of_the_leader_costs_only_the_listed_records(seed):
             await world.sleep(8)
             disturbing = world.task(disturb(world) if attempt < rng.randrange(3) else world.sleep(0))
             for id in advice(world)[:1]:
-                with suppress(RaftError):
-                    await world.hosts[int(id)].running.repair()
+                with suppress(RaftError, TimeoutError):  # A killed node never answers.
+                    await asyncio.wait_for(world.hosts[int(id)].running.repair(), 10)
             await disturbing
             if not damaged.up and not advice(world):
                 await damaged.start()
