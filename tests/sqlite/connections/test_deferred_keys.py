@@ -67,7 +67,7 @@ def new_statement(rng):
         [
             *(f"INSERT {how} INTO {table} VALUES ({a}, {b})" for how in ("", "", "OR REPLACE", "OR IGNORE")),
             f"INSERT OR FAIL INTO {table} VALUES ({a}, {b}), (2, {a})",
-            f"UPDATE {table} SET {column} = iif(id > {a}, json('{{' || id), {b})",
+            f"UPDATE {table} SET id = id, {column} = iif(id > {a}, json('{{' || id), {b})",
             f"UPDATE {table} SET {column} = {b} WHERE id <= {a}",
             f"UPDATE {table} SET id = {a} WHERE id = {b}",
             f"DELETE FROM {table} WHERE id = {a} RETURNING id",
