@@ -119,22 +119,8 @@ def _add_first(values: list[object], value: object) -> None:
         values.append(value)
 
 
-_LINEAR: Final = frozenset(
-    (
-        "bitxor",
-        "cot",
-        "md5",
-        "rand",
-        "reverse",
-        "sha1",
-        "sha224",
-        "sha256",
-        "sha384",
-        "sha512",
-        "uuidv4",
-        "uuidv7",
-    )
-)
+_HASHES: Final = ("md5", "sha1", "sha224", "sha256", "sha384", "sha512")
+_LINEAR: Final = (*_HASHES, "bitxor", "cot", "rand", "reverse", "uuidv4", "uuidv7")
 """Their time and memory are proportional to the size of their arguments."""
 _STEPS: Final = {
     "any_value": _add_first,
@@ -143,21 +129,13 @@ _STEPS: Final = {
 }
 """Each aggregate of Django is a list. These replace its method `step`."""
 _BOUNDS: Final[dict[str, _Function]] = {
-    "django_date_extract": _of_dates,
-    "django_date_trunc": _of_dates,
-    "django_datetime_cast_date": _of_dates,
-    "django_datetime_cast_time": _of_dates,
-    "django_datetime_extract": _of_dates,
-    "django_datetime_trunc": _of_dates,
+    **{f"django_{kind}_extract": _of_dates for kind in ("date", "datetime", "time")},
+    **{f"django_{kind}_trunc": _of_dates for kind in ("date", "datetime", "time")},
+    **{f"django_datetime_cast_{kind}": _of_dates for kind in ("date", "time")},
+    **{f"django_{kind}_diff": _of_dates for kind in ("time", "timestamp")},
+    **dict.fromkeys(("lpad", "repeat", "rpad"), _lengthening),
     "django_format_dtdelta": _of_durations,
-    "django_time_diff": _of_dates,
-    "django_time_extract": _of_dates,
-    "django_time_trunc": _of_dates,
-    "django_timestamp_diff": _of_dates,
-    "lpad": _lengthening,
     "regexp": _regexp,
-    "repeat": _lengthening,
-    "rpad": _lengthening,
 }
 
 
