@@ -31,6 +31,12 @@ _TOKEN: Final = re.compile(
     re.VERBOSE | re.DOTALL,
 )
 
+_SIMPLE_STATEMENT: Final = re.compile(
+    r"""(?: [^;'"`\[/\-:@$\#]++ | '[^']*+' | "[^"]*+" | -(?!-) )*+ ;""", re.VERBOSE
+)
+_SIMPLE_BEGINNING: Final = re.compile(r"[ \t\r\n]*+([A-Za-z]++) ")
+"""These two match only usual text, without comments and parameters. They save most of the time that `_TOKEN` needs for a dump."""
+
 _OPTIONS: Final = frozenset(
     ("columnsize", "detail", "languageid", "matchinfo", "notindexed", "order", "prefix", "tokenize")
 )
@@ -176,18 +182,20 @@ def _changed_table(outer: list[str]) -> str | None:
 
 def statements_of(script: str) -> Iterator[str]:
     """The statements of a script. A semicolon in a text, a comment or the body of a trigger does not end one."""
-    start = semicolon = 0
-    for token in _TOKEN.finditer(script):
-        if token[0] != ";":
-            continue
+    start = end = 0
+    while semicolon := _SIMPLE_STATEMENT.match(script, end) or _next_semicolon(script, end):
         # Only `; END;` ends a trigger. Asking SQLite at each semicolon of its body would take quadratic time.
-        may_end = semicolon == start or normalized(script[semicolon : token.start()]) == "end"
-        semicolon = token.end()
-        if may_end and sqlite3.complete_statement(script[start:semicolon]):
-            yield script[start:semicolon]
-            start = semicolon
+        may_end = end == start or normalized(script[end : semicolon.end()]) == "end ;"
+        end = semicolon.end()
+        if may_end and sqlite3.complete_statement(script[start:end]):
+            yield script[start:end]
+            start = end
     if script[start:].strip():
         yield script[start:]
+
+
+def _next_semicolon(script: str, offset: int) -> re.Match[str] | None:
+    return next((token for token in _TOKEN.finditer(script, offset) if token[0] == ";"), None)
 
 
 def first_line_of(script: str, offset: int) -> tuple[int, str]:
@@ -219,6 +227,8 @@ class Statement(NamedTuple):
 
 def first_word_of(sql: str) -> str:
     """That of `statement_of`, without the time for the rest of the text."""
+    if simple := _SIMPLE_BEGINNING.match(sql):
+        return simple[1].lower()
     return next((token for token in tokens_of(sql) if token != ";"), "")
 
 
