@@ -5,7 +5,15 @@ from unittest import expectedFailure
 from django.test.runner import DiscoverRunner
 from django.test.utils import iter_test_cases
 
-EXCLUDED = {}
+EXCLUDED = {
+    "They expect the names of files, but tests get a temporary node.": (
+        "backends.sqlite.test_creation.TestDbSignatureTests.test_custom_test_name",
+        "backends.sqlite.test_creation.TestDbSignatureTests.test_get_test_db_clone_settings_name",
+    ),
+    "It expects a trial of JSON in a transaction, which would make the writers of the cluster wait.": (
+        "backends.sqlite.test_features.FeaturesTests.test_supports_json_field_operational_error",
+    ),
+}
 """By their reasons. They still run, and must fail, so that this list cannot become outdated."""
 
 

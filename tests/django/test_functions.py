@@ -14,6 +14,7 @@ from itertools import product
 import pytest
 from django.db.backends.sqlite3 import _functions
 
+from tests.django.projects import LACKS, NEWEST
 from tests.machinery.pages import ROOT
 from tests.sqlite.existing import export, restore, select
 from totora import Service, Settings
@@ -22,10 +23,6 @@ from totora.sim import Cluster
 from totora.sqlite import default
 
 DECLARED = functions.DECLARATION.functions
-NEWEST = ROOT / ".venv-django/bin/python"
-LACKS = (
-    [] if NEWEST.exists() else [pytest.mark.lacks("the newest Django, which `make setup-django` installs")]
-)
 MOMENT = "2024-03-31 23:30:00"
 
 
@@ -39,7 +36,8 @@ def db():
 
 @pytest.mark.ci
 @pytest.mark.parametrize(
-    "python", [pytest.param(sys.executable, id="own"), pytest.param(NEWEST, id="newest", marks=LACKS)]
+    "python",
+    [pytest.param(sys.executable, id="own"), pytest.param(NEWEST / "python", id="newest", marks=LACKS)],
 )
 def test_each_function_of_django_was_checked_and_loads_without_settings(python):
     """If Django has a new function, read it, bound its time and memory, and list it in `totora.django.functions`."""

@@ -4,6 +4,7 @@
 
 from __future__ import annotations
 
+import os
 import sqlite3
 import sys
 from collections.abc import Iterable, Mapping
@@ -18,6 +19,7 @@ from django.db.backends.base.client import BaseDatabaseClient
 from django.db.backends.sqlite3 import base, features, operations
 from django.utils.asyncio import async_unsafe
 
+from ..environment import DEV_NODES, ClusterConfig, variable_of
 from ..errors import ConfigurationError
 from ..sqlite.connections.client.cursor import Cursor
 from .checks import second_alias
@@ -74,9 +76,13 @@ class DatabaseClient(BaseDatabaseClient):
     executable_name = "totora"
 
     @classmethod
-    def settings_to_cmd_args_env(cls, settings_dict: object, parameters: list[str]) -> tuple[list[str], None]:
-        """The command `totora` is missing from PATH unless the virtual environment is activated."""
-        return [sys.executable, "-m", "totora", "sql", *parameters], None
+    def settings_to_cmd_args_env(cls, settings_dict: object, parameters: list[str]) -> tuple[list[str], Any]:
+        command = [sys.executable, "-m", "totora", "sql", *parameters]  # PATH may lack `totora`.
+        if not (nodes := os.environ.get(DEV_NODES)):
+            return command, None
+        # Unlike a service, the command line would ignore the node of a test.
+        unset = dict.fromkeys(map(variable_of, ClusterConfig.__struct_fields__), "")
+        return command, unset | {variable_of("nodes"): nodes}
 
 
 @cache

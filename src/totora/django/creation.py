@@ -14,7 +14,7 @@ from django.db.backends.base.creation import BaseDatabaseCreation
 
 from ..config import Settings
 from ..errors import ConfigurationError
-from ..raft.service.service import Service
+from ..raft.service.service import Service, _without_event
 from .nodes import SqlDatabase, database
 
 TEST_CASE_S_MAX: Final = 86_400
@@ -26,6 +26,8 @@ class _TestService(Service):
         patient = Settings(command_timeout_s=TEST_CASE_S_MAX, migration_timeout_s=TEST_CASE_S_MAX)
         super().__init__(machine=SqlDatabase(), settings=patient)
         self.node: Final = ExitStack()
+        for event in "slow_call", "still_running":  # Each `TestCase` would cause these warnings.
+            self.node.enter_context(_without_event(event))
         self.node.enter_context(self.testing())
         atexit.register(self.node.close)  # Django destroys nothing with --keepdb.
 
@@ -56,6 +58,8 @@ def _started() -> _TestService:
 class DatabaseCreation(BaseDatabaseCreation):
     def test_db_signature(self) -> Any:
         """Each test runner calls this, even if no test declares a database. Such tests would get the real one."""
+        if _tests is None:
+            self.connection.close()
         _started()
         return super().test_db_signature()
 

@@ -1,0 +1,120 @@
+"""What the backend does otherwise than Django's own for SQLite. The cluster is simulated."""
+
+import re
+import sqlite3
+from pathlib import Path
+
+import django
+import pytest
+
+from tests.cli.shell import python
+
+BEGINNING = """
+import sqlite3, django, pytest
+from django.conf import settings
+settings.configure(DATABASES={databases}, INSTALLED_APPS=["django.contrib.auth", "django.contrib.contenttypes"])
+django.setup()
+from django.core.management import call_command
+from django.db import connection, connections, transaction
+"""
+CLUSTER = """
+from totora.django import SqlDatabase, database
+from totora.sim import Cluster
+with Cluster(3, machine=SqlDatabase) as cluster:
+    cluster.start().settle().attach(database)
+"""
+ENGINE = {"ENGINE": "totora.django"}
+
+
+def run(program, **databases):
+    """A process can configure Django only once."""
+    ended = python("-c", BEGINNING.format(databases=databases or {"default": ENGINE}) + program)
+    assert ended.code == 0, ended.err
+    return ended.err
+
+
+@pytest.mark.ci
+def test_checks_warn_only_of_atomic_requests_with_this_engine():
+    plain = {"ENGINE": "django.db.backends.sqlite3", "NAME": ":memory:", "ATOMIC_REQUESTS": True}
+    warned = run("call_command('check')", default=ENGINE | {"ATOMIC_REQUESTS": True}, other=plain)
+    assert re.findall(r"\((totora.\w+)\).*\['(\w+)'\]", warned) == [("totora.W001", "default")]
+
+
+@pytest.mark.ci
+def test_second_alias_is_refused_also_without_the_checks():
+    program = """
+with pytest.raises(django.core.management.CommandError, match="totora.E001.*'default' and 'other'"):
+    call_command("check")
+with pytest.raises(django.core.exceptions.ImproperlyConfigured, match="one database"):
+    connections["other"].cursor()
+"""
+    run(program, default=ENGINE, other=ENGINE)
+
+
+@pytest.mark.ci
+@pytest.mark.parametrize(("version", "is_new"), [("3.34.1", False), (sqlite3.sqlite_version, True)])
+def test_features_follow_the_oldest_sqlite_of_the_members(version, is_new):
+    program = f"""
+    own, sqlite3.sqlite_version = sqlite3.sqlite_version, {version!r}
+    cluster.restart(3).settle()
+    sqlite3.sqlite_version = own
+    connection.features.minimum_database_version = None
+    connection.force_debug_cursor = True
+    call_command("migrate", "contenttypes")  # It removes a column.
+    django.contrib.contenttypes.models.ContentType.objects.create(app_label="a", model="b")
+    sent = str(connection.queries)
+    assert ("DROP COLUMN" in sent) == {is_new}
+    assert ("RETURNING" in sent) == ({is_new} or django.VERSION >= (6,))
+    assert bool(connection.ops.force_group_by()) == (tuple(map(int, {version!r}.split("."))) < (3, 39))
+"""
+    run(CLUSTER + program)
+
+
+def test_each_use_of_the_local_sqlite_version_by_django_is_known():
+    """If this fails, let `totora.django.base` derive that fact from the version of the nodes."""
+    sources = Path(django.__file__).with_name("db").rglob("*.py")
+    used = {
+        each
+        for path in sources
+        for each in re.findall(r"sqlite_version_info [<>=]+ \((.*?)\)", path.read_text())
+    }
+    only_for_its_tests = "3, 47"
+    assert used - {"3, 35", "3, 35, 5", "3, 39", "3, 44, 0"} == {only_for_its_tests}
+
+
+@pytest.mark.ci
+def test_connection_works_after_a_commit_with_an_unknown_outcome():
+    program = """
+    from totora import OutcomeUnknown
+    connection.cursor().execute("CREATE TABLE notes (text)")
+    followers, called = {1, 2, 3} - {cluster.leader()}, []
+    with pytest.raises(OutcomeUnknown), transaction.atomic():
+        connection.cursor().execute("INSERT INTO notes VALUES ('unknown')")
+        transaction.on_commit(lambda: called.append("unknown"))
+        for id in followers:
+            cluster.kill(id)
+    cluster.start(*followers).settle()
+    with transaction.atomic():
+        connection.cursor().execute("INSERT INTO notes VALUES ('next')")
+        transaction.on_commit(lambda: called.append("next"))
+    assert called == ["next"]
+    assert ("next",) in database.connect().execute("SELECT * FROM notes")
+"""
+    run(CLUSTER + program)
+
+
+@pytest.mark.ci
+def test_any_test_runner_leaves_the_cluster_for_good():
+    """This process is neither `manage.py test` nor pytest, and its tests declare no database."""
+    program = """
+    from django.test.utils import setup_databases
+    connection.cursor().execute("CREATE TABLE notes (text)")
+    setup_databases(0, False, aliases=set())
+    with pytest.raises(django.db.OperationalError, match="no such table"):
+        connection.cursor().execute("DROP TABLE notes")
+    connection.creation.destroy_test_db(verbosity=0)
+    with pytest.raises(Exception, match="the tests have ended"):
+        connection.cursor().execute("DROP TABLE notes")
+    assert database.connect().execute("SELECT * FROM notes").fetchall() == []
+"""
+    run(CLUSTER + program)

@@ -1,0 +1,87 @@
+"""Follows the guide that moves a Django project from its file to three hosts, and back.
+
+The hosts are folders with loopback addresses, and their web servers listen on Unix sockets.
+"""
+
+from contextlib import ExitStack
+
+import pytest
+
+from support.waiting import HANG_S, eventually_in_thread
+from tests.django.projects import Project, kill
+from tests.frameworks.recipe import LOCAL_SCP
+from tests.machinery.pages import block, guide, with_free_ports
+from tests.sqlite.existing import select
+
+pytestmark = pytest.mark.ci
+
+SIGNING_UP = """
+from django.contrib.auth.models import User
+from django.http import HttpResponse
+def sign_up(request, name):
+    User.objects.get_or_create(username=name)
+    return HttpResponse(" ".join(each.username for each in User.objects.order_by("id")))
+urlpatterns.append(path("<name>", sign_up))
+"""
+
+
+@pytest.fixture
+def page():
+    return with_free_ports(guide("django")).replace("10.0.0.", "127.77.0.")
+
+
+@pytest.fixture
+def project(tmp_path):
+    project = Project(tmp_path)
+    project.run("django-admin startproject shop .")
+    with (tmp_path / "shop/urls.py").open("a") as urls:
+        urls.write(SIGNING_UP)
+    return project
+
+
+def change_engine(project, page, *, back=False):
+    old, new = (line[1:] for line in block(page, "diff", "ENGINE").splitlines()[:: -1 if back else 1])
+    settings = project.folder / "shop/settings.py"
+    text = settings.read_text().replace('"', "'")  # Django formats the file if it finds black.
+    assert old in text
+    settings.write_text(text.replace(old, new))
+
+
+def test_development_node_keeps_its_rows(project, page):
+    change_engine(project, page)
+    migrate, serve = block(page, "sh", "--dev").splitlines()
+    assert "Applying auth.0001_initial... OK" in project.run(migrate)
+    assert "0001_initial" in project.run(
+        serve.replace("runserver", "dbshell 'SELECT * FROM django_migrations'")
+    )
+
+
+def test_project_moves_in_survives_a_host_and_leaves(project, page):
+    def follow(id, word):
+        return block(page, "sh", "export TOTORA_ID").replace("ID=1", f"ID={id}") + block(page, "sh", word)
+
+    project.run("python manage.py migrate auth")  # The other migrations are left for the cluster.
+    project.run("python manage.py createsuperuser --no-input --username ann --email ann@example.com")
+    change_engine(project, page)
+    project.run(LOCAL_SCP.replace(" cp ", " cp -r ") + block(page, "sh", "totora certs"))
+    hosts = {id: Project(project.folder / f"127.77.0.{id}") for id in (1, 2, 3)}
+    assert len({host.run(follow(id, "totora restore")).splitlines()[0] for id, host in hosts.items()}) == 1
+
+    with ExitStack() as stack:
+        listening = "unix:http --no-control-socket"
+        running = {
+            id: stack.enter_context(host.running(follow(id, "--join").replace("0.0.0.0:8000", listening)))
+            for id, host in hosts.items()
+        }
+        assert hosts[1].get("/bob") == "ann bob"
+        printed = hosts[2].run(follow(2, "totora backup"))
+        assert "Applying sessions.0001_initial... OK" in printed
+        assert "'bob'" in printed
+        kill(running[1])
+        assert eventually_in_thread("a write succeeds", lambda: hosts[3].get("/eve"), HANG_S) == "ann bob eve"
+        hosts[3].run(follow(3, "totora export"))
+
+    change_engine(hosts[3], page, back=True)
+    hosts[3].run("python manage.py migrate --check")
+    users = select(hosts[3].folder / "db.sqlite3", "SELECT username FROM auth_user ORDER BY id")
+    assert users == [("ann",), ("bob",), ("eve",)]
