@@ -46,13 +46,20 @@ class Request(NamedTuple):
 
 
 def import_all() -> None:
-    """Import all modules of totora except programs, plugins and those for Windows, and those that totora imports on demand."""
+    """Import all modules of totora except programs, plugins and those for Windows, and those that totora imports on demand.
+
+    It omits the backend for Django, which registers adapters of `sqlite3`, and which some environments cannot load.
+    """
     import totora
 
-    for module in pkgutil.walk_packages(totora.__path__, "totora."):
+    modules = [
+        each for each in pkgutil.iter_modules(totora.__path__, "totora.") if each.name != "totora.django"
+    ]
+    for module in modules:
         is_program = module.name.endswith(("__main__", "pytest_plugin", "plugin.seeds", "plugin.repetition"))
         if not is_program and ".windows_" not in module.name:
-            importlib.import_module(module.name)
+            imported = importlib.import_module(module.name)
+            modules += pkgutil.iter_modules(getattr(imported, "__path__", ()), f"{module.name}.")
     for name in OTHERS:
         importlib.import_module(name)
 

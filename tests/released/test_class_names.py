@@ -37,6 +37,10 @@ def encodable_classes():
     """All exceptions, and the records that users can get: public ones, results of built-in objects, and their fields."""
     for module in pkgutil.walk_packages(totora.__path__, "totora."):
         name = module.name.rpartition(".")[2]
+        if module.name.startswith(
+            "totora.django"
+        ):  # It has no such class, and not every environment has Django.
+            continue
         if name != "__main__" and not name.startswith("posix_" if sys.platform == "win32" else "windows_"):
             import_module(module.name)
     bases = [Exception]
