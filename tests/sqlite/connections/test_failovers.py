@@ -11,6 +11,7 @@ from sqlalchemy.util import greenlet_spawn
 from tests.sqlite.connections.play import append, appending, begin, numbers, play
 from totora import OutcomeUnknown
 from totora.sim.sqlite_connections import APPEND, LAST, Journal, execute
+from totora.sqlite.connections.client import transaction as transactions
 from totora.sqlite.connections.dialect import AsyncConnection
 from totora.sqlite.connections.leader import turns
 from totora.sqlite.connections.leader.execution import Execution
@@ -50,11 +51,11 @@ def watch(world, monkeypatch, script, duration_ms, on_begin=lambda host: None):
         outside.run(on_begin, host)
         return duration_ms * MS
 
-    def execute(self, sql, *more, original=Execution.execute):
-        if "marked" in sql.text:
+    def execute(self, step, original=Execution.execute):
+        if "marked" in step.sql.text:
             host = next(each for each in world.hosts.values() if each.machine is self._database)
             host._machine_thread.spend(begin_at(host))
-        return original(self, sql, *more)
+        return original(self, step)
 
     monkeypatch.setattr(Execution, "execute", execute)
     for host in world.hosts.values() if script == [MARKED_READ] else ():
@@ -133,6 +134,36 @@ def test_orderly_changes_of_the_leader_are_no_losses(monkeypatch):
         hosts = watch(world, monkeypatch, [MARKED_WRITE], 300, on_begin)
         await run_script(database := await client(), [MARKED_WRITE])
         assert (len(hosts), await numbers(database)) == (4, [100])
+
+
+@pytest.mark.ci
+@pytest.mark.parametrize("how", ["transfer", "stop"])
+def test_orderly_change_is_no_loss_at_any_moment_of_a_write(how, monkeypatch):
+    monkeypatch.setattr(transactions, "LOSSES_MAX", 1)
+
+    @play()
+    async def _(world, client, leader, follower):
+        async def write(database, place):
+            for number in range(3):
+                await run_script(
+                    database, [f"INSERT INTO lines (place, number) VALUES ({place + number}, 1)"]
+                )
+
+        database = await client()
+        for delay_ms in range(12):
+            host = await world.elected_among(*world.nodes)
+            await numbers(database)
+            writing = world.task(write(database, 10 * delay_ms))
+            await world.sleep(delay_ms / 1000)
+            if how == "transfer":
+                host.running.transfer(host.id % 3 + 1)
+            else:
+                await host.stop()
+                await host.start()
+            await writing
+            await world.sleep(0.3)
+
+        assert len(await numbers(database)) == 36
 
 
 def test_transaction_that_only_waits_outlasts_three_leaders(monkeypatch):

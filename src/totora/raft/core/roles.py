@@ -151,6 +151,7 @@ class Candidate(_Role):
             prefer_after_ns=now + PREFER_QUORUMS * quorum_ns,
             epoch_ns=self.epoch_ns,
             empty_index=first_index,
+            was_handed_over=self.transfer,
         )
 
 
@@ -277,6 +278,7 @@ class Leader(_Role):
     epoch_ns: see `Candidate`. The time in the header of a batch is the current time plus this value. So it continues with the
         monotonic clock, because the wall clock may jump.
     correction_s: the difference between UTC and that time, which may arise during the term.
+    was_handed_over: the previous leader has transferred its leadership to this one.
     is_leaving: the leader has stopped appending, because it is transferring its leadership.
     upgrade: the entry that it prepares, see `upgrades`. Until that ends, it appends no commands.
     is_comparing: that upgrade waits for a comparison of the replicas, whose notes the leader still appends.
@@ -301,6 +303,7 @@ class Leader(_Role):
     reads_pending: deque[PendingRead] = field(default_factory=deque)
     conditions: list[WaitingCondition] = field(default_factory=list)
     transfer: Transfer | None = None
+    was_handed_over: bool = False
     is_leaving: bool = False
     upgrade: Batch | None = None
     upgrade_index: LogIndex = 0

@@ -215,9 +215,8 @@ class Handover:
             older = self._executors.older_successor()
             return older if older in reports else None  # An earlier report may be outdated.
         better = [peer for peer, report in reports.items() if not report.is_quarantined]
-        if not (
-            self._is_quarantined or why in (_REPAIRED, _STUCK)
-        ):  # It still works, so it can wait for a good one.
+        # A leader that still works can wait for a good successor.
+        if not (self._is_quarantined or why in (_REPAIRED, _STUCK)):
             delay_ns_max = (
                 SLOW_NS if why in (_LINGERING, _REBUILDING) else self._delays.sustained_ns // SPEEDUP_MIN
             )
