@@ -178,12 +178,15 @@ def test_stuck_read_does_not_hold_up_commands_at_the_limit_of_the_wal(tmp_path, 
     async def scenario():
         async with cluster(tmp_path, hanging, 1) as (_, client):
             database = await client()
-            reading = asyncio.ensure_future(read(database, "SELECT hang() FROM sqlite_master"))
+            db = database.connect(check_same_thread=False)
+            reading = asyncio.ensure_future(asyncio.to_thread(db.execute, "SELECT hang() FROM sqlite_master"))
             await eventually("it runs", lambda: hanging.calls)
             await database.add(1)
             assert await numbers(database) == [1]
             hanging.released.set()
-            await asyncio.gather(reading, return_exceptions=True)
+            with pytest.raises(sqlite3.OperationalError, match=r"^database is locked.*WAL") as raised:
+                await reading
+            assert raised.value.sqlite_errorcode == sqlite3.SQLITE_BUSY
 
     run(scenario())
 
