@@ -9,14 +9,16 @@ import pytest
 
 from support.source import source_path
 from tests.sqlite.connections.play import begin, play
-from tests.sqlite.machines import TABLES, machine_with, names, run_all
+from tests.sqlite.machines import TABLES, machine_with, names, run, run_all
 from totora import command
 from totora.sim.sqlite_connections import Journal, execute, read
 from totora.sqlite.guards.hidden_tables import FILE_DETAILS
 from totora.sqlite.methods import recording
 from totora.sqlite.schema.sql_text import tokens_of
 
-SOURCE = "".join(path.read_text() for path in sorted(source_path("sqlite").rglob("*.py")))
+SOURCE = "".join(
+    path.read_text() for name in ("sqlite", "cli") for path in sorted(source_path(name).rglob("*.py"))
+)
 
 
 class Script(Journal):
@@ -43,6 +45,21 @@ def test_parameters_end_where_sqlite_ends_them():
             count += 1
             assert list(tokens_of(text))[1] == mark + next(iter(used)), text
     assert count > 1_000
+
+
+@pytest.mark.parametrize("rules", [11, 12])
+def test_earlier_entries_keep_their_reading_of_parameters(start, rules):
+    def insert(values, name):
+        return lambda db: db.execute(f"INSERT INTO items (name) {values}", {name: name}).rowcount
+
+    (machine := start()).__totora_hooks__().use_rules(rules)
+    outcomes = run(
+        machine,
+        insert("VALUES (:a(rollback))", "a(rollback)"),
+        insert("SELECT :a(') FROM sqlite_master LIMIT 1", "a(')"),
+    )
+    are_refused = [isinstance(each, sqlite3.NotSupportedError) for each in outcomes]
+    assert are_refused == [rules == 11, rules == 12]
 
 
 @pytest.mark.parametrize("ending", ["", " RETURNING *"])
@@ -107,6 +124,8 @@ def test_no_text_calls_a_function_of_totora():
             with pytest.raises(sqlite3.NotSupportedError, match=r"belongs? to totora"):
                 await execute(transaction, caller.format(form.format(name.upper())))
         assert (await execute(transaction, f"SELECT '{name}' AS {name}")).rows == [(name,)]
+        with pytest.raises(sqlite3.NotSupportedError, match="belongs to totora"):
+            await execute(transaction, 'SELECT "totora (key)"(1)')
         transaction.rollback()
         with pytest.raises(Exception, match="belongs to totora"):
             await leader.machine.run([CALLERS[0].format("totora_is_in_doubt()")])

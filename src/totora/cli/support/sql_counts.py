@@ -17,7 +17,7 @@ from .sql_script import Part
 
 INDIRECT_TABLES: Final = """
     SELECT tbl_name, type FROM sqlite_master WHERE NOT rootpage OR sql LIKE '%conflict%replace%'
-    UNION SELECT keys."table", 'table' FROM sqlite_master AS tables, pragma_foreign_key_list(tables.name) AS keys
+    UNION SELECT keys."table", 'table' FROM sqlite_master AS tables, temp.pragma_foreign_key_list(tables.name) AS keys
     WHERE {:d} AND (keys.on_update GLOB '[CS]*' OR keys.on_delete GLOB '[CS]*')
 """
 """Where a change may reach other rows: views, virtual tables, and tables with a trigger, REPLACE, CASCADE or SET.

@@ -179,6 +179,8 @@ class Rule(IntEnum):
     """A node compares the data of its stored machine with that of the members before a backup."""
     LOST_STATEMENTS = 12
     """A client waits for the read of a connection while it runs, and repeats it once if its node is lost."""
+    SQLITE_PARAMETERS = 12
+    """The checks of a `SqliteMachine` read a parameter as SQLite does, also one such as `:a(')`."""
     SQL_FUNCTIONS = 12
     """A SQLite record can have the results of Python functions, which other nodes use in place of their own."""
     DEFERRED_KEYS = 12

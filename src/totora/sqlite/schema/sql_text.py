@@ -15,21 +15,21 @@ CHECKED_CHARACTERS_MAX: Final = 8 << 10
 """The check of a longer statement is not remembered. It usually contains its values, and comes only once."""
 SHOWN_CHARACTERS_MAX: Final = 60
 
-_TOKEN: Final = re.compile(
-    r"""
+_TOKENS_WITH: Final = r"""
     (?P<comment> --[^\n]* | /\*.*?(?:\*/|\Z) | \ufeff )
     | (?P<quoted> (?:'[^']*')+ | (?:"[^"]*")+ | (?:`[^`]*`)+ | \[[^\]]*\] )
     | (?P<unclosed> ['"`[].* )
-    | (?P<word>
-        \? [0-9]*
-        # As in Tcl, the name of a parameter may have `::`, and end with parentheses that contain even quotes.
-        | [:@$#] (?:::)* [\w$\x80-\U0010ffff] (?: [\w$\x80-\U0010ffff]+ | :: )*+ (?: \( [^\ \t-\r)]* \)? )?
-        | [\w$\x80-\U0010ffff]+
-    )
+    | (?P<word> {parameter} | [\w$\x80-\U0010ffff]+ )
     | \S
-    """,
-    re.VERBOSE | re.DOTALL,
-)
+"""
+_PARAMETER: Final = r"""
+    \? [0-9]*
+    # As in Tcl, the name of a parameter may have `::`, and end with parentheses that contain even quotes.
+    | [:@$#] (?:::)* [\w$\x80-\U0010ffff] (?: [\w$\x80-\U0010ffff]+ | :: )*+ (?: \( [^\ \t-\r)]* \)? )?
+"""
+_TOKEN: Final = re.compile(_TOKENS_WITH.format(parameter=_PARAMETER), re.VERBOSE | re.DOTALL)
+_EARLY_TOKEN: Final = re.compile(_TOKENS_WITH.format(parameter=r"[:@] [\w$\x80-\U0010ffff]+"), _TOKEN.flags)
+"""For entries before `Rule.SQLITE_PARAMETERS`, which `is_early` stands for."""
 
 _SIMPLE_STATEMENT: Final = re.compile(
     r"""(?: [^;'"`\[/\-:@$\#]++ | '[^']*+' | "[^"]*+" | -(?!-) )*+ ;""", re.VERBOSE
@@ -76,9 +76,9 @@ _REFUSED_PAIRS: Final = {
 }
 
 
-def tokens_of(sql: str) -> Iterator[str]:
+def tokens_of(sql: str, is_early: bool = False) -> Iterator[str]:
     """The words, quoted texts and signs, without comments. Words are in lower case."""
-    for token in _TOKEN.finditer(sql):
+    for token in (_EARLY_TOKEN if is_early else _TOKEN).finditer(sql):
         if token.lastgroup == "word":
             yield token[0].lower()
         elif token.lastgroup != "comment":
@@ -101,7 +101,7 @@ def calls_in(sql: str) -> set[str]:
     return {unquoted(name) for name, following in pairs if following == "(" or name == "regexp"}
 
 
-def with_prefix(sql: str, names: Set[str], prefix: str) -> str:
+def with_prefix(sql: str, names: Set[str], prefix: str, is_early: bool = False) -> str:
     """Put the prefix before each of these names, wherever `names_in` finds it."""
 
     def replace(token: re.Match[str]) -> str:
@@ -110,7 +110,7 @@ def with_prefix(sql: str, names: Set[str], prefix: str) -> str:
             return text
         return text[0] + prefix + text[1:] if token.lastgroup == "quoted" else prefix + text
 
-    return _TOKEN.sub(replace, sql)
+    return (_EARLY_TOKEN if is_early else _TOKEN).sub(replace, sql)
 
 
 def with_backticks(sql: str) -> str:
@@ -232,12 +232,12 @@ def first_word_of(sql: str) -> str:
     return next((token for token in tokens_of(sql) if token != ";"), "")
 
 
-def statement_of(sql: str) -> Statement:
-    return _read_and_remember(sql) if len(sql) <= CHECKED_CHARACTERS_MAX else _read(sql)
+def statement_of(sql: str, is_early: bool = False) -> Statement:
+    return _read_and_remember(sql, is_early) if len(sql) <= CHECKED_CHARACTERS_MAX else _read(sql, is_early)
 
 
-def _read(sql: str) -> Statement:
-    tokens = [token for token in tokens_of(sql) if token != ";"]
+def _read(sql: str, is_early: bool) -> Statement:
+    tokens = [token for token in tokens_of(sql, is_early) if token != ";"]
     first_word = tokens[0] if tokens else ""
     names = frozenset(map(unquoted, tokens))
     only_reads = first_word in ("select", "values", "with") and COUNTS_ROWS.isdisjoint(tokens)
