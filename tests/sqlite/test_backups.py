@@ -1,6 +1,8 @@
 """A backup of SQLite comes from a node that agrees with a second member, or says what was not confirmed."""
 
 import asyncio
+import re
+import shutil
 import sqlite3
 from contextlib import ExitStack, closing
 from functools import partial
@@ -9,7 +11,7 @@ from itertools import permutations
 import pytest
 
 from support.ports import free_addresses
-from support.waiting import HANG_S
+from support.waiting import HANG_S, eventually_in_thread
 from tests.machinery import probe
 from tests.machinery.nodes import QUICK
 from tests.machinery.sqlite_versions import NEW, OLD, versioned_start
@@ -321,3 +323,31 @@ def test_lack_of_temporary_space_does_not_stop_a_restore(tmp_path, monkeypatch):
     result = totora("restore", backup, "--id", 1, "--data", tmp_path / "new", "--write")
     assert result.exit_code == 0
     assert "the rows could not be loaded for a check: database or disk is full" in result.stderr
+
+
+@pytest.mark.ci
+@pytest.mark.parametrize("cause", ["deleted directory", "no majority", "restart"])
+def test_last_node_gives_a_new_file_with_a_warning(tmp_path, cause):
+    nodes, backup = free_addresses(2), tmp_path / "backup"
+    start = partial(Node, nodes=nodes, settings=QUICK)
+    with ExitStack() as stack:
+        node = stack.enter_context(start(1, machine=Names(), data_dir=tmp_path / "1"))
+        with start(2, machine=Names(), data_dir=tmp_path / "2"):
+            node.wait(node.apply, "INSERT INTO t VALUES (1)", timeout_s=HANG_S)
+        if cause == "deleted directory":
+            shutil.rmtree(tmp_path / "1")
+            eventually_in_thread("the node notices that", lambda: node.status().directory_lost, HANG_S)
+        elif "restart" in cause:
+            stack.close()
+            stack.enter_context(start(1, machine=Names(), data_dir=tmp_path / "1"))
+        words = "backup", backup, "--force", "--id", 1, "--timeout", 2, option_of(nodes)
+        made = totora(*words)
+        assert made.exit_code == 0, made.stderr
+        assert re.search("lacks writes|may lack acknowledged writes", made.stderr)
+        earlier, refused = backup.read_bytes(), totora(*words)
+        assert (refused.exit_code, backup.read_bytes()) == (1, earlier)
+        assert ("name a new FILE" if "deleted" in cause else "no quorum") in refused.stderr
+    restored = totora("restore", backup, "--id", 1, "--data", tmp_path / "new", "--write")
+    assert NOT_COMPARED in restored.stderr
+    with Node(1, {1: nodes[1]}, machine=Names(), data_dir=tmp_path / "new", settings=QUICK) as node:
+        assert node.wait(node.query, "SELECT a FROM t", timeout_s=HANG_S) == [(1,)]

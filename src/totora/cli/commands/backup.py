@@ -53,6 +53,8 @@ _SALVAGED: Final = (
     "warning: the data directory of node {} was deleted. The backup lacks writes that other members have acknowledged since: "
     "if one of them still has its directory, use that"
 )
+_CUT_OFF: Final = "warning: node {} reaches no majority, so the backup may lack acknowledged writes"
+_NOT_REPLACED: Final = "Such a backup may lack writes, so it replaces no other one: name a new FILE"
 
 
 @click.command()
@@ -82,8 +84,8 @@ def backup(
     totora restore to make a new cluster from it.
 
     The rows of SQLite come from a node that agrees with a second member. The command warns if none can be compared, and fails
-    if no two agree. If no majority works, a new FILE is copied from a running node whose data directory was deleted, with a
-    warning.
+    if no two agree. If no majority works, a new FILE is copied with a warning: from a running node whose data directory was
+    deleted, or from the SQLite node that --id names.
 
     --json: an object with file, node, cluster_id, made_at (seconds since 1970), index and term of the last entry,
     snapshot_index, first_index, entries, batches and size_bytes.
@@ -121,7 +123,7 @@ def backup(
             options.timeout_s,
             salvage=salvage,
             history=history,
-            needs=Agreement.HALTED if node_id is None else Agreement.OUTVOTED,
+            needs=Agreement.OUTVOTED if salvage or node_id is not None else Agreement.HALTED,
             on_progress=report,
         )
 
@@ -133,10 +135,17 @@ def backup(
             raise no_agreement(error) from error
         except Unavailable as error:
             # A backup that may lack writes never replaces another one.
-            if is_new and (deleted := await _without_directory(options, ids)):
+            if deleted := await _without_directory(options, ids):
+                if not is_new:
+                    raise Failed(f"{await why_failed(options, error)}. {_NOT_REPLACED}") from error
                 account = await copy_from(deleted, salvage=True)
                 print(_SALVAGED.format(account.details.node_id), file=sys.stderr)
                 return account
+            if is_new and node_id is not None:
+                with suppress(Unavailable):  # The first error says more.
+                    account = await copy_from(ids, salvage=True)
+                    print(_CUT_OFF.format(node_id), file=sys.stderr)
+                    return account
             raise Failed(await why_failed(options, error)) from error
 
     _print(path, run(copying, "in order"), options.as_json)

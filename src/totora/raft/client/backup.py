@@ -16,7 +16,6 @@ from typing import Final, TypeVar
 
 from msgspec.structs import replace
 
-from ...config import SECONDS_MAX
 from ...errors import (
     Compacted,
     ConfigurationError,
@@ -32,6 +31,7 @@ from ...types import Address, LogIndex, format_address
 from ..core.batch import Batch
 from ..core.rules import Rule
 from ..core.summary import Snapshot
+from ..session.requests import ANY_AGE
 from ..storage.backup import BackupWriter
 from ..storage.backup_format import BackupContents, Details
 from ..system.worker import on_worker
@@ -58,9 +58,6 @@ PAGE_ENTRIES: Final = 4_096
 
 RESTARTS_MAX: Final = 8
 """At one node: a cluster that replaces snapshots faster than they are copied is not to be followed for ever."""
-
-_AGE_NS: Final = int(SECONDS_MAX * 1e9)
-"""Committed entries stay committed, so the reads of a backup need no new confirmation by the leader."""
 
 
 class Unconfirmed(Unavailable):
@@ -164,9 +161,7 @@ class _Copy:
     async def carry_out(self, needs: int) -> BackupContents:
         try:
             welcome = await self._connection.open(self._timeout_ns)
-            if (
-                welcome.rules < Rule.COMPARED_BACKUPS and needs == Agreement.EQUAL
-            ):  # It would save its data in vain.
+            if welcome.rules < Rule.COMPARED_BACKUPS and needs == Agreement.EQUAL:  # It would save in vain.
                 raise Unconfirmed("it runs an earlier totora", Agreement.UNCOMPARED)
             why = ""
             for _ in range(RESTARTS_MAX):
@@ -237,7 +232,7 @@ class _Copy:
     async def _copy_log(self, start: LogIndex, end: LogIndex, writer: BackupWriter) -> None:
         while start <= end:
             last = min(end, start + self._page_entries - 1)
-            question = ReadRanges(self._next(), self._node_timeout_ns, (start, last), _AGE_NS)
+            question = ReadRanges(self._next(), self._node_timeout_ns, (start, last), ANY_AGE.max_age_ns)
             try:
                 answer = await self._ask(RangesRead, question)
             except RangeTooLarge as error:

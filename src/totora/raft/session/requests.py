@@ -86,6 +86,8 @@ class Level(NamedTuple):
 
 
 LINEARIZABLE: Final = Level()
+ANY_AGE: Final = Level(int(SECONDS_MAX * 1e9))
+"""Committed entries stay committed, so the reads of a backup need no confirmation by a leader."""
 
 
 def timeout_ns_of(timeout_s: float) -> int:

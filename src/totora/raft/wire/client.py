@@ -216,7 +216,8 @@ NOT_COMPARED: Final = "No comparison confirms the data in the backup"
 class BeginBackup(msgspec.Struct, frozen=True, array_like=True, tag=45):
     """Start a backup. It will contain all entries that were acknowledged before this request.
 
-    salvage: a node whose directory was deleted may answer with what it knows to be committed.
+    salvage: a node whose directory was deleted, or whose data on disk is compared, may answer with what it knows to be
+        committed.
     wants_progress: the client understands `BackupProgress`. Earlier releases neither send nor read this field.
     history: begin with the earliest state that the node has. Releases before 0.6.0 ignore it.
     needs: with a lower `Agreement`, the node saves nothing, and only reports it. 0: it compares nothing, like release 0.9.0.

@@ -474,10 +474,11 @@ class Requests:
         *,
         history: bool = False,
         needs: int = 0,
+        salvage: bool = False,
     ) -> None:
         """The snapshot and the entries that a backup of the committed state consists of. `resolve` is called once.
 
-        on_progress: see `Checkpoints.request`. history, needs: see `BeginBackup`.
+        on_progress: see `Checkpoints.request`. history, needs, salvage: see `BeginBackup`.
         """
         deadline_ns, replica = self.deadline_ns(timeout_s), self._replica
         half_ns = (self.clock.now_ns() + deadline_ns) // 2
@@ -533,10 +534,10 @@ class Requests:
                     resolve, check.describe(state) if check else state, index, history=history
                 )
 
-        if (
-            is_forced and check is not None and check.is_halted
-        ):  # It gives what it has applied, so it needs no leader.
-            confirmed(check.index)
+        if is_forced and check and (check.is_halted or salvage) and self._engine.raft.commit_index:
+            confirmed(check.index)  # It gives what it has applied, so it needs no leader.
+        elif salvage:
+            resolve(Unavailable("cannot give a backup without a majority"))
         else:
             self.confirm_read(timeout_s, confirmed)
 

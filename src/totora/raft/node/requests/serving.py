@@ -138,6 +138,7 @@ def _serve_as_member(
                     on_progress=report if wants_progress else None,
                     history=message.history,
                     needs=message.needs,
+                    salvage=message.salvage,
                 ),
             )
         case AwaitCommit(after=after):

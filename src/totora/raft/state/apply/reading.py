@@ -19,7 +19,7 @@ from ...core.effects import ReadEntries
 from ...core.log import RaftLog
 from ...core.raft import Raft
 from ...session.reads import PENDING_READS_MAX
-from ...session.requests import LINEARIZABLE, Level
+from ...session.requests import ANY_AGE, LINEARIZABLE, Level
 from ...storage.segment import is_shortage
 from ...storage.store import LogStore
 from ...system.worker import on_worker
@@ -282,6 +282,9 @@ class RangeReads:
             else:
                 self._load(bounds, answered)
 
+        if level == ANY_AGE and max(bounds) <= self._raft.commit_index:
+            self._load(bounds, answered)
+            return
         try:
             self._confirm(deadline_ns, confirmed, level)
         except RaftError as error:
