@@ -204,9 +204,10 @@ class RecordedAuditor(StoredAuditor):
         """See `Continuation.stopped`. The leader must hear of a halt at once, because it goes on acknowledging."""
 
         def declare_and_report() -> None:
-            self.last_halt = halt
-            declare()
-            self.ask_members()
+            if self._local.halt_reason is None:
+                self.last_halt = halt
+                declare()
+                self.ask_members()
 
         self.continuation.stopped(halt, declare_and_report)
 

@@ -46,7 +46,7 @@ def continued_in(batch: Batch) -> Halt | None:
 
 @dataclass(slots=True)
 class _Search:
-    """declare: makes the halt known. is_waiting: for the disk."""
+    """declare: makes the halt known, unless it is. is_waiting: for the disk."""
 
     halt: Halt
     next_index: LogIndex
@@ -86,7 +86,7 @@ class Continuation:
         if search.halt.outcome and search.next_index <= last_index:
             search.is_waiting, read = True, partial(context.guard, self._read, search)
             self._reader.load_stored(search.next_index, last_index, read)
-        elif context.local.halt_reason is None:
+        else:
             search.declare()
 
     def _read(self, search: _Search, batches: list[Batch] | RaftError) -> None:
@@ -107,8 +107,7 @@ class Continuation:
         if search.restore_count != context.progress.restore_count:  # A snapshot has replaced the data.
             return
         if error is not None:  # The next search tries again.
-            if context.local.halt_reason is None:
-                search.declare()
+            search.declare()
             return
         self._search, self.own.last_index = None, index
         context.progress.stage, context.local.halt_reason = BETWEEN_BATCHES, None

@@ -69,7 +69,8 @@ class Stalls:
 
     def _unfinished(self) -> Iterator[_Work]:
         raft = self._engine.raft
-        if (index := self._next_index()) <= raft.commit_index:
+        is_halted = self._replica and self._replica.context.local.halt_reason  # That has its own remedy.
+        if (index := self._next_index()) <= raft.commit_index and not is_halted:
             yield _Work("applying its log", index, _TO_APPLY, self._replaced_position())
         # The leader sees only the requests for chunks, and not whether they arrive.
         if (download := self._engine.snapshots.fetching) is not None:
