@@ -13,6 +13,7 @@ seed=${2-}
 newest=3.15
 supported="$newest 3.14 3.13 3.12 3.11"
 conda_prefix=build/pythons/conda
+compiling=--compile
 # Searches in simulated disks and in the store of etcd take long, and use nothing that differs between versions.
 formats='tests/raft/wire tests/raft/schema tests/raft/machine tests/classes/declaring tests/classes/plain tests/classes/ready_made
          tests/classes/saving tests/classes/snapshots tests/classes/store tests/classes/values
@@ -61,7 +62,7 @@ install() {
     [ -x "$venv/bin/python" ] || "$python" -m venv "$venv"
     for requirements; do
         "$venv/bin/python" -m pip --disable-pip-version-check install --quiet --no-deps --require-hashes \
-            --only-binary :all: --requirement "requirements/$requirements"
+            --only-binary :all: "$compiling" --requirement "requirements/$requirements"
     done
     "$venv/bin/python" -m pip --disable-pip-version-check install --quiet --no-deps --no-build-isolation --no-index --editable .
 }
@@ -79,6 +80,7 @@ run_tests() {
 
 mkdir -p build/pythons
 if [ "$action" = django ]; then
+    compiling=--no-compile # The tests import only a small part of these packages.
     if python=$(find_python 3.14 || find_python 3.13 || find_python 3.12 || { install_newest; find_python "$newest"; }); then
         install .venv-django "$python" django.txt
     else

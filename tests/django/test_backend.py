@@ -104,17 +104,21 @@ def test_connection_works_after_a_commit_with_an_unknown_outcome():
 
 
 @pytest.mark.ci
-def test_any_test_runner_leaves_the_cluster_for_good():
+@pytest.mark.parametrize("used_before", [False, True])
+def test_only_a_program_that_has_used_the_cluster_gets_it_back_after_its_tests(used_before):
     """This process is neither `manage.py test` nor pytest, and its tests declare no database."""
-    program = """
+    program = f"""
     from django.test.utils import setup_databases
-    connection.cursor().execute("CREATE TABLE notes (text)")
+    (connection.cursor() if {used_before} else database.connect()).execute("CREATE TABLE notes (text)")
     setup_databases(0, False, aliases=set())
     with pytest.raises(django.db.OperationalError, match="no such table"):
         connection.cursor().execute("DROP TABLE notes")
     connection.creation.destroy_test_db(verbosity=0)
-    with pytest.raises(Exception, match="the tests have ended"):
-        connection.cursor().execute("DROP TABLE notes")
+    if {used_before}:
+        connection.cursor().execute("SELECT * FROM notes")
+    else:
+        with pytest.raises(Exception, match="the tests have ended"):
+            connection.cursor().execute("DROP TABLE notes")
     assert database.connect().execute("SELECT * FROM notes").fetchall() == []
 """
     run(CLUSTER + program)

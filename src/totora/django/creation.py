@@ -1,4 +1,4 @@
-"""The temporary node of a project's tests. Once a process runs tests, its new connections cannot reach the cluster."""
+"""The temporary node of a project's tests. While a process runs tests, it cannot reach the cluster."""
 
 # pyright: basic, reportIncompatibleMethodOverride=false
 
@@ -36,39 +36,54 @@ class _TestService(Service):
         raise ConfigurationError("the tests have ended, and their temporary node with them")
 
 
-_starting: Final = threading.Lock()
-_tests: _TestService | None = None
+class _Choice:
+    """Between the cluster and the node of the tests, for all threads of the process."""
+
+    def __init__(self) -> None:
+        self._lock: Final = threading.Lock()
+        self._tests: _TestService | None = None
+        self._has_used_cluster = False
+
+    def database(self) -> SqlDatabase:
+        # Django creates the database of its tests only after it has run `AppConfig.ready` and imported the tests.
+        if self._tests is None and (sys.argv[1:2] == ["test"] or "pytest_django" in sys.modules):
+            self.begin_tests()
+        tests = self._tests
+        self._has_used_cluster |= tests is None
+        return database if tests is None else tests.machine
+
+    def begin_tests(self) -> bool:
+        """Returns whether they had not begun before."""
+        with self._lock:
+            if is_new := self._tests is None or self._tests._test_node is None:
+                self._tests = _TestService()
+            return is_new
+
+    def end_tests(self) -> None:
+        """Only a program that has used the cluster before it called the tests gets it back."""
+        with self._lock:
+            if self._tests is not None:
+                self._tests.node.close()
+            if self._has_used_cluster:
+                self._tests = None
 
 
-def database_of_process() -> SqlDatabase:
-    """Django creates the database of its tests only after it has run `AppConfig.ready` and imported the tests."""
-    runs_tests = sys.argv[1:2] == ["test"] or "pytest_django" in sys.modules
-    tests = _tests or (_started() if runs_tests else None)
-    return database if tests is None else tests.machine
-
-
-def _started() -> _TestService:
-    global _tests
-    with _starting:
-        if _tests is None or _tests._test_node is None:
-            _tests = _TestService()
-        return _tests
+_choice: Final = _Choice()
+database_of_process: Final = _choice.database
 
 
 class DatabaseCreation(BaseDatabaseCreation):
     def test_db_signature(self) -> Any:
         """Each test runner calls this, even if no test declares a database. Such tests would get the real one."""
-        if _tests is None:
+        if _choice.begin_tests():
             self.connection.close()
-        _started()
         return super().test_db_signature()
 
     def _get_test_db_name(self) -> str:
         return "temporary totora node"
 
     def _create_test_db(self, verbosity: int, autoclobber: bool, keepdb: bool = False) -> None:
-        _started()
+        _choice.begin_tests()
 
     def _destroy_test_db(self, test_database_name: str, verbosity: int) -> None:
-        if _tests is not None:
-            _tests.node.close()
+        _choice.end_tests()
