@@ -140,6 +140,20 @@ def test_only_the_leader_calls_a_function(case):
         assert len(CALLS) == calls
 
 
+def test_results_of_a_write_outlast_the_compilation_of_the_next_statement():
+    def use(db):
+        db.execute("PRAGMA case_sensitive_like = ON")  # The leader then searches each statement for LIKE.
+        db.execute("UPDATE t SET b = same(a)")
+        db.execute("DELETE FROM t WHERE a > 'x'")
+        db.commit()
+
+    @play(Declaring)
+    async def _(world, client, leader, follower):
+        await commit(leader.machine, SCHEMA)
+        await in_async_transaction(await client(), use)
+        assert await read(follower.machine, "SELECT * FROM t") == [("x", "x")]
+
+
 def test_reads_and_other_writes_leave_the_way_back_to_an_earlier_release():
     @play(Declaring)
     async def _(world, client, leader, follower):
@@ -247,9 +261,9 @@ def test_results_do_not_depend_on_the_order_of_rows_and_none_is_guessed():
         counting = Declaration({**FUNCTIONS, "same": lambda _: next(numbers)})
         leader = FunctionResults(here, counting, refuse, lambda: None)
         follower = FunctionResults(there, NO_FUNCTIONS, refuse, lambda: None)
-        results = leader.begin_write(query, {"same"}, 1_000)
+        leader.begin_write(query, {"same"}, 1_000)
         rows = here.execute(query).fetchall()
-        follower.begin_repetition(results)
+        follower.begin_repetition(leader.of_write())
         assert sorted(there.execute(query)) == rows
         with pytest.raises(sqlite3.OperationalError):
             there.execute("SELECT same(4)")

@@ -31,21 +31,24 @@ class FunctionResults(PythonFunctions):
     _is_read = False
     _room_bytes: int | None = None
     """For the results of a write. None: they are given."""
-    _called_in_schema: frozenset[str] = frozenset()
+    _called_in_schema = _needed = frozenset[str]()
 
     def begin_read(self) -> None:
         self._is_read, self._room_bytes = True, None
 
-    def begin_write(self, sql: str, names: Set[str], room_bytes: int) -> Results | None:
-        """Returns what the write will fill, if it may call a function. names: those in its text."""
+    def begin_write(self, sql: str, names: Set[str], room_bytes: int) -> Set[str]:
+        """Returns the functions that it may call. names: those in its text."""
         self.begin_repetition(None)
-        needed = self._called_in_schema
+        self._needed = self._called_in_schema
         if not self._kinds.keys().isdisjoint(names):
-            needed |= self._called_in(sql)
-        if not needed:
-            return None
-        self._room_bytes = room_bytes
-        return Results({name: self._kinds[name] for name in sorted(needed)}, self._values)
+            self._needed |= self._called_in(sql)
+        self._room_bytes = room_bytes if self._needed else None
+        return self._needed
+
+    def of_write(self) -> Results | None:
+        """Call this right after the write. None: it cannot call a function."""
+        kinds = {name: self._kinds[name] for name in sorted(self._needed)}
+        return Results(kinds, self._values) if kinds else None
 
     def begin_repetition(self, results: Results | None) -> None:
         """A script has no results, because each node runs it by itself. Raises sqlite3.Error."""
@@ -60,7 +63,7 @@ class FunctionResults(PythonFunctions):
         self._counts: dict[bytes, int] = {}
         self._size_bytes = 0
         if self._room_bytes is not None:
-            self._values.clear()
+            self._values = {}  # A record may have the former ones.
 
     def follow_schema(self, after: int) -> None:
         """To compile a write, a node needs the functions of defaults, views and triggers. after: see `last_kept_by`."""
