@@ -117,7 +117,6 @@ def test_no_arguments_let_a_function_build_far_more_than_their_size(name):
         ("a" * 1_000, 1_000),
         ("a[|]" * 500, 1_000),
         ("a|" * 6_000, 1),
-        (f"[{'b-c' * 150}]", 3_000_000),
     ],
     ids=lambda value: str(value)[:20],
 )
@@ -125,6 +124,35 @@ def test_costly_pattern_is_refused(pattern, length, statement, db, monkeypatch):
     monkeypatch.setattr(functions, "MATCH_S_MAX", 0.02)
     with pytest.raises(sqlite3.NotSupportedError, match=r"this regular expression .* could stop a node"):
         db.execute(statement, ("a" * length + "!", pattern))
+
+
+@pytest.mark.parametrize(
+    ("pattern", "length"),
+    [(r"\w*\d\d", 5_000_000), (f"[{'b-c' * 100}]+", 100_000), (f"(?:{'b|' * 150}c)*", 100_000)],
+    ids=["class", "set", "branches"],
+)
+def test_text_is_refused_if_its_repeated_scans_could_outlast_the_time_limit(pattern, length):
+    assert DECLARED["regexp"](pattern, "b" * 10 + "12")
+    with pytest.raises(sqlite3.NotSupportedError, match="too long for this regular expression"):
+        DECLARED["regexp"](pattern, "11" + "b" * length)
+
+
+@pytest.mark.filterwarnings("ignore::FutureWarning")
+def test_pattern_has_the_meaning_that_it_has_in_re():
+    parts = ["a", "{e}", "{id}", "{1<s<3}", "{2}", "{,1}", "{}", "[[:alpha:]]", "[:a]", r"\{d}", r"\\"]
+    texts = ["", "b", "aa", "1:", "a{e}", "a{id}", "aa]", "{d}a", "a{}", "\\{e}", "a{1<s<3}"]
+    for pattern in map("".join, product([*parts, r"\N{DIGIT ONE}"], repeat=2)):
+        with suppress(re.error):
+            expected = [bool(re.search(pattern, text)) for text in texts]
+            assert [DECLARED["regexp"](pattern, text) for text in texts] == expected, pattern
+
+
+def test_many_small_patterns_stay_compiled_and_large_ones_do_not():
+    large, small = map(functions._compiled, ("large{9000}", "small"))
+    for number in range(50):
+        DECLARED["regexp"](f"word{number}", "")
+    assert functions._compiled("small") is small
+    assert functions._compiled("large{9000}") is not large
 
 
 @pytest.mark.parametrize("name", sorted(name for name, each in DECLARED.items() if isinstance(each, type)))

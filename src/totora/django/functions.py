@@ -20,21 +20,26 @@ from ..sqlite.running.checked import ROW_BYTES_MAX
 _Function: TypeAlias = Callable[..., Any]
 
 MATCH_S_MAX: Final = 1.0
-PATTERNS_MAX: Final = 8
+LARGE_PATTERNS_MAX: Final = 8
+LARGE_PATTERN_CHARACTERS: Final = 2_000
 PATTERN_CHARACTERS_MAX: Final = 10_000
 # The time limit of `regex` does not cover the following work.
 UNROLLED_CHARACTERS_MAX: Final = 250_000
 """It writes out each repetition while it holds the GIL, and needs about 100 bytes for a character."""
 LITERAL_CHARACTERS_MAX: Final = 500
 """It prepares the search for a literal text in cubic time, also with the GIL."""
-COMPARISONS_MAX: Final = 1_000_000_000
-"""It may compare each character of a set with each one of the text."""
+COMPARISONS_MAX: Final = 5_000_000_000
+"""It reads its clock after 256 steps. Each may compare all characters of a repeated set with all of the text."""
 DATE_CHARACTERS_MAX: Final = 1_000
 """Django splits a date into an object for each word."""
 AGGREGATED_VALUES_MAX: Final = 1_000_000
 """Django keeps them in a list."""
 
 _REPETITION: Final = re.compile(r"([)}]?)(?:\{(\d+)|\+)")
+_REPEATED_SETS: Final = re.compile(r"^[^\[(]*+(.*[\])])[*+{]", re.DOTALL)
+"""Its group spans all of them. `regex` also turns a group such as `(?:a|b)` into a set."""
+_EXTENSION: Final = re.compile(r"\\[NpP]\{|\\.|(\{(?![\d,]*\})|(?<=\[):)", re.DOTALL)
+"""Its group is literal for `re`. For `regex`, `{e}` would permit errors, and `[:alpha:]` would be a class."""
 _FLAGS: Final = re.compile(r"\(\?(?=[\w-]*[:)])[\w-]*[xfV]")
 """With these, the text does not show the size of a pattern."""
 
@@ -57,15 +62,19 @@ def _literal_length(pattern: str) -> int:
     return min(len(pattern), longest * (1 + 2 * (pattern.count("(") + pattern.count("["))))
 
 
-@lru_cache(PATTERNS_MAX)
+@lru_cache(LARGE_PATTERNS_MAX)
 def _compiled(pattern: str) -> regex.Pattern[str]:
     if len(pattern) > PATTERN_CHARACTERS_MAX or _literal_length(pattern) > LITERAL_CHARACTERS_MAX:
         _refuse("this regular expression is too long", "divide it, and join the filters with Q objects")
     if _FLAGS.search(pattern):
         _refuse("this regular expression has the flag x, f or V", "write it without that flag")
-    if _unrolled_length(pattern) > UNROLLED_CHARACTERS_MAX:
+    if (length := _unrolled_length(pattern)) > UNROLLED_CHARACTERS_MAX:
         _refuse("this regular expression repeats too much", "use smaller counts, or fewer repeated groups")
-    return regex.compile(pattern, regex.VERSION0, cache_pattern=False)
+    escaped = _EXTENSION.sub(lambda found: f"\\{found[1]}" if found[1] else found[0], pattern)
+    compiled = regex.compile(escaped, regex.VERSION0)
+    if length > LARGE_PATTERN_CHARACTERS:
+        regex.purge()  # It keeps 500 patterns of any size. With `cache_pattern=False`, it keeps all their texts.
+    return compiled
 
 
 def _regexp(_original: object, pattern: str | None, text: object) -> bool | None:
@@ -73,8 +82,9 @@ def _regexp(_original: object, pattern: str | None, text: object) -> bool | None
     if pattern is None or text is None:
         return None
     compiled, text = _compiled(pattern), str(text)
-    if len(pattern) * len(text) > COMPARISONS_MAX:
-        _refuse("this regular expression is too long for so long a text", "shorten one of them")
+    repeated = max([4, *map(len, _REPEATED_SETS.findall(pattern))])  # \w costs as much as 4 characters.
+    if (len(pattern) + 256 * repeated) * len(text) > COMPARISONS_MAX:
+        _refuse("a text is too long for this regular expression", "exclude that row, or use `contains`")
     try:
         return bool(compiled.search(text, timeout=MATCH_S_MAX, concurrent=True))
     except (TimeoutError, MemoryError):
