@@ -24,6 +24,7 @@ STATEMENTS = [
     *["INSERT INTO t (a) VALUES ({n})", "INSERT INTO t (a) VALUES (-last_insert_rowid() || '{n}')"] * 20,
     "UPDATE t SET a = a || '' WHERE id % 7 = 0",
     "SELECT count(*) FROM t",
+    "\ufeffCREATE TRIGGER r{n} AFTER DELETE ON t BEGIN SELECT 1; END",
     "SELECT zeroblob(40000)",
     "INSERT INTO t (a) VALUES ({n}) RETURNING zeroblob(40000)",
     "INSERT OR FAIL INTO t (a) VALUES ({n}), ({n})",

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Final
 from ....config import BATCH_BYTES_MAX
 from ...methods.recording import only_reads
 from ...running.commands import CHANGES_SCHEMA
-from ...schema.sql_text import COUNTS_ROWS, first_word_of, statement_of
+from ...schema.sql_text import COUNTS_ROWS, first_word_of, statement_of, statements_of
 from ..statements import Answer, operational_error
 from ..steps import STATEMENTS_MAX
 from .controls import CONTROL_WORDS, control_of
@@ -25,6 +25,14 @@ if TYPE_CHECKING:
 _WRITES: Final = COUNTS_ROWS | CHANGES_SCHEMA
 _STEP_BYTES_MIN: Final = 8
 """What a record needs for a statement besides its text."""
+
+
+def texts_of(script: str) -> Iterator[str]:
+    """Its statements. A byte-order mark would hide a trigger from `statements_of`, and an INSERT from `rowcount`."""
+    end = 0
+    for each in statements_of(script.replace("\ufeff", " ")):
+        start, end = end, end + len(each)
+        yield script[start:end].lstrip(" \t\r\n\ufeff")
 
 
 def answers_to(connection: Connection, texts: Sequence[str]) -> Iterator[Answer]:
@@ -39,9 +47,7 @@ def answers_to(connection: Connection, texts: Sequence[str]) -> Iterator[Answer]
             yield connection._execute(texts[done], ())
             done += 1
             continue
-        group = texts[
-            done : done + max(1, _joining(texts[done : done + count], words[done : done + count], is_open))
-        ]
+        group = _group_of(texts[done : done + count], words[done : done + count], is_open)
         try:
             answers = connection._execute_some(group)
         except sqlite3.Error as error:
@@ -50,20 +56,17 @@ def answers_to(connection: Connection, texts: Sequence[str]) -> Iterator[Answer]
             raise
         yield from map(Answer.checked, answers)
         done += len(answers)
-        if (
-            len(group) > 1
-        ):  # A leader of 0.9.0 executes only the first, and the others would be sent again and again.
+        if len(group) > 1:  # A leader of 0.9.0 executes only the first, so the others travel in vain.
             count = min(max(2 * len(answers), count // 2), STATEMENTS_MAX)
 
 
-def _joining(texts: Sequence[str], words: list[str], is_open: bool) -> int:
-    """How many can travel together. A read outside of a transaction must not wait for writers, or keep them waiting."""
+def _group_of(texts: Sequence[str], words: list[str], is_open: bool) -> Sequence[str]:
+    """Those that travel with the first. A read outside of a transaction must not wait for writers, or keep them waiting."""
     for number, word in enumerate(words):
-        if word in CONTROL_WORDS or not (
-            is_open or word in _WRITES or not only_reads(statement_of(texts[number]))
-        ):
-            return number
-    return len(words)
+        is_lone_read = not is_open and word not in _WRITES and only_reads(statement_of(texts[number]))
+        if is_lone_read or word in CONTROL_WORDS:
+            return texts[: max(1, number)]
+    return texts
 
 
 def _require_room(texts: Sequence[str], words: list[str], start: int) -> None:
