@@ -16,7 +16,7 @@ from .sql_output import Result
 from .sql_script import Part
 
 INDIRECT_TABLES: Final = """
-    SELECT tbl_name, type FROM sqlite_master WHERE NOT rootpage OR sql LIKE '%conflict%replace%'
+    SELECT tbl_name, type FROM sqlite_master WHERE NOT rootpage OR lower(sql) GLOB '*conflict*replace*'
     UNION SELECT keys."table", 'table' FROM sqlite_master AS tables, temp.pragma_foreign_key_list(tables.name) AS keys
     WHERE {:d} AND (keys.on_update GLOB '[CS]*' OR keys.on_delete GLOB '[CS]*')
 """
@@ -32,10 +32,7 @@ def counted(parts: list[Part], results: list[Result], indirect: list[Any]) -> tu
     indirect: the rows of `INDIRECT_TABLES` after the last statement.
     """
     views = {name.lower() for name, kind in indirect if kind == "view"}
-    tables = {
-        SEQUENCES,
-        *(name.lower() for name, _ in indirect),
-    }  # A dump sets counters, which are no user's rows.
+    tables = {name.lower() for name, _ in indirect} | {SEQUENCES}  # Counters are no rows of the user.
     results = [
         result._replace(changes=None) if part.table in views else result
         for part, result in zip(parts, results, strict=True)

@@ -7,11 +7,13 @@ from __future__ import annotations
 
 import sqlite3
 from collections.abc import Iterator
+from contextlib import closing
 from itertools import islice, pairwise
 from typing import Final, NamedTuple, NoReturn
 
 from ...sqlite.connections.client.controls import CONTROL_WORDS, Control, control_of
 from ...sqlite.connections.client.pragmas import DESCRIBING, Pragmas
+from ...sqlite.connections.client.scripts import texts_of
 from ...sqlite.methods.recording import only_reads
 from ...sqlite.schema.implicit_tables import implicit_among
 from ...sqlite.schema.layouts import SEQUENCES
@@ -20,7 +22,6 @@ from ...sqlite.schema.sql_text import (
     first_line_of,
     first_word_of,
     statement_of,
-    statements_of,
     tokens_of,
     unquoted,
 )
@@ -38,7 +39,7 @@ _UNKNOWN_WORD: Final = "no statement begins like this: check the spelling, or wr
 
 
 class Part(NamedTuple):
-    """A statement, without a byte-order mark before it. `sqlite3` counts no rows after one.
+    """A statement of the script.
 
     number: counts from 1; 0: totora has added it. table: the one whose rows it changes, if its first word is in `COUNTS_ROWS`.
     """
@@ -65,11 +66,12 @@ class Part(NamedTuple):
 def parts_of(script: str) -> list[Part]:
     """Raises Unusable."""
     parts: list[Part] = []
-    for each in statements_of(script):
-        if word := first_word_of(text := each.lstrip(" \t\r\n\ufeff")):
+    for text in texts_of(script):
+        if word := first_word_of(text):
             parts.append(Part(len(parts) + 1, text, word, _table_of(text) if word in COUNTS_ROWS else ""))
             if word not in FIRST_WORDS:
-                parts[-1].refuse(_DOT_COMMAND if word == "." else _UNKNOWN_WORD)
+                is_command = word == "." and not text.startswith(("./", ".\\", ".."))
+                parts[-1].refuse(_DOT_COMMAND if is_command else _UNKNOWN_WORD)
     if not parts:
         raise Unusable("there is no statement")
     return parts
@@ -98,28 +100,19 @@ def transaction_of(parts: list[Part], *, needs_foreign_keys: bool) -> tuple[list
     """The statements to send, and whether foreign keys are on for them. Raises Unusable."""
     pragmas = Pragmas(0, needs_foreign_keys=needs_foreign_keys)
     kept: list[Part] = []
-    begin: Part | None = None
     has_keys: bool | None = None
-    for part in _without_bookkeeping(parts):
+    for part, in_transaction in _with_own_transactions(_without_bookkeeping(parts)):
         match part.control():
-            case Control("begin") if begin is not None:
-                part.refuse(f"the transaction of {begin.place} is still open")
-            case Control("begin"):
-                begin = part
-            case Control("commit") if begin is None:
-                part.refuse("no BEGIN precedes it, and --write makes one transaction of all statements")
-            case Control("commit"):
-                begin = None
             case Control("rollback"):
                 part.refuse(
                     "--write commits all statements, but this script undoes some, or reports an error"
                 )
-            case Control("vacuum" | "analyze"):
+            case Control("begin" | "commit" | "vacuum" | "analyze"):
                 pass
             case Control("pragma", name, str()) if name in _WITHOUT_EFFECT:
                 pass
             case Control("pragma", name, str()) as pragma if name != "user_version":
-                _try_pragma(part, pragma, pragmas, in_transaction=begin is not None)
+                _try_pragma(part, pragma, pragmas, in_transaction=in_transaction)
                 kept += [] if name == "foreign_keys" else [part]
             case _:
                 kept.append(part)
@@ -130,8 +123,6 @@ def transaction_of(parts: list[Part], *, needs_foreign_keys: bool) -> tuple[list
                             "one setting: run the rest from that PRAGMA on as a second script"
                         )
                     has_keys = pragmas.has_foreign_keys
-    if begin is not None:
-        begin.refuse("no COMMIT follows it, so the script may be cut off, or a quotation mark may be missing")
     return kept, pragmas.has_foreign_keys if has_keys is None else has_keys
 
 
@@ -147,6 +138,23 @@ def _without_bookkeeping(parts: list[Part]) -> Iterator[Part]:
         )
         if not (is_for_counters or part.text in implicit or part.table.startswith("sqlite_stat")):
             yield part
+
+
+def _with_own_transactions(parts: Iterator[Part]) -> Iterator[tuple[Part, bool]]:
+    """Each, and whether the script has a transaction open then. An empty database knows how savepoints nest."""
+    begin: Part | None = None
+    with closing(sqlite3.connect(":memory:", isolation_level=None)) as empty:
+        for part in parts:
+            yield part, empty.in_transaction
+            if part.word in ("begin", "commit", "end", "savepoint", "release", "rollback"):
+                try:
+                    empty.execute(part.text)
+                except sqlite3.Error as error:
+                    part.refuse(error)
+            if part.word in ("begin", "commit", "end"):
+                begin = part if empty.in_transaction else None
+    if begin is not None:
+        begin.refuse("no COMMIT follows it, so the script may be cut off, or a quotation mark may be missing")
 
 
 def _try_pragma(part: Part, pragma: Control, pragmas: Pragmas, *, in_transaction: bool) -> None:
@@ -165,6 +173,6 @@ def _try_pragma(part: Part, pragma: Control, pragmas: Pragmas, *, in_transaction
 def _depends_on_foreign_keys(part: Part) -> bool:
     if part.word == "drop":
         return "table" in islice(tokens_of(part.text), 2)
-    return (
-        part.word not in CONTROL_WORDS and part.word != "create" and not only_reads(statement_of(part.text))
-    )
+    if part.word == "alter":
+        return "references" in tokens_of(part.text)
+    return part.word in COUNTS_ROWS or (part.word == "with" and not only_reads(statement_of(part.text)))
