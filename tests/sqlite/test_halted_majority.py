@@ -177,6 +177,23 @@ def test_majority_continues_and_lists_the_records(leader_is):
     run(scenario)
 
 
+@pytest.mark.parametrize(
+    "insert",
+    ["INSERT OR IGNORE INTO orders (name) {}", "INSERT INTO orders (name) {} ON CONFLICT DO NOTHING"],
+)
+def test_record_is_undone_if_only_the_leader_has_chosen_a_rowid(insert):
+    async def scenario(world):
+        damaged, *_ = await with_damaged_leader(world)
+        damage_rows(damaged.machine, "DELETE FROM orders")
+        await damaged.machine.run([insert.format("VALUES ('bob')"), order("bob")[1]])
+        await world.sleep(8)
+        assert all("totora repair" in each for each in problems(world)), "there is no other advice"
+        assert len((await damaged.running.repair()).undone) == 1
+        assert await damaged.machine.rows() == GOOD
+
+    run(scenario)
+
+
 def test_only_member_continues_after_it_has_rebuilt_its_rows():
     async def scenario(world):
         (host,) = await with_damaged_leader(world)
