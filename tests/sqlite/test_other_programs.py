@@ -15,7 +15,9 @@ from tests.sqlite.connections.play import append, appending, numbers, play
 from tests.sqlite.machines import UP_TO, Anything, add, names, run_all
 from totora import Client, Node, Settings, SqliteMachine, command, query
 from totora.cli.commands.offline import verify
+from totora.raft.state.apply.progress import ignore
 from totora.raft.state.stored.failures import FileChanged
+from totora.raft.state.stored.jobs import Jobs
 from totora.sim import World
 from totora.sqlite.saving.plain_file import saved_rows
 
@@ -60,6 +62,7 @@ CHANGES = {
     "mv": lambda file: emptied_copy(file).replace(file),
     "rm": lambda file: file.unlink(),
     "rm wal": lambda file: file.with_name("state.sqlite-wal").unlink(),
+    "truncate wal": lambda file: os.truncate(file.with_name("state.sqlite-wal"), 0),
     "rm -r": lambda file: shutil.rmtree(file.parent),
 }
 USES = {
@@ -86,6 +89,17 @@ def test_each_use_notices_each_change_and_a_restart_does_not_forget_it(start, tm
     if change in ("delete", "restore", "mv", "checkpoint"):
         kept = execute(tmp_path / "a/former/state.sqlite", "SELECT name FROM items")
         assert kept == ([("a",)] if change == "checkpoint" else [])
+
+
+@pytest.mark.parametrize("change", ["cp", "truncate wal"])
+@pytest.mark.parametrize("use", ["snapshot", "comparison"])
+def test_reading_notices_a_change_before_its_end(start, tmp_path, use, change):
+    machine = start()
+    run_all(machine, add("a"))
+    parts = USES[use](machine)
+    CHANGES[change](tmp_path / "a/state.sqlite")
+    with pytest.raises(FileChanged):
+        list(parts)
 
 
 def test_crash_after_a_finding_does_not_forget_it(start, tmp_path):
@@ -206,6 +220,10 @@ def test_transaction_of_a_connection_survives_a_rebuild_of_its_leader(is_open):
         await append(database := await client(), 1)
         transaction = await appending(database, 2) if is_open else None
         (leader.machine_files._directory / "state.sqlite").unlink()
+        if is_open:  # A real node makes this check by itself.
+            local = probe.replica(leader.running).context.local
+            Jobs(local, ignore).submit(local.data.check_file, ignore)
+            await world.until(lambda: set_aside(world))
         await (append(database, 2) if transaction is None else transaction.commit())
         await append(database, 3)
         assert await numbers(database) == [1, 2, 3]

@@ -68,6 +68,7 @@ class Changes:
         self._inodes: Final = os.stat(self._name).st_ino, os.stat(self._wal_name).st_ino
         self._written_ns: int | None = None
         """When this node has last written the file. None: it may be doing so."""
+        self._wal_has_pages = False
         self._writer: sqlite3.Connection | None = None
         self._data_version = 0
         """That of `_writer`. It changes with each commit of another connection."""
@@ -79,16 +80,18 @@ class Changes:
             raise self._found
         written_ns = self._written_ns  # It is read first, because a copy may end in another thread.
         try:
-            file = os.stat(self._name)
-            inodes = file.st_ino, os.stat(self._wal_name).st_ino
+            file, wal = os.stat(self._name), os.stat(self._wal_name)
         except FileNotFoundError:
             self._report("removed")
         except OSError as error:
             raise failure_of(self._path, error) from error
-        if inodes != self._inodes:
-            self._report("replaced", is_wal_stale=inodes[1] == self._inodes[1])
+        if (file.st_ino, wal.st_ino) != self._inodes:
+            self._report("replaced", is_wal_stale=wal.st_ino == self._inodes[1])
         if written_ns is not None and written_ns != file.st_mtime_ns:
             self._report("written to")
+        if self._wal_has_pages and not wal.st_size:
+            self._report("emptied")
+        self._wal_has_pages = wal.st_size > 0
 
     def check_commits(self, writer: sqlite3.Connection) -> None:
         """writer: the connection that makes all commits of the node."""
@@ -107,9 +110,9 @@ class Changes:
             self.check_commits(writer)
 
     def begin_copy(self) -> None:
-        """The node is about to write the file."""
+        """The node is about to write the file, and may empty the WAL."""
         self.check_files()
-        self._written_ns = None
+        self._written_ns, self._wal_has_pages = None, False
 
     def end_copy(self) -> None:
         """Any thread may call this."""
