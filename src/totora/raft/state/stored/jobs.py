@@ -31,11 +31,13 @@ class Jobs:
         failed: Callable[[BaseException], None] = stop_node,
         *,
         void: T | None = None,
+        uses_version: bool = True,
     ) -> None:
         """Run a job after all earlier ones, with the version and the rules that are in force now.
 
         failed: gets an error of the job. An error of `use_version` is not the fault of the job.
         void: the result for `done` if the file has changed. The state is being replaced then, so no result counts.
+        uses_version: False for a check of the file. It must not record the scripts of a release that may yet be refused.
         """
         local = self._local
         version = program_of(local.time.version)
@@ -44,8 +46,9 @@ class Jobs:
 
         def work() -> T:
             nonlocal has_begun
-            local.data.use_rules(rules)
-            local.data.use_version(version)
+            if uses_version:
+                local.data.use_rules(rules)
+                local.data.use_version(version)
             has_begun = True
             return job()
 

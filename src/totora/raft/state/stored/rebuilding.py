@@ -51,10 +51,10 @@ class Rebuilder:
         wanted = own.wanted or (leader and leader.data and leader.data.check and leader.data.check.wanted)
         if wanted and wanted != own.done:
             self._is_checking = True
-            self._jobs.submit(data.new_damage_check, partial(self._find_damage, wanted))
+            self._jobs.submit(data.new_damage_check, partial(self._find_damage, wanted), uses_version=False)
         elif self._is_watching and context.clock.now_ns() >= self._checked_ns + CHECK_NS:
             self._is_checking = True
-            self._jobs.submit(data.check_file, self._end_check)
+            self._jobs.submit(data.check_file, self._end_check, uses_version=False)
 
     def _end_check(self, _: object = None) -> None:
         self._is_checking = False
