@@ -17,7 +17,6 @@ from totora import (
     ConfigurationError,
     Node,
     NodeStopped,
-    RaftError,
     Replicated,
     StorageError,
     command,
@@ -201,16 +200,15 @@ def test_deletion_that_a_stored_machine_notices_first_allows_a_backup(tmp_path, 
             await cluster.enter_async_context(node)
             await node.apply("acknowledged")
             delete_directory(tmp_path / "1/machine")
-            with pytest.raises(RaftError):
-                await node.apply("late")
-            await asyncio.sleep(0.05)  # A deletion takes a while.
-            delete_directory(tmp_path / "1")
+            await node.apply("after the rebuild")
+            delete_directory(tmp_path / "1")  # The next rebuild fails.
             await eventually("it notices", lambda: node.status().directory_lost)
             assert (await cluster.backup()).code == 0
             await cluster.restore_directory()
             new = Node(1, free_addresses(1), machine=Ledger(), data_dir=tmp_path / "new", settings=SETTINGS)
             await cluster.enter_async_context(new)
-            assert await new.query("SELECT name FROM rows WHERE id = 1") == [("acknowledged",)]
+            names = await new.query("SELECT name FROM rows ORDER BY id")
+            assert names == [("acknowledged",), ("after the rebuild",)]
 
     run(scenario())
 

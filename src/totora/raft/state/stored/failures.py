@@ -32,6 +32,7 @@ class UnrepeatableRecord(LocalFailure):
         return "Restart it with a build of its engine that has all features of the leader's"
 
 
+@encoded_as("totora.raft.state.stored.failures:FileChanged")
 class FileChanged(LocalFailure):
     """Another program has changed the file of a `SqliteMachine`. The node builds it again, and need not stop."""
 
