@@ -16,33 +16,53 @@ SERVERS = {
 }
 
 
-def rows(project, sql):
-    return json.loads(project.run(f"python manage.py dbshell -- --json '{sql}'"))["rows"]
+pytestmark = pytest.mark.ci
 
 
-@pytest.mark.ci
-@pytest.mark.parametrize(
-    "programs",
-    [pytest.param(Path(sys.executable).parent, id="own"), pytest.param(NEWEST, id="newest", marks=LACKS)],
+@pytest.fixture(
+    params=[
+        pytest.param(Path(sys.executable).parent, id="own"),
+        pytest.param(NEWEST, id="newest", marks=LACKS),
+    ]
 )
-def test_project_works_and_its_tests_leave_the_cluster_alone(tmp_path, programs):
+def programs(request):
+    return request.param
+
+
+@pytest.fixture
+def project(tmp_path, programs):
+    """Its cluster has one node."""
     folder = shutil.copytree(Path(__file__).parent / "project", tmp_path / "p")
-    assert "no cluster is configured" in Project(folder, programs).run("python manage.py makemigrations")
     (host, port), *_ = free_addresses(1).values()
     project = Project(
         folder, programs, TOTORA_NODES=f"1={host}:{port}", DJANGO_SETTINGS_MODULE="shop.settings"
     )
     with project.running("totora run totora.django:service --id 1 --data data"):
-        project.run("python use.py")
-        for page, server in SERVERS.items():
-            with project.running(server):
-                assert project.get(f"/{page}/{page}") == f'"{page}"'
-            (folder / "http").unlink()
+        yield project
 
+
+def rows(project, sql):
+    return json.loads(project.run(f"python manage.py dbshell -- --json '{sql}'"))["rows"]
+
+
+def test_project_works_under_both_servers(project):
+    assert "no cluster is configured" in project.run("TOTORA_NODES= python manage.py makemigrations")
+    project.run("python use.py")
+    for page, server in SERVERS.items():
+        with project.running(server):
+            assert project.get(f"/{page}/{page}") == f'"{page}"'
+        (project.folder / "http").unlink()
+    stored = "SELECT group_concat(guest), (SELECT count(*) FROM django_session) FROM shop_booking"
+    assert rows(project, stored) == [["a%,b%,book,async", 3]]
+
+
+def test_tests_of_the_project_leave_the_cluster_alone(project, programs):
+    shutil.rmtree(project.folder / "shop/migrations")  # Django then creates the tables from the models.
+    tables = "CREATE TABLE shop_event (name); CREATE TABLE shop_booking AS SELECT 7 AS guest"
+    project.run(f"totora sql --timeout 60 --write '{tables}'")
+    assert "Ran 1 test" in project.run("python manage.py test shop.tests.Undeclared")
+    if programs == NEWEST:  # Only it has pytest-django, which would change all tests of this environment.
+        assert "4 passed" in project.run("python -m pytest -p no:totora --rootdir . shop/tests.py")
+    else:
         assert "Ran 4 tests" in project.run("python manage.py test --keepdb")
-        assert "Ran 1 test" in project.run("python manage.py test shop.tests.Undeclared")
-        if programs == NEWEST:  # Only it has pytest-django, which would change all tests of this environment.
-            assert "4 passed" in project.run("python -m pytest -p no:totora --rootdir . shop/tests.py")
-
-        stored = "SELECT group_concat(guest), (SELECT count(*) FROM django_session) FROM shop_booking"
-        assert rows(project, stored) == [["a%,b%,book,async", 3]]
+    assert rows(project, "SELECT * FROM shop_booking") == [[7]]

@@ -59,7 +59,8 @@ ALWAYS_IN_CI: Final = (
     "tests/released/test_paths.py::test_shown_import_paths_work",
     "tests/released/test_paths.py::test_shown_modules_run",
     "tests/docs/test_pages.py::test_python_snippets_run",
-    "tests/django/test_project.py::test_project_works_and_its_tests_leave_the_cluster_alone",
+    "tests/django/test_project.py::test_project_works_under_both_servers",
+    "tests/django/test_project.py::test_tests_of_the_project_leave_the_cluster_alone",
     "tests/django/test_functions.py::test_each_function_of_django_was_checked_and_loads_without_settings",
 )
 """The data and import paths of all releases, today's snippets, and a project with both releases of Django.
