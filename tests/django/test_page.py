@@ -3,7 +3,8 @@
 The hosts are folders with loopback addresses, and their web servers listen on Unix sockets.
 """
 
-from contextlib import ExitStack
+import sqlite3
+from contextlib import ExitStack, closing
 
 import pytest
 
@@ -61,9 +62,11 @@ def test_project_moves_in_survives_a_host_and_leaves(project, page):
         return block(page, "sh", "export TOTORA_ID").replace("ID=1", f"ID={id}") + block(page, "sh", word)
 
     project.run("python manage.py migrate auth")  # The other migrations are left for the cluster.
-    project.run("python manage.py createsuperuser --no-input --username ann --email ann@example.com")
-    change_engine(project, page)
-    project.run(LOCAL_SCP.replace(" cp ", " cp -r ") + block(page, "sh", "totora certs"))
+    with closing(sqlite3.connect(project.folder / "db.sqlite3")) as reader:  # The user stays in the WAL.
+        reader.executescript("PRAGMA journal_mode = WAL; SELECT * FROM auth_user")
+        project.run("python manage.py createsuperuser --no-input --username ann --email ann@example.com")
+        change_engine(project, page)
+        project.run(LOCAL_SCP.replace(" cp ", " cp -r ") + block(page, "sh", "totora certs"))
     hosts = {id: Project(project.folder / f"127.77.0.{id}") for id in (1, 2, 3)}
     assert len({host.run(follow(id, "totora restore")).splitlines()[0] for id, host in hosts.items()}) == 1
 
