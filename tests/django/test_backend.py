@@ -104,8 +104,8 @@ def test_connection_works_after_a_commit_with_an_unknown_outcome():
 
 
 @pytest.mark.ci
-@pytest.mark.parametrize("used_before", [False, True])
-def test_only_a_program_that_has_used_the_cluster_gets_it_back_after_its_tests(used_before):
+@pytest.mark.parametrize(("used_before", "keepdb"), [(False, False), (True, True)])
+def test_only_a_program_that_has_used_the_cluster_gets_it_back_after_its_tests(used_before, keepdb):
     """This process is neither `manage.py test` nor pytest, and its tests declare no database."""
     program = f"""
     from django.test.utils import setup_databases
@@ -113,7 +113,7 @@ def test_only_a_program_that_has_used_the_cluster_gets_it_back_after_its_tests(u
     setup_databases(0, False, aliases=set())
     with pytest.raises(django.db.OperationalError, match="no such table"):
         connection.cursor().execute("DROP TABLE notes")
-    connection.creation.destroy_test_db(verbosity=0)
+    connection.creation.destroy_test_db(verbosity=0, keepdb={keepdb})
     if {used_before}:
         connection.cursor().execute("SELECT * FROM notes")
     else:

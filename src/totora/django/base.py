@@ -73,8 +73,6 @@ class DatabaseOperations(operations.DatabaseOperations):
 
 
 class DatabaseClient(BaseDatabaseClient):
-    executable_name = "totora"
-
     @classmethod
     def settings_to_cmd_args_env(cls, settings_dict: object, parameters: list[str]) -> tuple[list[str], Any]:
         command = [sys.executable, "-m", "totora", "sql", *parameters]  # PATH may lack `totora`.

@@ -29,7 +29,7 @@ class _TestService(Service):
         for event in "slow_call", "still_running":  # Each `TestCase` would cause these warnings.
             self.node.enter_context(_without_event(event))
         self.node.enter_context(self.testing())
-        atexit.register(self.node.close)  # Django destroys nothing with --keepdb.
+        atexit.register(self.node.close)  # Not every test runner destroys the database.
 
     def _configured(self) -> NoReturn:
         """A thread or an exit handler may outlive the node."""
@@ -84,6 +84,12 @@ class DatabaseCreation(BaseDatabaseCreation):
 
     def _create_test_db(self, verbosity: int, autoclobber: bool, keepdb: bool = False) -> None:
         _choice.begin_tests()
+
+    def destroy_test_db(
+        self, old_database_name: Any = None, verbosity: int = 1, keepdb: bool = False, suffix: Any = None
+    ) -> None:
+        """It ignores `keepdb`, because the temporary node would get the later writes of this process."""
+        super().destroy_test_db(old_database_name, verbosity, False, suffix)
 
     def _destroy_test_db(self, test_database_name: str, verbosity: int) -> None:
         _choice.end_tests()
