@@ -23,8 +23,8 @@ from ..environment import DEV_NODES, ClusterConfig, variable_of
 from ..errors import ConfigurationError
 from ..sqlite.connections.client.cursor import Cursor
 from .checks import second_alias
-from .creation import DatabaseCreation, database_of_process
-from .nodes import SqlDatabase
+from .creation import TEST_TIMEOUT_S, DatabaseCreation, database_of_process
+from .nodes import SqlDatabase, database
 
 
 class FormatCursor(Cursor):
@@ -111,7 +111,9 @@ class DatabaseWrapper(base.DatabaseWrapper):
     @async_unsafe
     def get_new_connection(self, conn_params: dict[str, Any]) -> sqlite3.Connection:
         self.get_database_version()  # Django expects an error here if it has no database.
-        connection = database_of_process().connect(**conn_params)
+        chosen = database_of_process()
+        defaults: dict[str, Any] = {} if chosen is database else {"timeout": TEST_TIMEOUT_S}
+        connection = chosen.connect(**defaults | conn_params)
         for command in filter(str.strip, ("PRAGMA foreign_keys = ON", *self.init_commands)):
             connection.execute(command)
         return connection

@@ -20,6 +20,9 @@ from .nodes import SqlDatabase, database
 TEST_CASE_S_MAX: Final = 86_400
 """A `TestCase` is one transaction for all its tests."""
 
+TEST_TIMEOUT_S: Final = 60.0
+"""The default of the option `timeout` in tests. Their node shares the interpreter, which a busy host can pause for seconds."""
+
 
 class _TestService(Service):
     def __init__(self) -> None:
