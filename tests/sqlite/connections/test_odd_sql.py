@@ -48,7 +48,7 @@ def test_parameters_end_where_sqlite_ends_them():
 
 
 @pytest.mark.parametrize("rules", [11, 12])
-def test_earlier_entries_keep_their_reading_of_parameters(start, rules):
+def test_earlier_entries_keep_their_reading_of_parameters_and_quotes(start, rules):
     def insert(values, name):
         return lambda db: db.execute(f"INSERT INTO items (name) {values}", {name: name}).rowcount
 
@@ -56,10 +56,11 @@ def test_earlier_entries_keep_their_reading_of_parameters(start, rules):
     outcomes = run(
         machine,
         insert("VALUES (:a(rollback))", "a(rollback)"),
-        insert("SELECT :a(') FROM sqlite_master LIMIT 1", "a(')"),
+        insert("SELECT :a(') FROM sqlite_master LIMIT 1 -- '", "a(')"),
+        insert("VALUES ('commit or rollback)", "a"),
     )
     are_refused = [isinstance(each, sqlite3.NotSupportedError) for each in outcomes]
-    assert are_refused == [rules == 11, rules == 12]
+    assert are_refused == [rules == 11, rules == 12, rules == 11]
 
 
 @pytest.mark.parametrize("ending", ["", " RETURNING *"])

@@ -180,7 +180,7 @@ class Rule(IntEnum):
     LOST_STATEMENTS = 12
     """A client waits for the read of a connection while it runs, and repeats it once if its node is lost."""
     SQLITE_PARAMETERS = 12
-    """The checks of a `SqliteMachine` read a parameter as SQLite does, also one such as `:a(')`."""
+    """The checks of a `SqliteMachine` read a parameter such as `:a(')`, and a text without its end, as SQLite does."""
     SQL_FUNCTIONS = 12
     """A SQLite record can have the results of Python functions, which other nodes use in place of their own."""
     DEFERRED_KEYS = 12

@@ -18,7 +18,7 @@ SHOWN_CHARACTERS_MAX: Final = 60
 _TOKENS_WITH: Final = r"""
     (?P<comment> --[^\n]* | /\*.*?(?:\*/|\Z) | \ufeff )
     | (?P<quoted> (?:'[^']*')+ | (?:"[^"]*")+ | (?:`[^`]*`)+ | \[[^\]]*\] )
-    | (?P<unclosed> ['"`[].* )
+    | {unclosed}
     | (?P<word> {parameter} | [\w$\x80-\U0010ffff]+ )
     | \S
 """
@@ -27,12 +27,17 @@ _PARAMETER: Final = r"""
     # As in Tcl, the name of a parameter may have `::`, and end with parentheses that contain even quotes.
     | [:@$#] (?:::)* [\w$\x80-\U0010ffff] (?: [\w$\x80-\U0010ffff]+ | :: )*+ (?: \( [^\ \t-\r)]* \)? )?
 """
-_TOKEN: Final = re.compile(_TOKENS_WITH.format(parameter=_PARAMETER), re.VERBOSE | re.DOTALL)
-_EARLY_TOKEN: Final = re.compile(_TOKENS_WITH.format(parameter=r"[:@] [\w$\x80-\U0010ffff]+"), _TOKEN.flags)
+_TOKEN: Final = re.compile(
+    _TOKENS_WITH.format(unclosed=r"""['"`[] .*""", parameter=_PARAMETER), re.VERBOSE | re.DOTALL
+)
+_EARLY_TOKEN: Final = re.compile(
+    _TOKENS_WITH.format(unclosed=r"""['"`[]""", parameter=r"[:@] [\w$\x80-\U0010ffff]+"), _TOKEN.flags
+)
 """For entries before `Rule.SQLITE_PARAMETERS`, which `is_early` stands for."""
 
+# Early releases of Python 3.11 keep the position of a failed lookahead within `*+`, so this has none.
 _SIMPLE_STATEMENT: Final = re.compile(
-    r"""(?: [^;'"`\[/\-:@$\#]++ | '[^']*+' | "[^"]*+" | -(?!-) )*+ ;""", re.VERBOSE
+    r"""(?: [^;'"`\[/\-:@$\#]++ | '[^']*+' | "[^"]*+" | -[0-9] )*+ ;""", re.VERBOSE
 )
 _SIMPLE_BEGINNING: Final = re.compile(r"[ \t\r\n]*+([A-Za-z]++) ")
 """These two match only usual text, without comments and parameters. They save most of the time that `_TOKEN` needs for a dump."""
