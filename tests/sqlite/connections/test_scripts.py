@@ -14,6 +14,7 @@ from totora.sim import Cluster
 from totora.sim.sqlite_connections import read
 from totora.sim.workloads.sqlite_overload import ENDLESS
 from totora.sqlite import SqlDatabase
+from totora.sqlite.connections.client.scripts import texts_of
 from totora.sqlite.connections.client.transaction import statements_before
 from totora.sqlite.connections.leader.execution import Execution
 from totora.sqlite.connections.statements import Sql
@@ -86,6 +87,18 @@ def test_statements_share_their_steps(frame, steps):
     with connected() as db:
         db.executescript(frame.format(inserts(600)))
         assert (len(steps) < 8, len(db.execute(ROWS).fetchall())) == (True, 600)
+
+
+def test_mistake_in_a_commit_comes_after_the_statements_before_it():
+    with connected() as db:
+        with pytest.raises(sqlite3.OperationalError, match="syntax"):
+            db.executescript(f"BEGIN; {inserts(2)} COMMIT SELECT 1")
+        assert (db.in_transaction, len(db.execute(ROWS).fetchall())) == (True, 2)
+
+
+@pytest.mark.parametrize("comment", ["--;\n", "--;'\n", "/*;*/"])
+def test_semicolon_in_a_comment_ends_no_statement(comment):
+    assert len(list(texts_of(f"SELECT -1, - 1 {comment}; SELECT 2; SELECT 3"))) == 3
 
 
 def test_earlier_leader_gets_few_statements_in_vain(monkeypatch):

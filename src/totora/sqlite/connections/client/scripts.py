@@ -13,10 +13,10 @@ from typing import TYPE_CHECKING, Final
 from ....config import BATCH_BYTES_MAX
 from ...methods.recording import only_reads
 from ...running.commands import CHANGES_SCHEMA
-from ...schema.sql_text import COUNTS_ROWS, first_word_of, statement_of, statements_of
+from ...schema.sql_text import COUNTS_ROWS, first_word_of, statement_of, statements_of, tokens_of
 from ..statements import Answer, operational_error
 from ..steps import STATEMENTS_MAX
-from .controls import CONTROL_WORDS, control_of
+from .controls import CONTROL_WORDS
 from .transaction import statements_before
 
 if TYPE_CHECKING:
@@ -74,7 +74,7 @@ def _require_room(texts: Sequence[str], words: list[str], start: int) -> None:
     ends = ("commit", "end", "rollback", *(["release"] if words[start] != "begin" else []))
 
     def continues(at: int) -> bool:
-        return words[at] not in ends or control_of(texts[at], ()).action == "rollback to"
+        return words[at] not in ends or "to" in tokens_of(texts[at])
 
     writes = [texts[at] for at in takewhile(continues, range(start, len(texts))) if words[at] in _WRITES]
     size_bytes = sum(len(text.encode()) for text in set(writes)) + _STEP_BYTES_MIN * len(writes)
