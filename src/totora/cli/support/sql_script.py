@@ -1,11 +1,12 @@
 """Checks all statements of `totora sql` before the first one is sent, and makes one transaction of them.
 
-If that transaction commits, it has the effect that the script has in `sqlite3`. A script for which that cannot hold is refused.
+If the script succeeds in `sqlite3`, that transaction has the same effect. A script for which that cannot hold is refused.
 """
 
 from __future__ import annotations
 
 import sqlite3
+import sys
 from collections.abc import Iterator
 from contextlib import closing
 from itertools import islice, pairwise
@@ -151,10 +152,13 @@ def _with_own_transactions(parts: Iterator[Part]) -> Iterator[tuple[Part, bool]]
                     empty.execute(part.text)
                 except sqlite3.Error as error:
                     part.refuse(error)
-            if part.word in ("begin", "commit", "end"):
-                begin = part if empty.in_transaction else None
-    if begin is not None:
+                begin = (begin or part) if empty.in_transaction else None
+    if begin is None:
+        return
+    if begin.word == "begin":
         begin.refuse("no COMMIT follows it, so the script may be cut off, or a quotation mark may be missing")
+    # `sqlite3` would undo the rest, but release 0.9.0 has accepted such a script.
+    print(f"warning: {begin.place}: no RELEASE follows it, so the script may be cut off", file=sys.stderr)
 
 
 def _try_pragma(part: Part, pragma: Control, pragmas: Pragmas, *, in_transaction: bool) -> None:
