@@ -27,11 +27,12 @@ def watch_access(data: StoredData, thread: VirtualMachineThread, fail: Callable[
             fail(AssertionError(f"{user} has touched a stored machine outside of the jobs of its thread"))
 
     vars(data)["_check_access"] = check
-    data.__class__ = _watched(data.__class__)
+    kind: type = type(data)
+    data.__class__ = _watched(kind)
 
 
 @cache
-def _watched(kind: type[StoredData]) -> type[StoredData]:
+def _watched(kind: type) -> type[StoredData]:
     return type(kind.__name__, (kind,), {name: _checked(name) for name in _WAYS})
 
 

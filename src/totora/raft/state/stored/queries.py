@@ -95,7 +95,7 @@ class StoredQueries(QueryScheduler):
             caller.flush()
         questions = [query.ask for query in group if isinstance(query.ask, _Question)]
         self._is_asking = True
-        self._jobs.submit(partial(self._ask, questions), self._answered, void=set())
+        self._jobs.submit(partial(self._ask, questions), self._answered, void=set[_Question]())
 
     def _ask(self, questions: Sequence[_Question]) -> set[_Question]:
         """Runs in the thread. Returns those that have an answer."""

@@ -80,7 +80,8 @@ class StoredGate(CallGate):
             end = start + (recall.size or batch.count)
             self._end(recall, outcomes if isinstance(outcomes, OutcomeUnknown) else outcomes[start:end])
 
-        self._jobs.submit(partial(self._read, recall, batch), recalled, void=recall.unknown)
+        void: Sequence[object] | OutcomeUnknown = recall.unknown
+        self._jobs.submit(partial(self._read, recall, batch), recalled, void=void)
 
     def _read(self, recall: _Recall, batch: Batch) -> Sequence[object] | OutcomeUnknown:
         """Runs in the thread. Like a query, it stops the node only if the storage has failed."""
