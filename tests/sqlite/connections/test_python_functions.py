@@ -12,12 +12,16 @@ from tests.sqlite.groups import run_group
 from totora import command
 from totora.raft.core.rules import Rule
 from totora.raft.core.version_numbers import library_of
+from totora.raft.state.stored.failures import UnrepeatableRecord
 from totora.raft.wire.recorded import decode_recorded
 from totora.sim.sqlite_connections import Journal, read
 from totora.sqlite.connections.statements import Sql
 from totora.sqlite.db.python_functions import NO_FUNCTIONS, Declaration
+from totora.sqlite.disk.files import connect_to_memory
 from totora.sqlite.methods.data import RecordedData
 from totora.sqlite.methods.function_results import FunctionResults
+from totora.sqlite.methods.recording import RecordingConnection
+from totora.sqlite.schema.own_tables import OwnTables, Position
 
 CALLS = []
 """Of all nodes. Each result tells how many came before it."""
@@ -70,6 +74,10 @@ WRITES = {
         "CREATE TABLE u (a, b DEFAULT (noted()))",
         "INSERT INTO u (a) VALUES (1)",
         "ALTER TABLE u RENAME TO v",
+    ],
+    "replacing default": [
+        "CREATE TABLE u (a NOT NULL ON CONFLICT REPLACE DEFAULT (noted()))",
+        "INSERT INTO u VALUES (NULL)",
     ],
     "trigger": [
         "CREATE TRIGGER g AFTER DELETE ON t BEGIN INSERT INTO t VALUES (noted(old.a), 1); END",
@@ -268,3 +276,33 @@ def test_results_do_not_depend_on_the_order_of_rows_and_none_is_guessed():
         with pytest.raises(sqlite3.OperationalError):
             there.execute("SELECT same(4)")
         assert refusals == ["the log has no result for this call of same()"]
+
+
+@pytest.mark.parametrize("engine", [sqlite3.sqlite_version, "3.0.0"], ids=["same", "other"])
+@pytest.mark.parametrize(
+    ("here", "is_harmless"),
+    [
+        ("SET b = same(a > 'x') WHERE same(a) = 'y' OR a = 'z'", True),
+        ("SET b = same(a > 'x') WHERE same(a) IS NOT 'y' OR a = 'y'", False),
+        ("SET b = same(iif(a = 'z', 1.5, 1)) WHERE a = 'z' OR same(a) = 'y'", False),
+        ("SET b = same(a > 'x') WHERE same(iif(a = 'x', 'y', a)) IS NULL OR a = 'y'", False),
+    ],
+    ids=["further call", "other count", "one of two equal calls differs", "repeated in place of another"],
+)
+def test_another_sqlite_may_make_further_calls_but_no_other_ones(here, is_harmless, engine, tmp_path):
+    """Later versions evaluate a function before a subquery. Another text stands for such a plan here."""
+    with closing(RecordedData(Declaring())) as leader:
+        leader.open(tmp_path)
+        write = "UPDATE t SET b = same(a > 'x') WHERE a = 'z' OR same(a) = 'y'"
+        (entry,) = map(decode_recorded, run_group(leader, [[*SCHEMA, write]], Declaring))
+    entry.steps[-1].sql = f"UPDATE t {here}"
+    connection = connect_to_memory()
+    connection.execute("BEGIN")
+    OwnTables(connection).create(Position(), owner=None)
+    with closing(RecordingConnection(connection, tmp_path)) as follower:
+        if is_harmless and engine != sqlite3.sqlite_version:
+            follower.repeat(entry.steps, engine)
+            assert connection.execute("SELECT * FROM t").fetchall() == [("x", None), ("y", 1), ("z", 1)]
+        else:
+            with pytest.raises(UnrepeatableRecord, match=r"no result for this call of same"):
+                follower.repeat(entry.steps, engine, accepts_counts=True)

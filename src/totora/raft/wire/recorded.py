@@ -50,10 +50,12 @@ class Results(msgspec.Struct, array_like=True, frozen=True, gc=False):
     """What a step needs in place of Python functions (`Rule.SQL_FUNCTIONS`).
 
     kinds: for each function that it may call, whether that is an aggregate. values: by a digest of the call.
+    call_count: includes equal calls.
     """
 
     kinds: dict[str, bool]
     values: dict[bytes, Any]
+    call_count: int
 
 
 class StepWithRowid(Step, array_like=True, gc=False):

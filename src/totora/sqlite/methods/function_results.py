@@ -1,6 +1,9 @@
 """`FunctionResults`: the leader records what Python functions return in a write, so that no other node calls them.
 
 A result is found by a digest of its call, because another SQLite may visit the rows in another order.
+
+It may also evaluate conditions in another order, and so make a call that the leader has skipped because its result cannot
+matter. Such a call gets NULL. A call whose arguments differ does matter, and shows because one of the leader's is then left.
 """
 
 from __future__ import annotations
@@ -18,6 +21,7 @@ from ..guards.hidden_tables import schema_of
 from ..schema.sql_text import calls_in
 
 _KEY_BYTES: Final = 12
+_NO_RESULT: Final = "the log has no result for this call of {}()"
 _ENCODE: Final = msgspec.msgpack.Encoder().encode
 
 
@@ -48,18 +52,30 @@ class FunctionResults(PythonFunctions):
     def of_write(self) -> Results | None:
         """Call this right after the write. None: it cannot call a function."""
         kinds = {name: self._kinds[name] for name in sorted(self._needed)}
-        return Results(kinds, self._values) if kinds else None
+        return Results(kinds, self._values, sum(self._counts.values())) if kinds else None
 
-    def begin_repetition(self, results: Results | None) -> None:
+    def begin_repetition(self, results: Results | None, has_other_sqlite: bool = False) -> None:
         """A script has no results, because each node runs it by itself. Raises sqlite3.Error."""
         self._is_read, self._room_bytes = False, None
+        self._of_other_sqlite = results if has_other_sqlite else None
         self._values: dict[bytes, Any] = {} if results is None else results.values
         self.rewind()
         if results is not None and not results.kinds.items() <= self._kinds.items():
             self._register(results.kinds)
             self.follow_schema(0)
 
+    def problem_of_repetition(self, has_same_count: bool) -> str | None:
+        """Call this right after it. None: all calls without a result came in addition to those of the leader."""
+        if self._unrecorded is None or (results := self._of_other_sqlite) is None:
+            return None
+        has_used_all = all(key[:_KEY_BYTES] in self._counts for key in results.values)
+        if has_same_count and has_used_all and sum(self._counts.values()) >= results.call_count:
+            return None
+        return _NO_RESULT.format(self._unrecorded)
+
     def rewind(self) -> None:
+        self._unrecorded: str | None = None
+        """The function of a call that has got NULL."""
         self._counts: dict[bytes, int] = {}
         self._size_bytes = 0
         if self._room_bytes is not None:
@@ -97,13 +113,18 @@ class FunctionResults(PythonFunctions):
     def _result(self, name: str, digest: int, compute: Callable[[], Any]) -> Any:
         """The first result of a call has `key`. A later one that differs, as with RAND(), has `own_key`."""
         key, values = (digest % 256**_KEY_BYTES).to_bytes(_KEY_BYTES), self._values
-        number = self._counts[key] = self._counts.get(key, 0) + 1
+        number = self._counts.get(key, 0) + 1
         own_key = key + _ENCODE(number)
         if self._room_bytes is None:
-            if key not in values:
-                self._refuse(f"the log has no result for this call of {name}()")
-            return values.get(own_key, values[key])
+            if key in values:
+                self._counts[key] = number
+                return values.get(own_key, values[key])
+            if self._of_other_sqlite is None:
+                self._refuse(_NO_RESULT.format(name))
+            self._unrecorded = name
+            return None
         encoded = _ENCODE(result := compute())
+        self._counts[key] = number
         if key not in values or _ENCODE(values[key]) != encoded:
             values[own_key if key in values else key] = result
             self._size_bytes += len(own_key) + len(encoded)
