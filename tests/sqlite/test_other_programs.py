@@ -1,10 +1,12 @@
 """A node notices what other programs do to its SQLite file, and builds the file again."""
 
 import asyncio
+import errno
 import os
 import shutil
 import sqlite3
 from contextlib import closing
+from pathlib import Path
 
 import pytest
 from click.testing import CliRunner
@@ -13,12 +15,15 @@ from support.ports import free_addresses
 from tests.machinery import probe
 from tests.sqlite.connections.play import append, appending, numbers, play
 from tests.sqlite.machines import UP_TO, Anything, add, names, run_all
-from totora import Client, Node, Settings, SqliteMachine, command, query
+from totora import Client, LocalFailure, Node, Settings, SqliteMachine, command, query
 from totora.cli.commands.offline import verify
 from totora.raft.state.apply.progress import ignore
 from totora.raft.state.stored.failures import FileChanged
 from totora.raft.state.stored.jobs import Jobs
 from totora.sim import World
+from totora.sqlite.disk import files
+from totora.sqlite.disk.copier import Copier
+from totora.sqlite.methods.recording import TransactionLost
 from totora.sqlite.saving.plain_file import saved_rows
 
 PAGE_BYTES = 4_096
@@ -62,6 +67,8 @@ CHANGES = {
     "mv": lambda file: emptied_copy(file).replace(file),
     "rm": lambda file: file.unlink(),
     "rm wal": lambda file: file.with_name("state.sqlite-wal").unlink(),
+    "rm shm": lambda file: file.with_name("state.sqlite-shm").unlink(),
+    "shorten wal": lambda file: os.truncate(file.with_name("state.sqlite-wal"), PAGE_BYTES),
     "truncate wal": lambda file: os.truncate(file.with_name("state.sqlite-wal"), 0),
     "rm -r": lambda file: shutil.rmtree(file.parent),
 }
@@ -111,6 +118,65 @@ def test_crash_after_a_finding_does_not_forget_it(start, tmp_path):
     shutil.copytree(tmp_path / "a", tmp_path / "crashed")
     assert start(name="crashed").applied_index() == 0
     assert execute(tmp_path / "crashed/former/state.sqlite", "SELECT name FROM items") == [("edited",)]
+
+
+def test_full_disk_does_not_prevent_the_mark(start, tmp_path, monkeypatch):
+    def mkdir(*_, **__):  # A directory needs a block, unlike an empty file.
+        raise OSError(errno.ENOSPC, "No space left on device")
+
+    machine = start()
+    run_all(machine, add("a"))
+    execute(tmp_path / "a/state.sqlite", "DELETE FROM items")
+    with monkeypatch.context() as patch:
+        patch.setattr(Path, "mkdir", mkdir)
+        with pytest.raises(FileChanged):
+            machine.snapshot()
+        machine.close()
+    assert start().applied_index() == 0
+
+
+def test_commit_after_a_long_lock_does_not_count(start, tmp_path, monkeypatch):
+    monkeypatch.setattr(files, "LOCK_TIMEOUT_S", 0.01)
+    machine = start()
+    run_all(machine, add("a"))
+    with closing(sqlite3.connect(tmp_path / "a/state.sqlite")) as other:
+        other.execute("INSERT INTO items (name) VALUES ('foreign')")
+        with pytest.raises(FileChanged, match="locked"):
+            run_all(machine, add("b"))
+        machine.__totora_hooks__().reopen()
+        run_all(machine, add("a"))
+        other.commit()
+    run_all(machine, add("b"))
+    assert names(machine) == ["a", "b"]
+
+
+def test_commit_right_after_a_lost_transaction_is_noticed(start, monkeypatch):
+    machine = start(Recorded)
+    store = machine.__totora_store__()
+    # A program that has waited for the lock gets it while the node copies its WAL.
+    monkeypatch.setattr(
+        Copier, "copy_if_there_is_space", lambda _: execute(machine.file, "INSERT INTO items VALUES ('a')")
+    )
+    with pytest.raises(TransactionLost):
+        store.run(lambda recording: recording.give_up(), lambda: bool)
+    with pytest.raises(FileChanged):
+        store.check()
+
+
+def test_trial_that_stops_the_node_raises_no_alarm(start, monkeypatch):
+    def try_with_rows(file, *_):
+        with closing(file.connect_writer()) as connection:
+            connection.executescript("PRAGMA cache_size = 1; BEGIN; CREATE TABLE t AS SELECT zeroblob(1e6)")
+        raise LocalFailure("disk I/O error")
+
+    monkeypatch.setattr("totora.sqlite.store.try_with_rows", try_with_rows)
+    machine = start()
+    run_all(machine, add("a"))
+    machine._SqliteMachine__store._copier.copy_if_there_is_space()  # So the trial reuses the WAL.
+    with pytest.raises(LocalFailure, match="I/O"):
+        machine.__totora_hooks__().try_version(2, 0, bool)
+    machine.close()
+    assert names(start()) == ["a"]
 
 
 def test_readers_and_own_work_raise_no_alarm(start, tmp_path):

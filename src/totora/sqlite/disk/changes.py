@@ -1,6 +1,6 @@
 """Notices that another program has changed, replaced or removed the open database, and sets such a file aside.
 
-A finding creates a directory beside the file. That outlasts a crash, and the next opening moves the file into it.
+A finding leaves a mark beside the file. That outlasts a crash, and the next opening moves the file away.
 """
 
 from __future__ import annotations
@@ -18,18 +18,21 @@ from ...raft.system.disk import sync_directory
 from ...raft.system.files import file_calls, remove_if_present
 from ...raft.system.platforms import IS_POSIX
 from ..schema.own_tables import OWN
-from .failures import failure_of
+from .failures import code_of, failure_of
+from .files import KEPT_WAL_BYTES
 
 _KEPT: Final = "former"
 """The directory with the last file that was set aside. Earlier ones are not kept, because a cause may recur every minute."""
-_MARK: Final = "former.incomplete"
+_MARK: Final = "set-aside"
+"""An empty file, because the disk may be full."""
+_BEGIN: Final = f"{OWN}BEGIN IMMEDIATE"
 _DATA_VERSION: Final = f"{OWN}PRAGMA data_version"
 
 
 def mark_as_wrong(path: Path) -> None:
     """No later opening uses this database. Raises OSError."""
     with suppress(FileNotFoundError):  # It was removed with its directory.
-        path.with_name(_MARK).mkdir(exist_ok=True)
+        path.with_name(_MARK).touch()
         sync_directory(str(path.parent))
 
 
@@ -39,22 +42,21 @@ def is_marked_as_wrong(path: Path) -> bool:
 
 def set_aside_if_wrong(path: Path) -> None:
     """No connection may be open. After a crash, the next call continues. Raises OSError."""
-    mark, kept = path.with_name(_MARK), path.with_name(_KEPT)
     if not is_marked_as_wrong(path):
         return
     if path.exists():
+        kept = path.with_name(_KEPT)
+        if (kept / path.name).exists():  # Otherwise it may have the WAL of this file already.
+            shutil.rmtree(kept)
+        kept.mkdir(exist_ok=True)
         for name in (f"{path.name}-wal", path.name):
             with suppress(FileNotFoundError):
-                file_calls.replace(path.with_name(name), mark / name)
+                file_calls.replace(path.with_name(name), kept / name)
+        sync_directory(str(kept))
     for suffix in ("-wal", "-shm", "-journal"):
         remove_if_present(path.with_name(path.name + suffix))
-    sync_directory(str(mark))
     sync_directory(str(path.parent))
-    if (mark / path.name).exists():
-        shutil.rmtree(kept, ignore_errors=True)
-        mark.rename(kept)
-    else:
-        shutil.rmtree(mark)
+    remove_if_present(path.with_name(_MARK))
     sync_directory(str(path.parent))
 
 
@@ -65,10 +67,12 @@ class Changes:
         self._path: Final = path
         self._name: Final = str(path)
         self._wal_name: Final = f"{path}-wal"
-        self._inodes: Final = os.stat(self._name).st_ino, os.stat(self._wal_name).st_ino
+        self._shm_name: Final = f"{path}-shm"
+        """Without this file, other programs would share neither locks nor `data_version` with the node."""
+        self._inodes: Final = tuple(os.stat(name).st_ino for name in (path, self._wal_name, self._shm_name))
         self._written_ns: int | None = None
         """When this node has last written the file. None: it may be doing so."""
-        self._wal_has_pages = False
+        self._wal_bytes_min = 0
         self._writer: sqlite3.Connection | None = None
         self._data_version = 0
         """That of `_writer`. It changes with each commit of another connection."""
@@ -80,18 +84,30 @@ class Changes:
             raise self._found
         written_ns = self._written_ns  # It is read first, because a copy may end in another thread.
         try:
-            file, wal = os.stat(self._name), os.stat(self._wal_name)
+            file, wal, shm = os.stat(self._name), os.stat(self._wal_name), os.stat(self._shm_name)
         except FileNotFoundError:
             self._report("removed")
         except OSError as error:
             raise failure_of(self._path, error) from error
-        if (file.st_ino, wal.st_ino) != self._inodes:
-            self._report("replaced", is_wal_stale=wal.st_ino == self._inodes[1])
+        if (file.st_ino, wal.st_ino, shm.st_ino) != self._inodes:
+            is_wal_stale = file.st_ino != self._inodes[0] and wal.st_ino == self._inodes[1]
+            self._report("replaced", is_wal_stale=is_wal_stale)
         if written_ns is not None and written_ns != file.st_mtime_ns:
             self._report("written to")
-        if self._wal_has_pages and not wal.st_size:
-            self._report("emptied")
-        self._wal_has_pages = wal.st_size > 0
+        if wal.st_size < self._wal_bytes_min:
+            self._report("shortened")
+        self._wal_bytes_min = min(wal.st_size, KEPT_WAL_BYTES)
+
+    def begin_transaction(self, writer: sqlite3.Connection) -> None:
+        """Take the lock for writing, and make all checks."""
+        self.check_files()
+        try:
+            writer.execute(_BEGIN)
+        except sqlite3.Error as error:
+            if code_of(error) == sqlite3.SQLITE_BUSY:  # If the node stopped, it would miss that commit.
+                self._report("locked")
+            raise failure_of(self._path, error) from error
+        self.check_commits(writer)
 
     def check_commits(self, writer: sqlite3.Connection) -> None:
         """writer: the connection that makes all commits of the node."""
@@ -110,9 +126,9 @@ class Changes:
             self.check_commits(writer)
 
     def begin_copy(self) -> None:
-        """The node is about to write the file, and may empty the WAL."""
+        """The node is about to write the file, and may shorten the WAL."""
         self.check_files()
-        self._written_ns, self._wal_has_pages = None, False
+        self._written_ns, self._wal_bytes_min = None, 0
 
     def end_copy(self) -> None:
         """Any thread may call this."""
