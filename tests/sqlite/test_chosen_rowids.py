@@ -35,15 +35,18 @@ class Tables(SqliteMachine):
 
 @pytest.fixture
 def repeat(tmp_path):
-    def repeat(damage, statements, rules=RULES):
-        """Returns the steps as they are encoded."""
+    def repeat(damage, statements, rules=RULES, last_rowid=None):
+        """Returns the steps as they are encoded. last_rowid: what another SQLite has left at the leader."""
         damage_rows(machine, damage)
         leader.use_rules(rules)
         follower.use_rules(rules)
         (entry,) = run_group(leader, [statements], Tables)
         assert decode_recorded(entry).raised is None
-        follower.execute(Run([Commands(1, [entry])], rules))
-        return msgspec.msgpack.decode(entry)[6]
+        fields = msgspec.msgpack.decode(entry)
+        if last_rowid is not None:
+            fields[6][-1][6] = last_rowid
+        follower.execute(Run([Commands(1, [msgspec.msgpack.encode(fields)])], rules))
+        return fields[6]
 
     with ExitStack() as stack:
         leader, follower = RecordedData(machine := Tables()), RecordedData(Tables())
@@ -97,3 +100,18 @@ def test_statement_that_adds_no_row_has_no_rowid(repeat, statement):
 def test_records_of_earlier_rules_stay_as_they_were(repeat):
     (step,) = repeat(LOSS, ["INSERT INTO t (v) VALUES ('c')"], Rule.CHOSEN_ROWIDS - 1)
     assert step[1:] == [[], 0, 1, 0, b""]
+
+
+@pytest.mark.parametrize("left", [0, 3])
+@pytest.mark.parametrize(
+    "statement",
+    [
+        "INSERT INTO t (v) VALUES ('a') ON CONFLICT (v) DO UPDATE SET v = 'a'",
+        "INSERT INTO w VALUES (1), (2)",
+        "WITH c AS (SELECT 'a') INSERT OR IGNORE INTO t (v) SELECT * FROM c",
+    ],
+)
+def test_versions_of_sqlite_agree_on_an_insert_that_chooses_no_rowid(repeat, statement, left):
+    """After a write to an FTS4 table, SQLite 3.53 leaves the last rowid 0 where 3.40 keeps the earlier one."""
+    statements = ["CREATE VIRTUAL TABLE old USING fts4(v)", "INSERT INTO old (docid, v) VALUES (3, 'a')"]
+    repeat(LOSS, [*statements, statement], last_rowid=left)
