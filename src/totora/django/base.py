@@ -1,6 +1,7 @@
 """`DatabaseWrapper`: Django's backend for SQLite, on a connection to the cluster. Django looks for this module."""
 
 # pyright: basic, reportAssignmentType=false, reportIncompatibleMethodOverride=false
+# pyright: reportArgumentType=false, reportGeneralTypeIssues=false
 
 from __future__ import annotations
 

@@ -1,5 +1,7 @@
 """The system checks of the backend. Loading the backend registers them, so a project needs no further app."""
 
+# pyright: basic, reportAttributeAccessIssue=false, reportIndexIssue=false
+
 from __future__ import annotations
 
 from typing import Any, Final

@@ -439,9 +439,11 @@ class Repair:
         if now >= plan.moved_ns + limit_ns:
             # The source may need longer for one step, or run a release that reports no progress.
             self._stall_factor = min(2 * self._stall_factor, STALL_FACTOR_MAX)
-            work = {_Copying: "saving its own state", _Continuing: "continuing with its rows"}.get(
-                type(stage), f"getting the state of node {plan.source}"
-            )
+            own_work: dict[type, str] = {
+                _Copying: "saving its own state",
+                _Continuing: "continuing with its rows",
+            }
+            work = own_work.get(type(stage), f"getting the state of node {plan.source}")
             self.give_up(f"it has made no progress in {work} for {limit_ns / 1e9:.0f} s")
         elif plan.halt is not None and (refusal := self._earlier_release) is not None:
             self.give_up(refusal)
