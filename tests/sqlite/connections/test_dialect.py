@@ -193,7 +193,7 @@ def test_unknown_outcome_is_no_error_of_sqlalchemy_and_leaves_a_usable_pool(clus
             session.commit()
     with pytest.raises(exc.OperationalError) as caught, Session(engine) as session:
         session.get(Note, 1)
-    assert caught.value.orig.sqlite_errorcode == sqlite3.SQLITE_ERROR
+    assert caught.value.orig.sqlite_errorcode == sqlite3.SQLITE_BUSY
     cluster.start(*followers).settle()
     with Session(engine) as session, session.begin():
         session.add(Note(text="later"))
