@@ -32,7 +32,7 @@ def watch_access(data: StoredData, thread: VirtualMachineThread, fail: Callable[
 
 
 @cache
-def _watched(kind: type) -> type[StoredData]:
+def _watched(kind: type) -> type[Any]:
     return type(kind.__name__, (kind,), {name: _checked(name) for name in _WAYS})
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from functools import partial
-from typing import Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from ....errors import OutcomeUnknown, RaftError
 from ....types import LogIndex
@@ -80,7 +80,7 @@ class StoredGate(CallGate):
             end = start + (recall.size or batch.count)
             self._end(recall, outcomes if isinstance(outcomes, OutcomeUnknown) else outcomes[start:end])
 
-        void: Sequence[object] | OutcomeUnknown = recall.unknown
+        void: Any = recall.unknown  # Otherwise mypy takes it for the only type of the result.
         self._jobs.submit(partial(self._read, recall, batch), recalled, void=void)
 
     def _read(self, recall: _Recall, batch: Batch) -> Sequence[object] | OutcomeUnknown:
