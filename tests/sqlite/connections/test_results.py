@@ -15,7 +15,7 @@ from totora.sqlite.connections import statements
 from totora.sqlite.connections.statements import Answer, Sql, answer_of
 from totora.sqlite.db import kept_rows
 from totora.sqlite.default import connect, service
-from totora.sqlite.methods.recording import Record
+from totora.sqlite.methods.record import Record
 
 LIMIT_BYTES = 1 << 20
 NUMBERS = "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n LIMIT 500)"

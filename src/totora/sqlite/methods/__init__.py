@@ -11,7 +11,9 @@
 - `keys`: the outcomes of the calls with an idempotency key.
 - `parameters`: turns the parameters of a statement into plain values.
 - `proposer`: decides when the leader executes calls, and whether it may append their records.
-- `recording`: records the writing statements of a command, and repeats them.
+- `record`: collects the steps of a command, within a limit of bytes.
+- `recording`: checks the statements of a command at the leader, and records those that write.
+- `repeating`: repeats the steps of a record, and compares their outcomes.
 - `revocable`: the only way from a command's thread to the database.
 - `runtime`: connects these parts to a node.
 - `scratch`: the database of `.direct` in a unit test.

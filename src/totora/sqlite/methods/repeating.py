@@ -1,0 +1,174 @@
+"""`RepeatingConnection`: repeats the steps of a record, and compares their outcomes with those at the leader.
+
+Only the leader checks SQL. A record has no statement that was refused, so repeating it needs no check, and a check of a later
+release cannot refuse it.
+"""
+
+from __future__ import annotations
+
+import sqlite3
+from collections.abc import Sequence
+from pathlib import Path
+from typing import Final
+
+from ...raft.state.stored.failures import UnrepeatableRecord
+from ...raft.wire.recorded import Step, StepWithResults, StepWithRowid, with_texts
+from ..db.python_functions import Declaration
+from ..disk.builds import is_older
+from ..disk.failures import code_of, is_local_to_command
+from ..guards.stored_expressions import RowTrials
+from ..running.commands import CommandConnection
+from ..schema.own_tables import OWN, OwnTables
+from ..schema.sql_text import statement_of
+from .deferred_keys import PROBE_NAMES, DeferredKeys, refusal_of_build
+from .draws import Draws
+from .function_results import FunctionResults
+from .table_settings import REOPENING, TableSettings
+
+_LAST_ROWID: Final = f"{OWN}SELECT last_insert_rowid()"
+_COUNT: Final = "had the row count"
+
+
+class RepeatingConnection(CommandConnection):
+    def __init__(self, connection: sqlite3.Connection, path: Path, functions: Declaration) -> None:
+        self._python: Final = FunctionResults(
+            connection, functions, self._refuse_in_function, self._require_transaction
+        )
+        self._row_trials: Final = RowTrials(connection, self._is_row_in_doubt, self._refuse_in_function)
+        self._settings: Final = TableSettings()
+        self._keys: Final = DeferredKeys(connection)
+        self._refusal_of_build: Final = refusal_of_build()
+        self._sqlite_version: Final = sqlite3.sqlite_version
+        super().__init__(connection, path)
+
+    def _new_functions(self) -> Draws:
+        self._draws = Draws(self._connection, self._refuse_in_function)
+        return self._draws
+
+    def close(self) -> None:
+        self._row_trials.close()
+        super().close()
+
+    def rolled_back(self) -> None:
+        """The whole transaction was undone."""
+        self._rowids.begin_counting()
+        with self._own_statements():
+            self._follow_schema()
+        if self._settings.tables:
+            self._reopen_virtual_tables()
+
+    def _reopen_virtual_tables(self) -> None:
+        with self._own_statements():
+            for sql in REOPENING:
+                self._own_cursor.execute(OWN + sql)
+
+    def repeat(self, steps: Sequence[Step], engine: str, accepts_counts: bool = False) -> bool:
+        """Returns whether all counts of rows are the recorded ones. Raises UnrepeatableRecord and LocalFailure.
+
+        engine: the leader's version of SQLite. accepts_counts: other counts are no error.
+        """
+        self._draws.is_checked, has_counts = False, True
+        try:
+            with self._own_statements():
+                for sql, step in with_texts(steps):
+                    difference = self._repeat_step(sql, step, engine) or ""
+                    if accepts_counts and step.rowcount is not None and difference.startswith(_COUNT):
+                        has_counts = False
+                    elif difference:
+                        is_rejected = difference.startswith("failed") and engine != self._sqlite_version
+                        raise UnrepeatableRecord(
+                            f"{sql!r:.200} {_describe(step.rowcount)} at the leader, with SQLite {engine}, but "
+                            f"{difference} here, with SQLite {self._sqlite_version}",
+                            is_older=is_older(self._sqlite_version, engine),
+                            outcome="" if is_rejected else f"{sql}: {difference}",
+                        )
+        finally:
+            self._draws.is_checked = True
+        return has_counts
+
+    def violates_keys(self) -> bool:
+        """False also if this build cannot tell. A follower then relies on the check of the leader."""
+        if not self._keys.are_used or self._refusal_of_build is not None:
+            return False
+        with self._own_statements():
+            return not self._keys.is_zero()
+
+    def _repeat_step(self, sql: str, step: Step, engine: str) -> str | None:
+        """Returns its outcome if that differs from the recorded one."""
+        self._cache.note(sql)
+        statement = statement_of(sql)
+        is_plain = self._is_plain(statement)
+        table = statement.table_of_row if is_plain else None
+        if not is_plain or (table is None and self._rowids.needs_omitted_trigger(statement)):
+            self._restore_triggers()
+        if step.last_rowid != self._last_rowid():
+            OwnTables(self._connection).set_last_rowid(step.last_rowid)
+        if statement.first_word == "alter":
+            self._rowids.remove_triggers()
+        after = 0 if is_plain else self._last_kept_by(statement)
+        results = step.results if isinstance(step, StepWithResults) else None
+
+        def run() -> sqlite3.Cursor:
+            self._draws.begin(step.now_ms, step.seed)
+            self._python.begin_repetition(results, has_other_sqlite=engine != self._sqlite_version)
+            return self._own_cursor.execute(sql, step.parameters)
+
+        rowcount = rowid = None
+        try:
+            for _ in run() if is_plain else self._with_settings_tables(statement, run):
+                pass
+            rowcount, rowid = self._own_cursor.rowcount, self._own_cursor.lastrowid
+        except sqlite3.Error as error:
+            if _is_of_storage(error):
+                raise
+            if code_of(error) != sqlite3.SQLITE_CONSTRAINT:
+                return f"failed ({(results and self._refusal) or error})"
+        if results and (problem := self._python.problem_of_repetition(rowcount == step.rowcount)):
+            return f"failed ({problem})"
+        if (self._draws.now_ms, self._draws.seed) != (step.now_ms, step.seed):
+            return "needed the clock or random numbers only"
+        if not is_plain:
+            self._follow_schema_after(statement, after)
+        if table is not None and rowcount is not None and self._rowids.count_insert(table):
+            self._omit_trigger(table)
+        # Also if only the leader has added a row, because later statements may use its rowid.
+        if rowcount is not None and isinstance(step, StepWithRowid) and step.rowid not in (None, rowid):
+            # An INSERT that chooses none keeps the last rowid, unless a newer SQLite resets it to flush an FTS4 table.
+            is_chosen = {rowid, step.rowid} != {0, step.last_rowid}
+            if is_chosen:
+                return f"left the rowid {rowid} instead of {step.rowid}"
+        return None if rowcount == step.rowcount else _describe(rowcount)
+
+    def _last_rowid(self) -> int:
+        try:
+            return int(self._own_cursor.execute(_LAST_ROWID).fetchall()[0][0])
+        except (sqlite3.Error, MemoryError) as error:
+            self._fail(error)
+
+    def _is_row_in_doubt(self) -> bool:
+        return self._draws.is_checked and self._draws.has_replaced_now
+
+    def _require_transaction(self) -> None:
+        """Only a command that is being recorded can lose it without a failure of the storage."""
+
+    def _follow_schema(self, after: int = 0) -> None:
+        super()._follow_schema(after)
+        self._row_trials.follow_schema(after)
+        self._python.follow_schema(after)
+        self._keys.follow_schema(after)
+        self._hidden_names |= PROBE_NAMES
+        self._settings.follow_schema(self._connection, after)
+
+    def _is_failure(self, error: Exception) -> bool:
+        return _is_of_storage(error) or not self._connection.in_transaction
+
+
+def _is_of_storage(error: Exception) -> bool:
+    """A missing module does not count, because the outcome at the leader holds for all nodes."""
+    return code_of(error) != sqlite3.SQLITE_ERROR and is_local_to_command(error)
+
+
+def _describe(rowcount: int | None) -> str:
+    if rowcount is None:
+        return "violated a constraint"
+    return "succeeded" if rowcount < 0 else f"{_COUNT} {rowcount:,}"
