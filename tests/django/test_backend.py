@@ -122,3 +122,19 @@ def test_only_a_program_that_has_used_the_cluster_gets_it_back_after_its_tests(u
     assert database.connect().execute("SELECT * FROM notes").fetchall() == []
 """
     run(CLUSTER + program)
+
+
+@pytest.mark.ci
+def test_pytest_django_leads_to_the_temporary_node_only_while_pytest_runs():
+    program = """
+    import os, sys
+    sys.modules["pytest_django"] = pytest  # A helper of the project may import it anywhere.
+    version = os.environ.pop("PYTEST_VERSION", "9")
+    connection.cursor().execute("CREATE TABLE notes (text)")
+    assert database.connect().execute("SELECT * FROM notes").fetchall() == []
+    connection.close()
+    os.environ["PYTEST_VERSION"] = version
+    with pytest.raises(django.db.OperationalError, match="no such table"):
+        connection.cursor().execute("DROP TABLE notes")
+"""
+    run(CLUSTER + program)

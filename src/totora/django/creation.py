@@ -5,6 +5,7 @@
 from __future__ import annotations
 
 import atexit
+import os
 import sys
 import threading
 from contextlib import ExitStack
@@ -39,6 +40,13 @@ class _TestService(Service):
         raise ConfigurationError("the tests have ended, and their temporary node with them")
 
 
+def _runs_pytest_django() -> bool:
+    """A site may merely import it. pytest shows since 8.2 that it runs, so an earlier one is assumed to."""
+    if "pytest_django" not in sys.modules:
+        return False
+    return "PYTEST_VERSION" in os.environ or getattr(sys.modules.get("pytest"), "version_tuple", ()) < (8, 2)
+
+
 class _Choice:
     """Between the cluster and the node of the tests, for all threads of the process."""
 
@@ -49,7 +57,7 @@ class _Choice:
 
     def database(self) -> SqlDatabase:
         # Django creates the database of its tests only after it has run `AppConfig.ready` and imported the tests.
-        if self._tests is None and (sys.argv[1:2] == ["test"] or "pytest_django" in sys.modules):
+        if self._tests is None and (sys.argv[1:2] == ["test"] or _runs_pytest_django()):
             self.begin_tests()
         tests = self._tests
         self._has_used_cluster |= tests is None
