@@ -20,6 +20,7 @@ from ...sqlite.schema.implicit_tables import implicit_among
 from ...sqlite.schema.layouts import SEQUENCES
 from ...sqlite.schema.sql_text import (
     COUNTS_ROWS,
+    changed_table,
     first_line_of,
     first_word_of,
     statement_of,
@@ -69,21 +70,14 @@ def parts_of(script: str) -> list[Part]:
     parts: list[Part] = []
     for text in texts_of(script):
         if word := first_word_of(text):
-            parts.append(Part(len(parts) + 1, text, word, _table_of(text) if word in COUNTS_ROWS else ""))
+            table = unquoted(changed_table(tokens_of(text)) or ";") if word in COUNTS_ROWS else ""
+            parts.append(Part(len(parts) + 1, text, word, table))
             if word not in FIRST_WORDS:
                 is_command = word == "." and not text.startswith(("./", ".\\", ".."))
                 parts[-1].refuse(_DOT_COMMAND if is_command else _UNKNOWN_WORD)
     if not parts:
         raise Unusable("there is no statement")
     return parts
-
-
-def _table_of(text: str) -> str:
-    tokens = tokens_of(text)
-    name = next((each for each in tokens if each in ("into", "update", "from")), "") and next(tokens, ";")
-    if name == "or":
-        name = next(islice(tokens, 1, None), ";")
-    return unquoted(next(tokens, ";") if next(tokens, "") == "." else name or ";")
 
 
 def require_reads(parts: list[Part]) -> None:

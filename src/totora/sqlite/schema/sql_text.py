@@ -6,7 +6,7 @@ import re
 import sqlite3
 from collections.abc import Iterable, Iterator, Set
 from functools import lru_cache
-from itertools import pairwise
+from itertools import islice, pairwise
 from typing import Final, NamedTuple
 
 CHECKED_STATEMENTS_MAX: Final = 256
@@ -131,6 +131,11 @@ def with_backticks(sql: str) -> str:
     return _TOKEN.sub(replace, sql)
 
 
+def without_quoted(sql: str) -> str:
+    """Each quoted text or name becomes an empty text."""
+    return _TOKEN.sub(lambda token: "''" if token.lastgroup == "quoted" else token[0], sql)
+
+
 def without_tables(sql: str, tables: Iterable[str]) -> str:
     """A SELECT for which `sqlite_master` lacks these tables. Any other statement stays as it is."""
     if first_word_of(sql) != "select":
@@ -167,22 +172,21 @@ def select_of_columns(sql: str) -> str:
             del kept[-6:]  # The tables may lack their indexes.
         elif not depth and text.lower() == "returning":
             kept = [*(with_clause or ()), " SELECT"]
-        elif not depth and text.lower() in ("union", "intersect", "except") and not _changed_table(outer):
+        elif not depth and text.lower() in ("union", "intersect", "except") and not changed_table(outer):
             return "".join(kept[:-1])  # The first part has the types.
-    table = _changed_table(outer)
+    table = changed_table(outer)
     return "".join(kept) + (f" FROM {table}" if table else "")
 
 
-def _changed_table(outer: list[str]) -> str | None:
-    """None: the statement only reads. outer: its tokens outside of parentheses."""
-    words = [token.lower() for token in outer]
-    start = next(
-        (at for at, word in enumerate(words) if word in ("select", "into", "update", "delete")), None
-    )
-    if start is None or words[start] == "select":
+def changed_table(tokens: Iterable[str]) -> str | None:
+    """The token with its name; None: the statement only reads. tokens: without the contents of a WITH clause."""
+    rest = iter(tokens)
+    words = (word for word in map(str.lower, rest) if word in ("select", "into", "update", "from"))
+    if next(words, "select") == "select":
         return None
-    start += {"or": 3, "from": 2}.get(words[start + 1], 1)
-    return outer[start + 2] if words[start + 1 : start + 2] == ["."] else outer[start]
+    if (name := next(rest, ";")).lower() == "or":
+        name = next(islice(rest, 1, None), ";")
+    return next(rest, ";") if next(rest, "") == "." else name
 
 
 def statements_of(script: str) -> Iterator[str]:
