@@ -346,6 +346,9 @@ def test_driver_connection_and_run_async_are_awaited_as_with_aiosqlite():
             assert (cursor.rowcount, db.in_transaction) == (2, True)
             await db.commit()
             assert await connection.run_sync(count) == (3,)
+            rowid = await db.execute_insert("INSERT INTO notes (text) VALUES (?)", ["d"])
+            assert await db.execute_fetchall("SELECT rowid FROM notes WHERE text = 'd'") == [rowid]
+            await db.rollback()
             db.row_factory = sqlite3.Row
             async with db.execute("SELECT text FROM notes") as cursor:
                 assert (await cursor.fetchone())["text"] == "a"
