@@ -14,8 +14,9 @@ from totora import SqliteMachine, command
 from totora.raft.core.rules import RULES
 from totora.raft.state.stored.data import Commands, Run
 from totora.raft.wire.recorded import Stamp
+from totora.sqlite.guards.definitions import definitions_of, last_kept_by
 from totora.sqlite.methods.data import RecordedData
-from totora.sqlite.schema.sql_text import statements_of, tokens_of
+from totora.sqlite.schema.sql_text import statement_of, statements_of, tokens_of
 
 TABLE = """
     DROP TABLE IF EXISTS t{0};
@@ -104,6 +105,22 @@ WORK = {
 def test_calls_grow_linearly(name, tmp_path_factory):
     _, few, some, many = (calls_of(WORK[name], tmp_path_factory.mktemp("n"), n) for n in (1, 2, 8, 32))
     assert many - some < 4.4 * (some - few)
+
+
+def test_inspection_of_a_new_index_does_not_read_earlier_tables():
+    def steps_after(count):
+        with closing(sqlite3.connect(":memory:")) as db:
+            db.executescript(tables(count))
+            index = f"CREATE INDEX last ON T{count - 1} (name)"
+            after, steps = last_kept_by(db, statement_of(index)), []
+            db.execute(index)
+            db.set_progress_handler(lambda: steps.append(1), 1)
+            found = definitions_of(db, after)
+            db.set_progress_handler(None, 1)
+            assert found == {f"t{count - 1}": definitions_of(db)[f"t{count - 1}"]}
+            return len(steps)
+
+    assert steps_after(40) == steps_after(10)
 
 
 @pytest.mark.parametrize(
