@@ -24,6 +24,7 @@ from totora.sim import World
 from totora.sqlite.disk import files
 from totora.sqlite.disk.copier import Copier
 from totora.sqlite.methods.recording import TransactionLost
+from totora.sqlite.running.migrations import try_with_rows
 from totora.sqlite.saving.plain_file import saved_rows
 
 PAGE_BYTES = 4_096
@@ -163,13 +164,26 @@ def test_commit_right_after_a_lost_transaction_is_noticed(start, monkeypatch):
         store.check()
 
 
-def test_trial_that_stops_the_node_raises_no_alarm(start, monkeypatch):
-    def try_with_rows(file, *_):
-        with closing(file.connect_writer()) as connection:
-            connection.executescript("PRAGMA cache_size = 1; BEGIN; CREATE TABLE t AS SELECT zeroblob(1e6)")
-        raise LocalFailure("disk I/O error")
+def test_commit_for_which_a_trial_has_waited_is_noticed(start, tmp_path, monkeypatch):
+    def try_after_commit(*arguments):
+        execute(tmp_path / "a/state.sqlite", "DELETE FROM items")
+        return try_with_rows(*arguments)
 
-    monkeypatch.setattr("totora.sqlite.store.try_with_rows", try_with_rows)
+    monkeypatch.setattr("totora.sqlite.store.try_with_rows", try_after_commit)
+    machine = start()
+    run_all(machine, add("a"))
+    with pytest.raises(FileChanged):
+        machine.__totora_hooks__().try_version(1, 0, bool)
+
+
+def test_trial_that_stops_the_node_raises_no_alarm(start, monkeypatch):
+    def fail_after_writing(file, *arguments):
+        with closing(file.connect_writer()) as connection, arguments[-1](connection):
+            connection.execute("PRAGMA cache_size = 1")
+            connection.execute("CREATE TABLE t AS SELECT zeroblob(1e6)")
+            raise LocalFailure("disk I/O error")
+
+    monkeypatch.setattr("totora.sqlite.store.try_with_rows", fail_after_writing)
     machine = start()
     run_all(machine, add("a"))
     machine._SqliteMachine__store._copier.copy_if_there_is_space()  # So the trial reuses the WAL.

@@ -1,5 +1,8 @@
 """Notices that another program has changed, replaced or removed the open database, and sets such a file aside.
 
+Commits of other programs change `data_version`. Writes that bypass SQLite show only in `stat`. The node's own copies and
+trials look the same, so each is excused, but for no longer than it writes.
+
 A finding leaves a mark beside the file. That outlasts a crash, and the next opening moves the file away.
 """
 
@@ -8,7 +11,8 @@ from __future__ import annotations
 import os
 import shutil
 import sqlite3
-from contextlib import suppress
+from collections.abc import Generator
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Final, NoReturn
 
@@ -70,7 +74,7 @@ class Changes:
         self._shm_name: Final = f"{path}-shm"
         """Without this file, other programs would share neither locks nor `data_version` with the node."""
         self._inodes: Final = tuple(os.stat(name).st_ino for name in (path, self._wal_name, self._shm_name))
-        self._written_ns: int | None = None
+        self._written_ns = self._time_of_file()
         """When this node has last written the file. None: it may be doing so."""
         self._wal_bytes_min = 0
         self._writer: sqlite3.Connection | None = None
@@ -82,7 +86,7 @@ class Changes:
         """SQLite would continue with files that were deleted or overwritten."""
         if self._found is not None:
             raise self._found
-        written_ns = self._written_ns  # It is read first, because a copy may end in another thread.
+        written_ns = self._written_ns  # It is read before and after, because another thread may make a copy.
         try:
             file, wal, shm = os.stat(self._name), os.stat(self._wal_name), os.stat(self._shm_name)
         except FileNotFoundError:
@@ -92,22 +96,31 @@ class Changes:
         if (file.st_ino, wal.st_ino, shm.st_ino) != self._inodes:
             is_wal_stale = file.st_ino != self._inodes[0] and wal.st_ino == self._inodes[1]
             self._report("replaced", is_wal_stale=is_wal_stale)
-        if written_ns is not None and written_ns != file.st_mtime_ns:
+        if written_ns not in (None, file.st_mtime_ns) and written_ns == self._written_ns:
             self._report("written to")
         if wal.st_size < self._wal_bytes_min:
             self._report("shortened")
         self._wal_bytes_min = min(wal.st_size, KEPT_WAL_BYTES)
 
-    def begin_transaction(self, writer: sqlite3.Connection) -> None:
-        """Take the lock for writing, and make all checks."""
+    def begin_transaction(self, writer: sqlite3.Connection, other: sqlite3.Connection | None = None) -> None:
+        """Take the lock for writing, and make all checks. other: it takes the lock in place of the writer."""
         self.check_files()
         try:
-            writer.execute(_BEGIN)
+            (other or writer).execute(_BEGIN)
         except sqlite3.Error as error:
             if code_of(error) == sqlite3.SQLITE_BUSY:  # If the node stopped, it would miss that commit.
                 self._report("locked")
             raise failure_of(self._path, error) from error
         self.check_commits(writer)
+
+    @contextmanager
+    def trial(self, writer: sqlite3.Connection, other: sqlite3.Connection) -> Generator[None]:
+        """Begin a transaction of another connection of the node. The caller undoes it after this block."""
+        self.begin_transaction(writer, other)
+        try:
+            yield
+        finally:
+            self.accept_commits(writer)
 
     def check_commits(self, writer: sqlite3.Connection) -> None:
         """writer: the connection that makes all commits of the node."""
@@ -125,16 +138,26 @@ class Changes:
         with suppress(LocalFailure):
             self.check_commits(writer)
 
-    def begin_copy(self) -> None:
-        """The node is about to write the file, and may shorten the WAL."""
-        self.check_files()
-        self._written_ns, self._wal_bytes_min = None, 0
+    def expect_shorter_wal(self) -> None:
+        self._wal_bytes_min = 0
 
-    def end_copy(self) -> None:
-        """Any thread may call this."""
-        if IS_POSIX:  # Windows updates the time of an open file at any later moment.
-            with suppress(OSError):  # The next check reports it.
-                self._written_ns = os.stat(self._name).st_mtime_ns
+    @contextmanager
+    def copy(self) -> Generator[None]:
+        """The node writes the file only in such a block, in any thread. The next check still finds an earlier change."""
+        if self._written_ns not in (None, self._time_of_file()):
+            yield
+            return
+        self._written_ns = None
+        try:
+            yield
+        finally:
+            self._written_ns = self._time_of_file()
+
+    def _time_of_file(self) -> int | None:
+        with suppress(OSError):  # The next check reports it.
+            if IS_POSIX:  # Windows updates the time of an open file at any later moment.
+                return os.stat(self._name).st_mtime_ns
+        return None
 
     def _report(self, action: str, *, is_wal_stale: bool = False) -> NoReturn:
         """is_wal_stale: it belongs to the former file, and would ruin the present one."""
