@@ -185,6 +185,8 @@ class Rule(IntEnum):
     """A SQLite record can have the results of Python functions, which other nodes use in place of their own."""
     DEFERRED_KEYS = 12
     """A connection can define a deferred foreign key, and no SQLite command can leave one violated."""
+    SINGLE_WRITES = 12
+    """A connection sends a small write in autocommit mode as one command."""
 
 
 RULES: Final[int] = max(Rule).value

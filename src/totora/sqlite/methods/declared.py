@@ -10,6 +10,7 @@ from typing import Any, Final, TypeVar
 import msgspec
 
 from ...errors import ConfigurationError
+from ...raft.core.version_numbers import library_of, program_of
 from ...raft.deferred import DEFERRED, evaluated
 from ...raft.machine.signature import Signature
 from ...raft.methods.digests import Digests, hashed
@@ -163,7 +164,7 @@ class Declared:
         command: Any = reduce(or_, commands, KeyedCall)
         versions = [
             *schema_of(command, "the command").versions,
-            *(each.version for each in commands.values()),
+            *(program_of(each.version) for each in commands.values()),
         ]
         return Signature(
             command,
@@ -174,6 +175,7 @@ class Declared:
             version=max(self._version, *versions),
             since={message: each.since for message, each in commands.items() if each.since > 1},
             removed={message: each.removed for message, each in commands.items() if each.removed},
+            builtin=frozenset(message.__name__ for message, each in commands.items() if library_of(each.since)),
             with_key=self._with_key,
             interface=Interface(dict(sorted(described.items())), {}),
             is_stored=True,

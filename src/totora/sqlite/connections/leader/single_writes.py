@@ -1,0 +1,91 @@
+"""`SingleWrites`: executes a small write in autocommit mode as one command, in the machine's thread.
+
+Its client sees the answer only after the commit, so it can share a group with other calls. Whatever is not brief and
+small is undone and *declined*. The client then gives it a turn, which has the limits and the errors of a transaction.
+"""
+
+from __future__ import annotations
+
+import sqlite3
+from functools import partial
+from typing import Final
+
+import msgspec
+from msgspec.structs import replace
+
+from ....errors import CommandInterrupted, InvalidRequest
+from ....raft.core.roles import Leader
+from ....raft.core.rules import Rule
+from ....raft.core.state import State
+from ....raft.wire.recorded import Recorded
+from ...methods.data import Conditions, Entry, RecordedData, fitted
+from ...methods.declared import executing
+from ...methods.record import NoRoom
+from ...methods.recording import RecordingConnection, TransactionLost
+from ..database import SqlDatabase
+from ..statements import SMALL_BYTES, Sql, Written, answer_of
+from ..steps import encode
+
+BRIEF_NS: Final = 100_000_000
+"""The client's timeout is only meant for the wait, so a statement must not use much of it."""
+
+
+class _Command(msgspec.Struct, array_like=True):
+    """A call of `_write_sql`."""
+
+    name: str
+    sql: Sql
+    term: int
+
+
+_DECODE: Final = msgspec.msgpack.Decoder(_Command).decode
+
+
+class SingleWrites:
+    """state: the thread may read a later one than its group has, but that group is not appended."""
+
+    def __init__(self, state: State, data: RecordedData, database: SqlDatabase) -> None:
+        self._state: Final = state
+        self._data: Final = data
+        self._database: Final = database
+
+    def run(self, blank: Recorded, call: bytes, conditions: Conditions, room_bytes: int) -> Entry:
+        """See `RecordedData.runners`."""
+        try:
+            command = _DECODE(call)
+        except (ValueError, RecursionError) as error:
+            raise InvalidRequest(f"the leader cannot decode this statement: {error!s:.200}") from None
+        term = self._state.current_term
+        # A session repeats a command at one leader after another. It may have ended the former one, so that must count.
+        may_run = command.term == term and self._state.log.summary.rules >= Rule.SINGLE_WRITES
+        if may_run and command.sql.is_single_write:
+            entry = self._try(blank, command, conditions, room_bytes)
+            if entry is not None:
+                return entry
+        was_handed_over = isinstance(role := self._state.role, Leader) and role.was_handed_over
+        declined = Written(term, has_vanished=command.term not in (0, term) and not was_handed_over)
+        return fitted(replace(blank, result=encode(declined)), room_bytes)
+
+    def _try(self, blank: Recorded, command: _Command, conditions: Conditions, room_bytes: int) -> Entry | None:
+        """None: it was undone. Raises CommandInterrupted."""
+        is_late = conditions.new_limit()
+        is_long = conditions._replace(timeout_ns=min(BRIEF_NS, conditions.timeout_ns)).new_limit()
+
+        def record(connection: RecordingConnection) -> Entry:
+            answer, steps = connection.record(partial(_answer, connection, command.sql), is_long, room_bytes)
+            return fitted(replace(blank, result=encode(Written(command.term, answer)), steps=steps), room_bytes)
+
+        try:
+            return executing(self._database, partial(self._data._store.run, record, conditions.new_limit))
+        except (TransactionLost, NoRoom, Exception):  # `end_call` reports a failure of the storage.
+            if is_late():  # SQLite cannot interrupt every statement. It must not get that time again.
+                raise CommandInterrupted("it did not end within command_timeout_s") from None
+            return None
+
+
+def _answer(connection: RecordingConnection, sql: Sql) -> bytes:
+    connection.use_last_rowid(sql.last_rowid)
+    answer = answer_of(sql, connection.execute_and_read, connection.functions_of)
+    if len(answer) > SMALL_BYTES:
+        raise sqlite3.DataError("the log would keep this result")
+    return answer
