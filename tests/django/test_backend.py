@@ -41,6 +41,16 @@ def test_checks_warn_only_of_atomic_requests_with_this_engine():
 
 
 @pytest.mark.ci
+def test_options_can_ask_for_lease_reads():
+    program = """
+    from totora import Leased
+    assert connection.cursor().execute("SELECT 1").fetchall() == [(1,)]
+    assert connection.connection._link._read == Leased()
+"""
+    run(CLUSTER + program, default=ENGINE | {"OPTIONS": {"read": "leased"}})
+
+
+@pytest.mark.ci
 def test_second_alias_is_refused_also_without_the_checks():
     program = """
 with pytest.raises(django.core.management.CommandError, match="totora.E001.*'default' and 'other'"):

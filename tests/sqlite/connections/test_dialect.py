@@ -11,7 +11,8 @@ from sqlalchemy.orm import DeclarativeBase, Mapped, Session, mapped_column
 from sqlalchemy.util import greenlet_spawn
 
 from support.waiting import HANG_S, run
-from totora import OutcomeUnknown, Service
+from totora import OutcomeUnknown, Service, Stale
+from totora.raft.core import reads
 from totora.sim import Cluster
 from totora.sqlite import SqlDatabase
 
@@ -55,6 +56,29 @@ def texts(database):
 def test_wrong_url_is_refused(rest):
     with pytest.raises(exc.ArgumentError, match=r"TOTORA_NODES|accepts only|must be an object"):
         create_engine(f"sqlite+totora://{rest}").connect()
+
+
+@pytest.mark.parametrize("option", ["", "?read=leased"])
+def test_read_relies_on_the_lease_only_if_the_url_asks_for_it(cluster, option, monkeypatch):
+    requests = []
+
+    def read_requested(state, key, *, leased=False, original=reads.read_requested):
+        requests.append(leased)
+        original(state, key, leased=leased)
+
+    with create_engine(f"sqlite+totora:///{NAME}:simulated{option}").connect() as db:
+        monkeypatch.setattr(reads, "read_requested", read_requested)
+        assert db.execute(text("SELECT 1")).all() == [(1,)]
+        assert any(requests) == bool(option)
+        requests.clear()
+        db.execute(text("BEGIN IMMEDIATE"))
+        assert set(requests) == {False}, "a transaction needs a majority"
+
+
+@pytest.mark.parametrize("read", ["stale", Stale(1), True])
+def test_other_consistency_is_refused(read):
+    with pytest.raises(sqlite3.NotSupportedError, match="use 'leased'"):
+        SqlDatabase().connect(read=read)
 
 
 def turn_keys_on_in_sqlite3(connection, _):

@@ -55,11 +55,11 @@ def turns(monkeypatch):
     """It has an item for each turn that a leader has opened."""
     opened = []
 
-    def open(self, *arguments, original=Turns.open):
+    def open_turn(self, *arguments, original=Turns.open):
         opened.append(self)
         original(self, *arguments)
 
-    monkeypatch.setattr(Turns, "open", open)
+    monkeypatch.setattr(Turns, "open", open_turn)
     return opened
 
 
@@ -91,7 +91,9 @@ def outcome_of(db, text, values):
 @pytest.mark.parametrize("seed", range(by_level(quick=2, ci=12)))
 def test_outcomes_are_those_of_sqlite3_and_only_deferred_keys_need_a_turn(seed, turns):
     rng = Random(seed)
-    statements = [text for text in STATEMENTS if sqlite3.sqlite_version_info >= (3, 35) or "RETURN" not in text]
+    statements = [
+        text for text in STATEMENTS if sqlite3.sqlite_version_info >= (3, 35) or "RETURN" not in text
+    ]
     with Cluster(1, machine=SqlDatabase) as cluster:
         database = cluster.start().settle().attach(SqlDatabase())
         # Each of two connections has its own last rowid.

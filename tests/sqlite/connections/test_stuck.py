@@ -3,7 +3,7 @@
 import asyncio
 import sqlite3
 import threading
-from contextlib import AsyncExitStack, asynccontextmanager, suppress
+from contextlib import AsyncExitStack, asynccontextmanager, closing, suppress
 
 import pytest
 
@@ -20,6 +20,7 @@ from totora.sim.sqlite_connections import execute, read
 from totora.sqlite import SqlDatabase, store
 from totora.sqlite.connections.statements import Sql, decode_answer
 from totora.sqlite.running import query_pool
+from totora.sqlite.running.watchdog import Watchdog
 
 pytestmark = pytest.mark.ci
 
@@ -108,6 +109,21 @@ async def by_transaction(database, leader, hanging):
     return []
 
 
+async def write_alone(database, text):
+    def write():
+        with closing(database.connect(timeout=HANG_S, isolation_level=None)) as db:
+            db.execute("DELETE FROM rows WHERE 0")  # The first write of a process takes a turn.
+            db.execute(text)
+
+    await asyncio.to_thread(write)
+
+
+async def by_single_write(database, leader, hanging):
+    with pytest.raises(sqlite3.OperationalError, match=r"^the transaction .* within command_timeout_s"):
+        await write_alone(database, HANG)
+    return []
+
+
 async def by_method(database, leader, hanging):
     before, error, after = await asyncio.gather(
         database.add(1), database.hang(), database.add(2), return_exceptions=True
@@ -130,7 +146,7 @@ async def by_read(database, leader, hanging):
     return []
 
 
-@pytest.mark.parametrize("stick", [by_transaction, by_method, by_rollback, by_read])
+@pytest.mark.parametrize("stick", [by_transaction, by_single_write, by_method, by_rollback, by_read])
 def test_stuck_leader_hands_over_until_its_statement_has_ended(tmp_path, hanging, stick):
     options = {by_rollback: {"limit_s": 10 * HANG_S}, by_read: {"kind": OneThread}}.get(stick, {})
 
@@ -167,6 +183,27 @@ def test_stuck_leader_without_a_successor_answers_reads(tmp_path, hanging, is_me
                 await call
             await database.add(2)
             assert (await numbers(database), hanging.calls) == ([1, 2], 1)
+
+    run(scenario())
+
+
+def test_single_write_that_is_not_brief_is_undone_and_takes_a_turn(tmp_path, hanging, monkeypatch):
+    watchdogs = []
+
+    def begin_query(self, is_abandoned, original=Watchdog.begin_query):
+        watchdogs.append(self)
+        original(self, is_abandoned)
+
+    monkeypatch.setattr(Watchdog, "begin_query", begin_query)
+
+    async def scenario():
+        async with cluster(tmp_path, hanging, 1, limit_s=HANG_S) as (_, client):
+            database = await client()
+            writing = asyncio.ensure_future(write_alone(database, HANG))
+            await eventually("it is interrupted", lambda: hanging.calls and watchdogs[-1].has_interrupted)
+            hanging.released.set()
+            await writing
+            assert (await numbers(database), hanging.calls) == ([-1], 2)
 
     run(scenario())
 

@@ -342,6 +342,12 @@ class ClientLink:
     def run_statement(
         self, body: bytes, timeout_s: float | None, respond: Callable[[bytes | RaftError], None]
     ) -> None:
+        self._begin(at_any_node=True)
+        self._run_statement(body, self.deadline_ns(timeout_s), respond)
+
+    def _run_statement(
+        self, body: bytes, deadline_ns: int, respond: Callable[[bytes | RaftError], None]
+    ) -> None:
         """A node of an earlier release would close the stream. It is asked for its version instead, to end the request."""
 
         def message(id: int, left_ns: int) -> RunStatement | AskMachine:
@@ -355,8 +361,7 @@ class ClientLink:
                 )
             respond(answer)
 
-        self._begin(at_any_node=True)
-        self._ask(message, self.deadline_ns(timeout_s), answered, is_step=True)
+        self._ask(message, deadline_ns, answered, is_step=True)
 
     async def read_index(self, timeout_s: float | None) -> LogIndex:
         self._begin()
@@ -590,6 +595,14 @@ class ClientLink:
         """Whether no request is pending."""
         return not (self._outstanding or self._polls.requests or self._flush_scheduled)
 
+    @property
+    def has_only_command(self) -> bool:
+        """Whether nothing is pending but one command, which was sent."""
+        proposals = self._proposals
+        has_others = self._renewals.pending or any(each.requests for each in self._pending)
+        is_sent = proposals.pending == len(proposals.in_flight) == 1 and proposals.in_flight[0].is_sent
+        return is_sent and not (has_others or self._watchers.waiting or self._flush_scheduled)
+
     def pause(self, now: int) -> Turn:
         """Stop the timer, and return the numbers of the next request. Call `resume` before any other request."""
         if self._timer is not None:
@@ -608,6 +621,8 @@ class ClientLink:
         self._commit_index = turn.commit_index
         if turn.position is not None:
             self._proposals.resume(turn.position)
+        elif self._proposals.in_flight:  # That of an open transaction needs the timer again.
+            self._flush_soon()
 
     def adopt(self, request: OwnRequest) -> None:
         """After `resume`: a caller may have sent this request. It gets the same numbers here, so it can be repeated."""
@@ -623,15 +638,17 @@ class ClientLink:
             else:
                 self.await_results(outcome.first_index, 1, deadline_ns, deliver)
 
-        if request.level is None:
+        if request.is_statement:
+            self._run_statement(request.payload, deadline_ns, respond)
+        elif request.level is not None:
+            self._ask_machine(request.payload, request.level, deadline_ns, respond)
+        else:
             self._flush_soon()
             self._proposals.adopt(request.payload, request.sent_ns, deadline_ns, resolve)
             call = self._proposals.in_flight[-1].call(request.timeout_ns)
             self._command_sent(call, request.sent_ns)
-        else:
-            self._ask_machine(request.payload, request.level, deadline_ns, respond)
-            for message in self._queries.outgoing(request.sent_ns):  # The caller sends it.
-                self._request_sent(self._queries, message, request.sent_ns)
+        for message in self._queries.outgoing(request.sent_ns):  # The caller sends it.
+            self._request_sent(self._queries, message, request.sent_ns)
 
     # -- responses
 

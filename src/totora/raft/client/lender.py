@@ -33,6 +33,9 @@ class Requests(Protocol):
     @property
     def is_idle(self) -> bool: ...
 
+    @property
+    def has_only_command(self) -> bool: ...
+
     def pause(self, now: int) -> Turn: ...
 
     def calls_before(self, turn: Turn) -> int: ...
@@ -68,9 +71,13 @@ class Lender:
         self._borrowers: dict[int, Timer] = {}
         """By request ID, the callers that still have the socket of a loan that has ended."""
 
-    def lend(self) -> None:
-        """Lend the connection, if nothing else needs it."""
-        if not self._may_lend():
+    def lend(self, is_open: Callable[[], bool] | None = None) -> None:
+        """Lend the connection, if nothing else needs it.
+
+        is_open: whether the command of an open transaction is pending. It needs no attention before the next step of
+            that transaction, and each message about it ends the loan.
+        """
+        if not self._may_lend(is_open is not None and is_open()):
             return
         socket = self._socket()
         if not isinstance(socket, Lendable) or not socket.lend():
@@ -88,17 +95,18 @@ class Lender:
             allows_stale=connection.stays,
         )
 
-    def _may_lend(self) -> bool:
+    def _may_lend(self, in_transaction: bool) -> bool:
         if self.loan is not None or self._borrowers:
             return False
-        if not (self._requests.is_idle and self._is_idle()):
+        is_free = self._requests.has_only_command if in_transaction else self._requests.is_idle
+        if not (is_free and self._is_idle()):
             return False
         # A caller accepts only its own answer, so no other message may be on its way.
         connection = self._connection
         end = connection.end
         if end is None or not end.is_between_frames:
             return False
-        return connection.is_settled and connection.progress.is_idle
+        return connection.is_settled and (in_transaction or connection.progress.is_idle)
 
     def _socket(self) -> object:
         end = self._connection.end

@@ -23,7 +23,7 @@ from typing import Any, Final, Protocol, TypeAlias, runtime_checkable
 import msgspec
 
 from ...types import LogIndex, Term
-from ..core.messages import Propose
+from ..core.messages import Propose, RunStatement, StatementAnswered
 from ..session.proposals import Position
 from ..session.requests import Level
 from ..wire.client import AskMachine, CommandsDone, MachineAnswered, QueryState
@@ -40,6 +40,7 @@ REPORTED: Final = object()
 _ENCODE: Final = msgspec.msgpack.Encoder().encode
 _DECODE_DONE: Final = msgspec.msgpack.Decoder(CommandsDone).decode
 _DECODE_ANSWERED: Final = msgspec.msgpack.Decoder(MachineAnswered).decode
+_DECODE_STATEMENT: Final = msgspec.msgpack.Decoder(StatementAnswered).decode
 _REPORT: Final = _ENCODE(QueryState(0, True))[:2]
 """The length and the tag, with which each report begins."""
 
@@ -67,7 +68,7 @@ class Turn(msgspec.Struct, frozen=True):
     The first step has the request as its value until that is answered, and the last one has the next turn. `_READ` is
     the last one, unless it has a report.
 
-    position: None: the client must open a session before its next command.
+    position: None: the next command must open a session, or follow that of an open transaction.
     last_outcome: that of the request of the turn before.
     """
 
@@ -79,9 +80,9 @@ class Turn(msgspec.Struct, frozen=True):
 
 
 class OwnRequest(msgspec.Struct, frozen=True):
-    """A command or query that its caller sends.
+    """A command, a query or a `RunStatement` that its caller sends.
 
-    level: None: it is a command.
+    level: None: it is no query.
     respond: gets the outcome, on the event loop of the client, if the loan ends before the caller has it.
     """
 
@@ -91,6 +92,7 @@ class OwnRequest(msgspec.Struct, frozen=True):
     sent_ns: int
     timeout_ns: int
     respond: Callable[[object], None]
+    is_statement: bool = False
 
 
 def _begun(request: OwnRequest, data: bytes) -> bytes:
@@ -148,8 +150,11 @@ class Loan:
     def send(self, request: OwnRequest) -> bool:
         """Send a request after `claim`. False: `request.respond` gets the outcome."""
         turn = request.turn
-        message: AskMachine | Propose
-        if request.level is not None:
+        message: AskMachine | Propose | RunStatement
+        if request.is_statement:
+            time_ns = min(time_for_node(request.timeout_ns), self._attempt_ns)
+            message = RunStatement(turn.request_id, time_ns, request.payload)
+        elif request.level is not None:
             time_ns = min(time_for_node(request.timeout_ns), self._attempt_ns)
             message = AskMachine(
                 turn.request_id, time_ns, request.payload, *request.level, request.timeout_ns, has_query=True
@@ -223,7 +228,10 @@ class Loan:
         """
         turn = request.turn
         header = only_header(data)
-        if request.level is not None:
+        if request.is_statement:
+            if (reply := _DECODE_STATEMENT(header)).request_id == turn.request_id:
+                return Turn(turn.request_id + 1, turn.position, turn.commit_index, {}, reply.body)
+        elif request.level is not None:
             answered = _DECODE_ANSWERED(header)
             if answered.request_id == turn.request_id and (value := only_value(answered.answer)) is not None:
                 return Turn(turn.request_id + 1, turn.position, turn.commit_index, {}, value)

@@ -147,6 +147,31 @@ class OwnIo:
         later: SimpleQueue[object] = SimpleQueue()
         if (request := self._request(loan, call, changes, options, later.put)) is None:
             return NOT_SENT
+        if (outcome := self._exchange(loan, request, later)) is NOT_SENT:
+            return NOT_SENT
+        result = self._decode(call, changes, options.get("key"), outcome)
+        if isinstance(result, Exception):
+            raise own_copy(result)
+        return result
+
+    def run_statement(self, body: bytes, timeout_s: float) -> object:
+        if get_ident() == self._thread or (loan := self._begin_call()) is None:
+            return NOT_SENT
+        if (now := self._now_ns()) >= loan.until_ns:
+            return NOT_SENT
+        later: SimpleQueue[object] = SimpleQueue()
+        request = OwnRequest(
+            loan.turn, body, None, now, timeout_ns_of(timeout_s), later.put, is_statement=True
+        )
+        return self._exchange(loan, request, later)
+
+    def lend_for_statements(self, is_open: Callable[[], bool]) -> None:
+        if not uses_gevent():
+            # After the flush that the last answer has scheduled, and before its caller continues.
+            self._loop.call_soon(self._lender.lend, is_open)
+
+    def _exchange(self, loan: Loan, request: OwnRequest, later: SimpleQueue[object]) -> object:
+        """The outcome, or NOT_SENT. later: gets the outcome if the loan ends before."""
         outcome = None
         try:
             if not loan.claim(request):
@@ -159,12 +184,7 @@ class OwnIo:
         except BaseException:
             loan.abandon(request)
             raise
-        if outcome is None:
-            outcome = _wait_for(later, self._portal())
-        result = self._decode(call, changes, options.get("key"), outcome)
-        if isinstance(result, Exception):
-            raise own_copy(result)
-        return result
+        return _wait_for(later, self._portal()) if outcome is None else outcome
 
     # -- awaited calls
 

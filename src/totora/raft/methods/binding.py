@@ -52,6 +52,17 @@ class OwnIo(Protocol):
         """A future of the running event loop; None: the call must go to the event loop of the client."""
         ...
 
+    def run_statement(self, body: bytes, timeout_s: float) -> object:
+        """Wait for the outcome of `Backend.run_statement`, and return it, also an error. NOT_SENT: as for `wait`."""
+        ...
+
+    def lend_for_statements(self, is_open: Callable[[], bool]) -> None:
+        """On the event loop of the client: let the caller of an open transaction use `run_statement`.
+
+        is_open: whether the command of that transaction still has no outcome.
+        """
+        ...
+
 
 def own_io_of(caller: Caller | None) -> OwnIo | None:
     """None: it is a node, or a client without a thread of its own."""

@@ -57,7 +57,16 @@ _SCALARS: Final[list[tuple[mi.Type, _Classes]]] = [
 ]
 """A type with a constraint equals none of these."""
 
-_DISTINCT: Final = (mi.NoneType, mi.BoolType, mi.IntType, mi.FloatType, mi.StrType, mi.StructType)
+_DISTINCT: Final = (
+    mi.NoneType,
+    mi.BoolType,
+    mi.IntType,
+    mi.FloatType,
+    mi.StrType,
+    mi.StructType,
+    mi.ListType,
+    mi.DictType,
+)
 """In a union of these, the encoding tells which member a value has."""
 
 _KEYS: Final = (mi.StrType, mi.IntType, mi.UUIDType, mi.DateType, mi.EnumType, mi.LiteralType)

@@ -175,7 +175,9 @@ class Declared:
             version=max(self._version, *versions),
             since={message: each.since for message, each in commands.items() if each.since > 1},
             removed={message: each.removed for message, each in commands.items() if each.removed},
-            builtin=frozenset(message.__name__ for message, each in commands.items() if library_of(each.since)),
+            builtin=frozenset(
+                message.__name__ for message, each in commands.items() if library_of(each.since)
+            ),
             with_key=self._with_key,
             interface=Interface(dict(sorted(described.items())), {}),
             is_stored=True,

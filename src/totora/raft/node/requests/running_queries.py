@@ -5,6 +5,7 @@ The statement of a connection has the node's time limit instead, and is repeated
 
 Invariant: a query of the user is reported before it begins, unless its code is provably short. Afterwards would be too late
 for one that ends or blocks the process. A connection of the program cannot send at once, so the query waits until it has.
+A statement is repeated with or without a report. So its first attempt is reported only when its client misses the answer.
 """
 
 from __future__ import annotations
@@ -96,6 +97,7 @@ class ClientQuery:
         "_all",
         "_id",
         "_in_group",
+        "_is_quiet",
         "_is_safe",
         "_lost_turns",
         "_needs_report",
@@ -123,8 +125,9 @@ class ClientQuery:
         self._id = message.request_id
         self._scheduler = scheduler
         self._is_safe, is_short = scheduler.judge(query)
+        self._is_quiet = self.awaits_statement and not message.is_repeated
         # Even short code may ask for more memory than there is.
-        self._needs_report = not self._is_safe and (message.is_repeated or not is_short)
+        self._needs_report = not (self._is_safe or self._is_quiet) and (message.is_repeated or not is_short)
         self._reported: _State = "waiting"
         self._report_sent: asyncio.Future[None] | None = None
         """From a report that the query waits for, until the query gets its turn."""
@@ -140,7 +143,7 @@ class ClientQuery:
             return
         self._all.running[self] = None
         self._in_group = in_group
-        if self._needs_report or in_group:
+        if self._needs_report or (in_group and not self._is_quiet):
             self._report("running", blocks_node=not in_group)
             if not in_group:
                 self.client.flush()

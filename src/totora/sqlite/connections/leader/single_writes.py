@@ -66,14 +66,18 @@ class SingleWrites:
         declined = Written(term, has_vanished=command.term not in (0, term) and not was_handed_over)
         return fitted(replace(blank, result=encode(declined)), room_bytes)
 
-    def _try(self, blank: Recorded, command: _Command, conditions: Conditions, room_bytes: int) -> Entry | None:
+    def _try(
+        self, blank: Recorded, command: _Command, conditions: Conditions, room_bytes: int
+    ) -> Entry | None:
         """None: it was undone. Raises CommandInterrupted."""
         is_late = conditions.new_limit()
         is_long = conditions._replace(timeout_ns=min(BRIEF_NS, conditions.timeout_ns)).new_limit()
 
         def record(connection: RecordingConnection) -> Entry:
             answer, steps = connection.record(partial(_answer, connection, command.sql), is_long, room_bytes)
-            return fitted(replace(blank, result=encode(Written(command.term, answer)), steps=steps), room_bytes)
+            return fitted(
+                replace(blank, result=encode(Written(command.term, answer)), steps=steps), room_bytes
+            )
 
         try:
             return executing(self._database, partial(self._data._store.run, record, conditions.new_limit))
