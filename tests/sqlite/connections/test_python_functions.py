@@ -79,6 +79,7 @@ WRITES = {
         "CREATE TABLE u (a NOT NULL ON CONFLICT REPLACE DEFAULT (noted()))",
         "INSERT INTO u VALUES (NULL)",
     ],
+    "invalid text": ["UPDATE t SET b = CAST(x'ff' AS TEXT) WHERE noted(a) NOTNULL", "UPDATE t SET b = 1"],
     "trigger": [
         "CREATE TRIGGER g AFTER DELETE ON t BEGIN INSERT INTO t VALUES (noted(old.a), 1); END",
         "SAVEPOINT s",
@@ -90,6 +91,7 @@ WRITES = {
 }
 FAILING = {
     "violation": ["INSERT OR FAIL INTO t VALUES (noted(), 1), ('x', noted())"],
+    "violation in an update": ["UPDATE t SET a = same(1)", "DELETE FROM t WHERE noted(a) ISNULL"],
     "error": ["UPDATE t SET b = noted()", "UPDATE t SET b = inverse(a < 'z')", "UPDATE t SET a = noted(b)"]
     * 2,
 }
@@ -271,38 +273,67 @@ def test_results_do_not_depend_on_the_order_of_rows_and_none_is_guessed():
         follower = FunctionResults(there, NO_FUNCTIONS, refuse, lambda: None)
         leader.begin_write(query, {"same"}, 1_000)
         rows = here.execute(query).fetchall()
-        follower.begin_repetition(leader.of_write())
+        follower.begin_repetition(leader.of_write(None))
         assert sorted(there.execute(query)) == rows
         with pytest.raises(sqlite3.OperationalError):
             there.execute("SELECT same(4)")
         assert refusals == ["the log has no result for this call of same()"]
 
 
-@pytest.mark.parametrize("engine", [sqlite3.sqlite_version, "3.0.0"], ids=["same", "other"])
-@pytest.mark.parametrize(
-    ("here", "is_harmless"),
-    [
-        ("SET b = same(a > 'x') WHERE same(a) = 'y' OR a = 'z'", True),
-        ("SET b = same(a > 'x') WHERE same(a) IS NOT 'y' OR a = 'y'", False),
-        ("SET b = same(iif(a = 'z', 1.5, 1)) WHERE a = 'z' OR same(a) = 'y'", False),
-        ("SET b = same(a > 'x') WHERE same(iif(a = 'x', 'y', a)) IS NULL OR a = 'y'", False),
-    ],
-    ids=["further call", "other count", "one of two equal calls differs", "repeated in place of another"],
-)
-def test_another_sqlite_may_make_further_calls_but_no_other_ones(here, is_harmless, engine, tmp_path):
-    """Later versions evaluate a function before a subquery. Another text stands for such a plan here."""
+def repeat_otherwise(templates, at_leader, here, folder):
+    """Later versions evaluate a function before a subquery, or compute other sums. Another text stands for that."""
+    texts = [*SCHEMA, *(each.format(at_leader) for each in templates)]
     with closing(RecordedData(Declaring())) as leader:
-        leader.open(tmp_path)
-        write = "UPDATE t SET b = same(a > 'x') WHERE a = 'z' OR same(a) = 'y'"
-        (entry,) = map(decode_recorded, run_group(leader, [[*SCHEMA, write]], Declaring))
-    entry.steps[-1].sql = f"UPDATE t {here}"
+        leader.open(folder)
+        (entry,) = map(decode_recorded, run_group(leader, [texts], Declaring))
+    for step, template in zip(entry.steps[len(SCHEMA) :], templates, strict=True):
+        step.sql = template.format(here)
     connection = connect_to_memory()
     connection.execute("BEGIN")
     OwnTables(connection).create(Position(), owner=None)
-    with closing(RecordingConnection(connection, tmp_path)) as follower:
-        if is_harmless and engine != sqlite3.sqlite_version:
-            follower.repeat(entry.steps, engine)
-            assert connection.execute("SELECT * FROM t").fetchall() == [("x", None), ("y", 1), ("z", 1)]
-        else:
-            with pytest.raises(UnrepeatableRecord, match=r"no result for this call of same"):
-                follower.repeat(entry.steps, engine, accepts_counts=True)
+    with closing(RecordingConnection(connection, folder)) as follower:
+        follower.repeat(entry.steps, "3.0.0", accepts_counts=True)
+        return connection.execute("SELECT * FROM t").fetchall()
+
+
+@pytest.mark.parametrize(
+    ("template", "rows"),
+    [
+        ("UPDATE t SET b = same(1) WHERE {}", [("x", None), ("y", 1), ("z", 1)]),
+        ('UPDATE "T" SET b = CASE WHEN {} THEN 1.5 ELSE a END', [("x", "x"), ("y", 1.5), ("z", 1.5)]),
+        ("DELETE FROM t WHERE {}", [("x", None)]),
+    ],
+)
+@pytest.mark.parametrize("first", ["a = 'z'", "same(a || '!') = 'z!'"], ids=["more", "more and fewer"])
+def test_other_calls_are_accepted_if_they_change_the_same_rows(template, rows, first, tmp_path):
+    second = "same(a) = 'y'"
+    assert repeat_otherwise([template], f"{first} OR {second}", f"{second} OR {first}", tmp_path) == rows
+
+
+@pytest.mark.parametrize(
+    "template",
+    [
+        "UPDATE t SET b = CASE WHEN {} THEN same(a) ELSE a END",
+        "UPDATE t SET b = same({})",
+        "UPDATE t SET b = iif({} AND same(a) IS NULL, CAST(a AS BLOB), a)",
+        "UPDATE t SET rowid = rowid + iif({} AND same(a) IS NULL, 10, 20)",
+        "UPDATE t SET b = 1 WHERE a = iif({} AND same(a) IS NULL, 'x', 'y')",
+        "DELETE FROM t WHERE a = iif({} AND same(a) IS NULL, 'x', 'y')",
+        "DELETE FROM t WHERE a = 'x' OR ({} AND same(a) IS NULL)",
+        "INSERT INTO t (b) SELECT iif({}, same(a), a) FROM t",
+        "UPDATE main.t SET b = iif({}, same(a), a)",
+    ],
+)
+def test_node_halts_if_a_missing_result_may_have_an_effect(template, tmp_path):
+    with pytest.raises(UnrepeatableRecord, match="no result for this call of same"):
+        repeat_otherwise([template], "a ISNULL", "a NOTNULL", tmp_path)
+
+
+def test_trigger_never_stores_a_missing_result(tmp_path):
+    texts = [
+        "CREATE TABLE u (a)",
+        "CREATE TRIGGER g AFTER DELETE ON t BEGIN INSERT INTO u VALUES (same({})); END",
+        "DELETE FROM t WHERE a REGEXP 'x'",
+    ]
+    with pytest.raises(UnrepeatableRecord, match="no result for this call of same"):
+        repeat_otherwise(texts, "1", "2", tmp_path)

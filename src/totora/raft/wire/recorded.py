@@ -50,12 +50,12 @@ class Results(msgspec.Struct, array_like=True, frozen=True, gc=False):
     """What a step needs in place of Python functions (`Rule.SQL_FUNCTIONS`).
 
     kinds: for each function that it may call, whether that is an aggregate. values: by a digest of the call.
-    call_count: includes equal calls.
+    changed_rows: a digest of its effect (`sqlite.methods.changed_rows`). None: a node needs the result of each call.
     """
 
     kinds: dict[str, bool]
     values: dict[bytes, Any]
-    call_count: int
+    changed_rows: bytes | None
 
 
 class StepWithRowid(Step, array_like=True, gc=False):

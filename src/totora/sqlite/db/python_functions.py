@@ -56,17 +56,17 @@ class PythonFunctions:
         self.declaration: Final = declaration
         self._refuse: Final = refuse
         self._require_time: Final = require_time
-        self._kinds: Final[dict[str, bool]] = {}
+        self.kinds: Final[dict[str, bool]] = {}
         """Of all that the connection has. A record may add one that this node does not declare."""
         self._register(declaration.kinds)
 
     def _register(self, kinds: Mapping[str, bool]) -> None:
-        for name, is_aggregate in kinds.items() - self._kinds.items():
+        for name, is_aggregate in kinds.items() - self.kinds.items():
             create: Any = (
                 self._connection.create_aggregate if is_aggregate else self._connection.create_function
             )
             create(name, -1, partial(self._new_aggregate if is_aggregate else self._call, name))
-            self._kinds[name] = is_aggregate
+            self.kinds[name] = is_aggregate
 
     def _call(self, name: str, *arguments: object) -> Any:
         if (function := self.declaration.functions.get(name)) is None:

@@ -2,6 +2,7 @@
 
 - `auditor`: judges the data of a node that repeats records.
 - `calling`: what is special about the calls of these methods.
+- `changed_rows`: a digest of what an UPDATE or a DELETE changes.
 - `continuation`: lets a node pass the records that a halted majority has given its own outcomes.
 - `data`: executes a group of calls in the machine's thread, and makes an entry of each.
 - `declared`: the types of the calls and results of a class.

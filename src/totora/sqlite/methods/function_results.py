@@ -2,15 +2,14 @@
 
 A result is found by a digest of its call, because another SQLite may visit the rows in another order.
 
-It may also evaluate conditions in another order, and so make a call that the leader has skipped because its result cannot
-matter. Such a call gets NULL. A call whose arguments differ does matter, and shows because one of the leader's is then left.
+It may also evaluate conditions in another order, and so make a call that the leader has skipped. Such a call gets NULL,
+and the node keeps the write only if it has then changed the same rows to the same values as the leader (`changed_rows`).
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Set
 from functools import partial
-from hashlib import blake2b
 from typing import Any, Final
 
 import msgspec
@@ -19,18 +18,18 @@ from ...raft.wire.recorded import Results
 from ..db.python_functions import Aggregate, PythonFunctions
 from ..guards.hidden_tables import schema_of
 from ..schema.sql_text import calls_in
+from .changed_rows import as_bytes, digest_of
 
-_KEY_BYTES: Final = 12
-_NO_RESULT: Final = "the log has no result for this call of {}()"
+NO_RESULT: Final = "the log has no result for this call of {}()"
+
 _ENCODE: Final = msgspec.msgpack.Encoder().encode
 
 
-def _digest(*call: object) -> int:
-    return int.from_bytes(blake2b(_ENCODE(call), digest_size=_KEY_BYTES).digest())
-
-
 class FunctionResults(PythonFunctions):
-    """Call one of the methods `begin_...` before each statement."""
+    """Call one of the methods `begin_...` before each statement, unless it has no results and `kinds` is empty.
+
+    unrecorded: the function of a call that has got NULL in the last repetition.
+    """
 
     _is_read = False
     _room_bytes: int | None = None
@@ -44,38 +43,32 @@ class FunctionResults(PythonFunctions):
         """Returns the functions that it may call. names: those in its text."""
         self.begin_repetition(None)
         self._needed = self._called_in_schema
-        if not self._kinds.keys().isdisjoint(names):
+        if not self.kinds.keys().isdisjoint(names):
             self._needed |= self._called_in(sql)
         self._room_bytes = room_bytes if self._needed else None
         return self._needed
 
-    def of_write(self) -> Results | None:
+    def of_write(self, changed_rows: bytes | None) -> Results | None:
         """Call this right after the write. None: it cannot call a function."""
-        kinds = {name: self._kinds[name] for name in sorted(self._needed)}
-        return Results(kinds, self._values, sum(self._counts.values())) if kinds else None
+        kinds = {name: self.kinds[name] for name in sorted(self._needed)}
+        return Results(kinds, self._values, changed_rows) if kinds else None
 
-    def begin_repetition(self, results: Results | None, has_other_sqlite: bool = False) -> None:
+    def may_lack_results(self) -> bool:
+        """Whether the write has a function for which a repetition could use NULL."""
+        return bool(self._needed - self._called_in_schema)
+
+    def begin_repetition(self, results: Results | None) -> None:
         """A script has no results, because each node runs it by itself. Raises sqlite3.Error."""
         self._is_read, self._room_bytes = False, None
-        self._of_other_sqlite = results if has_other_sqlite else None
+        self._has_changed_rows = results is not None and results.changed_rows is not None
         self._values: dict[bytes, Any] = {} if results is None else results.values
         self.rewind()
-        if results is not None and not results.kinds.items() <= self._kinds.items():
+        if results is not None and not results.kinds.items() <= self.kinds.items():
             self._register(results.kinds)
             self.follow_schema(0)
 
-    def problem_of_repetition(self, has_same_count: bool) -> str | None:
-        """Call this right after it. None: all calls without a result came in addition to those of the leader."""
-        if self._unrecorded is None or (results := self._of_other_sqlite) is None:
-            return None
-        has_used_all = all(key[:_KEY_BYTES] in self._counts for key in results.values)
-        if has_same_count and has_used_all and sum(self._counts.values()) >= results.call_count:
-            return None
-        return _NO_RESULT.format(self._unrecorded)
-
     def rewind(self) -> None:
-        self._unrecorded: str | None = None
-        """The function of a call that has got NULL."""
+        self.unrecorded: str | None = None
         self._counts: dict[bytes, int] = {}
         self._size_bytes = 0
         if self._room_bytes is not None:
@@ -83,19 +76,19 @@ class FunctionResults(PythonFunctions):
 
     def follow_schema(self, after: int) -> None:
         """To compile a write, a node needs the functions of defaults, views and triggers. after: see `last_kept_by`."""
-        if self._kinds:
+        if self.kinds:
             earlier = self._called_in_schema if after else frozenset[str]()
             self._called_in_schema = earlier.union(*map(self._called_in, schema_of(self._connection, after)))
 
     def _called_in(self, sql: str) -> set[str]:
         lower = sql.lower()
-        suspects = {name for name in self._kinds if name in lower}  # Splitting it into tokens is far slower.
+        suspects = {name for name in self.kinds if name in lower}  # Splitting it into tokens is far slower.
         return suspects and suspects & calls_in(sql)
 
     def _call(self, name: str, *arguments: object) -> Any:
         if self._is_read:
             return super()._call(name, *arguments)
-        return self._result(name, _digest(name, *arguments), partial(super()._call, name, *arguments))
+        return self._result(name, digest_of(name, *arguments), partial(super()._call, name, *arguments))
 
     def _new_aggregate(self, name: str) -> Aggregate:
         if self._is_read:
@@ -105,26 +98,25 @@ class FunctionResults(PythonFunctions):
 
         def step(*row: object) -> None:
             nonlocal total
-            total += _digest(name, *row)  # A sum does not depend on the order of the rows.
+            total += digest_of(name, *row)
             real.step(*row)
 
         return Aggregate(step, lambda: self._result(name, total, real.finalize))
 
     def _result(self, name: str, digest: int, compute: Callable[[], Any]) -> Any:
         """The first result of a call has `key`. A later one that differs, as with RAND(), has `own_key`."""
-        key, values = (digest % 256**_KEY_BYTES).to_bytes(_KEY_BYTES), self._values
-        number = self._counts.get(key, 0) + 1
+        key, values = as_bytes(digest), self._values
+        number = self._counts[key] = self._counts.get(key, 0) + 1
         own_key = key + _ENCODE(number)
         if self._room_bytes is None:
             if key in values:
-                self._counts[key] = number
                 return values.get(own_key, values[key])
-            if self._of_other_sqlite is None:
-                self._refuse(_NO_RESULT.format(name))
-            self._unrecorded = name
+            # A trigger of the user could store the NULL where the digest does not show it.
+            if not self._has_changed_rows or name in self._called_in_schema:
+                self._refuse(NO_RESULT.format(name))
+            self.unrecorded = name
             return None
         encoded = _ENCODE(result := compute())
-        self._counts[key] = number
         if key not in values or _ENCODE(values[key]) != encoded:
             values[own_key if key in values else key] = result
             self._size_bytes += len(own_key) + len(encoded)

@@ -20,9 +20,10 @@ from ..guards.stored_expressions import RowTrials
 from ..running.commands import CommandConnection
 from ..schema.own_tables import OWN, OwnTables
 from ..schema.sql_text import statement_of
+from .changed_rows import ChangedRows
 from .deferred_keys import PROBE_NAMES, DeferredKeys, refusal_of_build
 from .draws import Draws
-from .function_results import FunctionResults
+from .function_results import NO_RESULT, FunctionResults
 from .table_settings import REOPENING, TableSettings
 
 _LAST_ROWID: Final = f"{OWN}SELECT last_insert_rowid()"
@@ -34,9 +35,10 @@ class RepeatingConnection(CommandConnection):
         self._python: Final = FunctionResults(
             connection, functions, self._refuse_in_function, self._require_transaction
         )
+        self._changed_rows: Final = ChangedRows(connection)
         self._row_trials: Final = RowTrials(connection, self._is_row_in_doubt, self._refuse_in_function)
         self._settings: Final = TableSettings()
-        self._keys: Final = DeferredKeys(connection)
+        self.deferred_keys: Final = DeferredKeys(connection)
         self._refusal_of_build: Final = refusal_of_build()
         self._sqlite_version: Final = sqlite3.sqlite_version
         super().__init__(connection, path)
@@ -71,7 +73,7 @@ class RepeatingConnection(CommandConnection):
         try:
             with self._own_statements():
                 for sql, step in with_texts(steps):
-                    difference = self._repeat_step(sql, step, engine) or ""
+                    difference = self._repeat_step(sql, step) or ""
                     if accepts_counts and step.rowcount is not None and difference.startswith(_COUNT):
                         has_counts = False
                     elif difference:
@@ -88,12 +90,12 @@ class RepeatingConnection(CommandConnection):
 
     def violates_keys(self) -> bool:
         """False also if this build cannot tell. A follower then relies on the check of the leader."""
-        if not self._keys.are_used or self._refusal_of_build is not None:
+        if not self.deferred_keys.are_used or self._refusal_of_build is not None:
             return False
         with self._own_statements():
-            return not self._keys.is_zero()
+            return not self.deferred_keys.is_zero()
 
-    def _repeat_step(self, sql: str, step: Step, engine: str) -> str | None:
+    def _repeat_step(self, sql: str, step: Step) -> str | None:
         """Returns its outcome if that differs from the recorded one."""
         self._cache.note(sql)
         statement = statement_of(sql)
@@ -107,10 +109,15 @@ class RepeatingConnection(CommandConnection):
             self._rowids.remove_triggers()
         after = 0 if is_plain else self._last_kept_by(statement)
         results = step.results if isinstance(step, StepWithResults) else None
+        # A trigger can change the plan, so a node with the leader's SQLite needs it too.
+        is_watched = (
+            results is not None and results.changed_rows is not None and self._changed_rows.watch(sql)
+        )
 
         def run() -> sqlite3.Cursor:
             self._draws.begin(step.now_ms, step.seed)
-            self._python.begin_repetition(results, has_other_sqlite=engine != self._sqlite_version)
+            if results or self._python.kinds:
+                self._python.begin_repetition(results)
             return self._own_cursor.execute(sql, step.parameters)
 
         rowcount = rowid = None
@@ -123,8 +130,12 @@ class RepeatingConnection(CommandConnection):
                 raise
             if code_of(error) != sqlite3.SQLITE_CONSTRAINT:
                 return f"failed ({(results and self._refusal) or error})"
-        if results and (problem := self._python.problem_of_repetition(rowcount == step.rowcount)):
-            return f"failed ({problem})"
+        changed_rows = None
+        if is_watched:
+            changed_rows = self._changed_rows.digest
+            self._changed_rows.end_watch()
+        if results and self._python.unrecorded and changed_rows != results.changed_rows:
+            return f"failed ({NO_RESULT.format(self._python.unrecorded)})"
         if (self._draws.now_ms, self._draws.seed) != (step.now_ms, step.seed):
             return "needed the clock or random numbers only"
         if not is_plain:
@@ -155,7 +166,7 @@ class RepeatingConnection(CommandConnection):
         super()._follow_schema(after)
         self._row_trials.follow_schema(after)
         self._python.follow_schema(after)
-        self._keys.follow_schema(after)
+        self.deferred_keys.follow_schema(after)
         self._hidden_names |= PROBE_NAMES
         self._settings.follow_schema(self._connection, after)
 
