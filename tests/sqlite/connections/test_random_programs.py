@@ -85,7 +85,7 @@ SEQUENCES = {
     "wrong first write": ["DELETE FROM missing", "DELETE FROM numbers; SELECT 1", "DELETE FROM numbers --\0"],
     "rowid after a failure": [
         each
-        for how, wrong in [("FAIL", 9), ("ABORT", 9), ("ABORT", "3), ('{'")]
+        for how, wrong in product(["FAIL", "ABORT"], [9, "3), ('{'", "json('{')"])
         for each in (
             f"INSERT OR {how} INTO numbers (number) VALUES (1), (2), ({wrong})",
             "SELECT last_insert_rowid()",

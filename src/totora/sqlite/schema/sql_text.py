@@ -267,6 +267,19 @@ def _table_of_row(tokens: list[str]) -> str | None:
     return unquoted(tokens[tokens.index("into") + 1])
 
 
+def table_of_rows(insert: str) -> str | None:
+    """The table to which it may add one row before it computes the next. With RETURNING, SQLite never does so."""
+    tokens = list(tokens_of(insert))
+    outline = f" {' '.join(_outline_of(tokens))} "
+    if (
+        " into " not in outline
+        or " returning " in outline
+        or not re.search(r" select | \(\) , \(\) ", outline)
+    ):
+        return None
+    return unquoted(changed_table(tokens[tokens.index("into") :]) or ";")
+
+
 def _outline_of(tokens: list[str]) -> Iterator[str]:
     """The tokens without the contents of parentheses and quotes."""
     depth = 0
