@@ -327,7 +327,7 @@ def test_lack_of_temporary_space_does_not_stop_a_restore(tmp_path, monkeypatch):
 
 @pytest.mark.ci
 @pytest.mark.parametrize("cause", ["deleted directory", "no majority", "restart"])
-def test_last_node_gives_a_new_file_with_a_warning(tmp_path, cause):
+def test_last_node_gives_a_file_with_a_warning(tmp_path, cause):
     nodes, backup = free_addresses(2), tmp_path / "backup"
     start = partial(Node, nodes=nodes, settings=QUICK)
     with ExitStack() as stack:
@@ -340,13 +340,14 @@ def test_last_node_gives_a_new_file_with_a_warning(tmp_path, cause):
         elif "restart" in cause:
             stack.close()
             stack.enter_context(start(1, machine=Names(), data_dir=tmp_path / "1"))
-        words = "backup", backup, "--force", "--id", 1, "--timeout", 2, option_of(nodes)
-        made = totora(*words)
+        words = "backup", backup, "--force", "--timeout", 2, option_of(nodes)
+        backup.write_text("earlier")
+        refused = totora(*words)
+        assert (refused.exit_code, backup.read_text()) == (1, "earlier")
+        assert ("name a new FILE, or give --id" if "deleted" in cause else "no quorum") in refused.stderr
+        made = totora(*words, "--id", 1)
         assert made.exit_code == 0, made.stderr
         assert re.search("lacks writes|may lack acknowledged writes", made.stderr)
-        earlier, refused = backup.read_bytes(), totora(*words)
-        assert (refused.exit_code, backup.read_bytes()) == (1, earlier)
-        assert ("name a new FILE" if "deleted" in cause else "no quorum") in refused.stderr
     restored = totora("restore", backup, "--id", 1, "--data", tmp_path / "new", "--write")
     assert NOT_COMPARED in restored.stderr
     with Node(1, {1: nodes[1]}, machine=Names(), data_dir=tmp_path / "new", settings=QUICK) as node:

@@ -8,14 +8,14 @@ import time
 from collections.abc import Generator
 from contextlib import contextmanager, suppress
 from dataclasses import asdict
+from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
 import click
 
 from ...config import Settings, checked_member
-from ...errors import Compacted, Unavailable
-from ...raft.client.backup import Unconfirmed, back_up
+from ...errors import Compacted
 from ...raft.offline.points import Wanted, find_point
 from ...raft.storage.backup import Backup, BackupWriter, open_backup
 from ...raft.storage.backup_format import BackupContents, Details
@@ -26,35 +26,22 @@ from ...raft.storage.restoring import RestorePlan, plan
 from ...raft.storage.restoring import restore as restore_data
 from ...raft.storage.segment import opened
 from ...raft.system.disk import RealDisk
-from ...raft.system.rate_limit import RateLimiter
-from ...raft.system.real import real_ports
 from ...raft.system.shared_directory import shared_disk
-from ...raft.wire.client import Agreement
-from ...types import Address, NodeId, NodeStatus, format_address
+from ...types import Address, NodeId, format_address
 from .. import extensions
 from ..etcd.flags import Flags
 from ..etcd.members import data_directory, founders
-from ..support.cluster_copy import no_agreement, nodes_to_copy, warn_about
+from ..support.cluster_copy import copy_or_salvage, warn_about
 from ..support.cluster_options import ClusterOptions, cluster_options
 from ..support.destinations import destination
 from ..support.exits import Failed
 from ..support.options import INDEX, OutputPath, json_option, parse_address, parse_nodes
 from ..support.points import point_option
-from ..support.running import new_client, run, why_failed
+from ..support.running import run
 from ..support.text import ADD_OTHERS, NEW_NUMBERS, count, to_json
 from ..support.user_code import DEFAULT_DATABASE
 
-PROGRESS_EVERY_NS: Final = 5_000_000_000
-"""How often the command says that a node is still saving its state."""
-
 _SQLITE_MAGIC: Final = b"SQLite format 3\0"
-
-_SALVAGED: Final = (
-    "warning: the data directory of node {} was deleted. The backup lacks writes that other members have acknowledged since: "
-    "if one of them still has its directory, use that"
-)
-_CUT_OFF: Final = "warning: node {} reaches no majority, so the backup may lack acknowledged writes"
-_NOT_REPLACED: Final = "Such a backup may lack writes, so it replaces no other one: name a new FILE"
 
 
 @click.command()
@@ -84,8 +71,8 @@ def backup(
     totora restore to make a new cluster from it.
 
     The rows of SQLite come from a node that agrees with a second member. The command warns if none can be compared, and fails
-    if no two agree. If no majority works, a new FILE is copied with a warning: from a running node whose data directory was
-    deleted, or from the SQLite node that --id names.
+    if no two agree. If no majority works, it copies with a warning: from a running node whose data directory was deleted, or
+    from the SQLite node that --id names. Such a backup may lack writes, so it replaces FILE only with --id.
 
     --json: an object with file, node, cluster_id, made_at (seconds since 1970), index and term of the last entry,
     snapshot_index, first_index, entries, batches and size_bytes.
@@ -102,52 +89,8 @@ def backup(
     options.require_nodes()
     options.require_listed(node_id)
     target = destination(file, "replace" if force else "create")
-    disk, is_new = RealDisk(str(target.parent)), not target.exists()
-
-    def begin(details: Details) -> BackupWriter:
-        return BackupWriter(disk, target.name, details, replace=force)
-
-    began_ns, limiter = time.monotonic_ns(), RateLimiter(PROGRESS_EVERY_NS)
-
-    def report(address: Address) -> None:
-        waited_ns = time.monotonic_ns() - began_ns
-        if waited_ns >= PROGRESS_EVERY_NS and limiter.allows(address, waited_ns):
-            print(f"{format_address(address)} is saving its state ({waited_ns / 1e9:.0f} s)", file=sys.stderr)
-
-    async def copy_from(ids: list[NodeId], *, salvage: bool = False) -> BackupContents:
-        ports = real_ports(None, options.security.contexts())
-        return await back_up(
-            [options.nodes[id] for id in ids],
-            ports,
-            begin,
-            options.timeout_s,
-            salvage=salvage,
-            history=history,
-            needs=Agreement.OUTVOTED if salvage or node_id is not None else Agreement.HALTED,
-            on_progress=report,
-        )
-
-    async def copying() -> BackupContents:
-        ids = await nodes_to_copy(options, history=history) if node_id is None else [node_id]
-        try:
-            return await copy_from(ids)
-        except Unconfirmed as error:
-            raise no_agreement(error) from error
-        except Unavailable as error:
-            # A backup that may lack writes never replaces another one.
-            if deleted := await _without_directory(options, ids):
-                if not is_new:
-                    raise Failed(f"{await why_failed(options, error)}. {_NOT_REPLACED}") from error
-                account = await copy_from(deleted, salvage=True)
-                print(_SALVAGED.format(account.details.node_id), file=sys.stderr)
-                return account
-            if is_new and node_id is not None:
-                with suppress(Unavailable):  # The first error says more.
-                    account = await copy_from(ids, salvage=True)
-                    print(_CUT_OFF.format(node_id), file=sys.stderr)
-                    return account
-            raise Failed(await why_failed(options, error)) from error
-
+    begin = partial(BackupWriter, RealDisk(str(target.parent)), target.name, replace=force)
+    copying = partial(copy_or_salvage, options, begin, node_id, history=history, is_new=not target.exists())
     _print(path, run(copying, "in order"), options.as_json)
 
 
@@ -296,17 +239,9 @@ def restore(
         _restore_sqlite(
             file, service or DEFAULT_DATABASE, data, node_id, members, write=write, as_json=as_json
         )
-    elif _is_script(file):
-        raise Failed(
-            f"{file} is a script of SQL: start a cluster, and run `totora sql --write < FILE`. "
-            "Or run `sqlite3 new.db < FILE`, and restore new.db"
-        )
-    elif service is not None:
-        raise Failed(
-            f"{file} is not a SQLite database, or it is encrypted, or its header is damaged; "
-            "if it is a backup, leave out --objects"
-        )
-    elif _is_from_etcd(file):
+        return
+    _refuse_other_sql(file, service)
+    if _is_from_etcd(file):
         if at is not None:
             raise click.UsageError(f"{file} is a snapshot of etcd: --at needs a backup of totora")
         node_id, members = _members(node_id, address, nodes, flags, "a snapshot of etcd")
@@ -406,10 +341,20 @@ def _is_from_sqlite(file: Path) -> bool:
         return source.read(len(_SQLITE_MAGIC)) == _SQLITE_MAGIC
 
 
-def _is_script(file: Path) -> bool:
+def _refuse_other_sql(file: Path, service: str | None) -> None:
+    """The file is no SQLite database."""
     from ..support.sql_input import is_script  # Other commands of this module need nothing of SQLite.
 
-    return is_script(file)
+    if is_script(file):
+        raise Failed(
+            f"{file} is a script of SQL: start a cluster, and run `totora sql --write < FILE`. "
+            "Or run `sqlite3 new.db < FILE`, and restore new.db"
+        )
+    if service is not None:
+        raise Failed(
+            f"{file} is not a SQLite database, or it is encrypted, or its header is damaged; "
+            "if it is a backup, leave out --objects"
+        )
 
 
 def _is_from_etcd(file: Path) -> bool:
@@ -475,14 +420,6 @@ def _print_import(
         print("done: restore the same file on the other members, and start them all")
     else:
         print(f"done: start node {id}")
-
-
-async def _without_directory(options: ClusterOptions, ids: list[NodeId]) -> list[NodeId]:
-    """Those of the nodes whose directory was deleted. The one with the most committed entries comes first."""
-    async with new_client(options) as client:
-        found = await client.statuses()
-    statuses = [each for each in map(found.get, ids) if isinstance(each, NodeStatus) and each.directory_lost]
-    return [each.id for each in sorted(statuses, key=lambda each: (each.quarantined, -each.commit_index))]
 
 
 @contextmanager

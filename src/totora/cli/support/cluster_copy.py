@@ -1,27 +1,42 @@
-"""Gets one consistent state of a running cluster: a backup in a temporary file."""
+"""Copies a running cluster to a backup, which may be a temporary file."""
 
 from __future__ import annotations
 
 import signal
 import sys
-from collections.abc import Generator
-from contextlib import contextmanager
+import time
+from collections.abc import Callable, Generator
+from contextlib import contextmanager, suppress
 from functools import partial
 from pathlib import Path
+from typing import Any, Final
 
 from ...errors import Unavailable
 from ...raft.client.backup import Unconfirmed, back_up
 from ...raft.client.diagnosis import by_history
 from ...raft.storage.backup import BackupWriter
-from ...raft.storage.backup_format import Details
+from ...raft.storage.backup_format import BackupContents, Details
 from ...raft.system.disk import RealDisk
 from ...raft.system.files import temporary_directory
+from ...raft.system.rate_limit import RateLimiter
 from ...raft.system.real import real_ports
 from ...raft.wire.client import Agreement
-from ...types import NodeId
+from ...types import Address, NodeId, NodeStatus, format_address
 from .cluster_options import ClusterOptions
 from .exits import Failed
 from .running import new_client, run, why_failed
+
+PROGRESS_EVERY_NS: Final = 5_000_000_000
+"""How often the command says that a node is still saving its state."""
+
+_SALVAGED: Final = (
+    "warning: the data directory of node {} was deleted. The backup lacks writes that other members have acknowledged since: "
+    "if one of them still has its directory, use that"
+)
+_CUT_OFF: Final = "warning: node {} reaches no majority, so the backup may lack acknowledged writes"
+_NOT_REPLACED: Final = (
+    "Such a backup may lack writes, so it replaces no other one: name a new FILE, or give --id"
+)
 
 
 @contextmanager
@@ -33,16 +48,10 @@ def copy_of_cluster(options: ClusterOptions, *, history: bool = False) -> Genera
     options.require_nodes()
 
     async def copy(folder: str) -> None:
-        ports = real_ports(None, options.security.contexts())
         begin = partial(BackupWriter, RealDisk(folder), "cluster.backup")
+        ids = await _nodes_to_copy(options, history=history)
         try:
-            addresses = [options.nodes[id] for id in await nodes_to_copy(options, history=history)]
-            copied = await back_up(
-                addresses, ports, begin, options.timeout_s, history=history, needs=Agreement.HALTED
-            )
-            warn_about(copied.details)
-        except Unconfirmed as error:
-            raise no_agreement(error) from error
+            warn_about((await _copy_from(options, ids, begin, history=history)).details)
         except Unavailable as error:
             raise Failed(await why_failed(options, error)) from error
 
@@ -52,19 +61,79 @@ def copy_of_cluster(options: ClusterOptions, *, history: bool = False) -> Genera
             yield Path(folder, "cluster.backup")
 
 
+async def copy_or_salvage(
+    options: ClusterOptions,
+    begin: Callable[[Details], BackupWriter],
+    node_id: NodeId | None,
+    *,
+    history: bool,
+    is_new: bool,
+) -> BackupContents:
+    """Copy what a majority confirms, or else what one node knows. is_new: the backup replaces no file."""
+    ids = await _nodes_to_copy(options, history=history) if node_id is None else [node_id]
+    copy = partial(_copy_from, options, begin=begin, history=history, on_progress=_new_progress_report())
+    salvage = partial(copy, needs=Agreement.OUTVOTED, salvage=True)
+    try:
+        return await copy(ids, needs=Agreement.HALTED if node_id is None else Agreement.OUTVOTED)
+    except Unavailable as error:
+        if deleted := await _without_directory(options, ids):
+            if node_id is None and not is_new:
+                raise Failed(f"{await why_failed(options, error)}. {_NOT_REPLACED}") from error
+            account = await salvage(deleted)
+            print(_SALVAGED.format(account.details.node_id), file=sys.stderr)
+            return account
+        if node_id is not None:
+            with suppress(Unavailable):  # The first error says more.
+                account = await salvage(ids)
+                print(_CUT_OFF.format(node_id), file=sys.stderr)
+                return account
+        raise Failed(await why_failed(options, error)) from error
+
+
+def _new_progress_report() -> Callable[[Address], None]:
+    began_ns, limiter = time.monotonic_ns(), RateLimiter(PROGRESS_EVERY_NS)
+
+    def report(address: Address) -> None:
+        waited_ns = time.monotonic_ns() - began_ns
+        if waited_ns >= PROGRESS_EVERY_NS and limiter.allows(address, waited_ns):
+            print(f"{format_address(address)} is saving its state ({waited_ns / 1e9:.0f} s)", file=sys.stderr)
+
+    return report
+
+
+async def _without_directory(options: ClusterOptions, ids: list[NodeId]) -> list[NodeId]:
+    """Those of the nodes whose directory was deleted. The one with the most committed entries comes first."""
+    async with new_client(options) as client:
+        found = await client.statuses()
+    statuses = [each for each in map(found.get, ids) if isinstance(each, NodeStatus) and each.directory_lost]
+    return [each.id for each in sorted(statuses, key=lambda each: (each.quarantined, -each.commit_index))]
+
+
 def warn_about(details: Details) -> None:
     if details.warning:
         print(f"warning: {details.warning}", file=sys.stderr)
 
 
-def no_agreement(error: Unconfirmed) -> Failed:
-    return Failed(
-        f"no two members are known to have the same data, so nothing was copied: {error.why}. "
-        "To copy the data of one node anyway, give `totora backup` the option --id"
-    )
+async def _copy_from(
+    options: ClusterOptions,
+    ids: list[NodeId],
+    begin: Callable[[Details], BackupWriter],
+    *,
+    needs: Agreement = Agreement.HALTED,
+    **choices: Any,
+) -> BackupContents:
+    """Like `back_up`, but it raises Failed if no two members agree."""
+    addresses, ports = [options.nodes[id] for id in ids], real_ports(None, options.security.contexts())
+    try:
+        return await back_up(addresses, ports, begin, options.timeout_s, needs=needs, **choices)
+    except Unconfirmed as error:
+        raise Failed(
+            f"no two members are known to have the same data, so nothing was copied: {error.why}. "
+            "To copy the data of one node anyway, give `totora backup` the option --id"
+        ) from error
 
 
-async def nodes_to_copy(options: ClusterOptions, *, history: bool) -> list[NodeId]:
+async def _nodes_to_copy(options: ClusterOptions, *, history: bool) -> list[NodeId]:
     """The nodes in the order in which a backup tries them. A member that has joined lately has a short history."""
     if not history:
         return list(options.nodes)

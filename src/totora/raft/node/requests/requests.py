@@ -50,18 +50,13 @@ from ...session.groups import Appended, RequestGroup, Resolve, ResolvePart
 from ...session.requests import LINEARIZABLE, Level, check_numbers, timeout_ns_of
 from ...state.apply.call_gate import CallGate
 from ...state.apply.parked import Caller
-from ...state.apply.progress import ignore
 from ...state.apply.reading import Answered, LogReader, RangeReads
-from ...state.replica.backup_state import LOG_ONLY, BackupState
 from ...state.replica.full_comparison import PAUSE_NS, STEP_NS
 from ...state.replica.node_context import NodeContext
 from ...state.replica.replica import Replica
-from ...state.replica.restoring import index_of
 from ...state.replica.snapshots import Snapshots
 from ...wire.client import (
-    Agreement,
     AskMachine,
-    BackupStarted,
     ClientMessage,
     CommandsDone,
     RequestFailed,
@@ -70,7 +65,7 @@ from ...wire.client import (
 )
 from ...wire.results import encode_for_client
 from ..optional_parts import Admitting
-from .backup_check import BackupCheck
+from .backups import Backups
 from .comparisons import Comparisons
 from .flushing import Flusher
 from .running_queries import RunningQueries
@@ -143,7 +138,6 @@ class Requests:
         """Until then, questions for the version wait for the comparison of the replicas. 0: none has waited for it yet."""
         self._gate = None if replica is None else replica.context.gate
         self._comparisons = None if replica is None else Comparisons(replica)
-        self._opened = node.opened
         self._timeout_ns = node.settings.request_timeout_ns
         self.clock = clock = node.ports.clock
         self.random = node.ports.random
@@ -154,6 +148,7 @@ class Requests:
         """The number of requests of clients that `reply` has answered with Overloaded."""
         self.running_queries: Final = RunningQueries(clock)
         self.statements: Final = Statements(node, links.send)
+        self.backups: Final = Backups(node, snapshots, replica, self.confirm_read)
 
     # -- of this process
 
@@ -465,120 +460,6 @@ class Requests:
             resolve(())
         else:
             self._replica.auditor.acknowledge(resolve)
-
-    def begin_backup(
-        self,
-        timeout_s: float | None,
-        resolve: Callable[[BackupStarted | RaftError], None],
-        on_progress: Callable[[], None] | None = None,
-        *,
-        history: bool = False,
-        needs: int = 0,
-        salvage: bool = False,
-    ) -> None:
-        """The snapshot and the entries that a backup of the committed state consists of. `resolve` is called once.
-
-        on_progress: see `Checkpoints.request`. history, needs, salvage: see `BeginBackup`.
-        """
-        deadline_ns, replica = self.deadline_ns(timeout_s), self._replica
-        half_ns = (self.clock.now_ns() + deadline_ns) // 2
-        is_compared = needs and replica and replica.auditor.comparer.can_compare_beside_commands
-        check = BackupCheck(replica, on_progress or ignore) if replica and is_compared else None
-        is_forced = check is not None and needs == Agreement.OUTVOTED  # An operator has named this node.
-
-        def is_ready(replica: Replica) -> bool:
-            return replica.auditor.prepare_backup() or (is_forced and self.clock.now_ns() >= half_ns)
-
-        def confirmed(outcome: LogIndex | RaftError) -> None:
-            if isinstance(outcome, RaftError):
-                resolve(outcome)
-            elif replica is None:
-                self.describe_backup(resolve)
-            elif not is_ready(replica):
-                try_later(outcome)
-            elif check is not None and check.agreement is None:
-                check.run(partial(confirmed, outcome))
-            elif check is not None and (found := check.describe(LOG_ONLY)).agreement < needs:
-                self.describe_backup(resolve, found)
-            elif not (replica.auditor.may("send") or (is_forced and replica.auditor.may("save"))):
-                resolve(Unavailable(str(replica.auditor.difference)))
-            elif replica.auditor.audit.lacks_snapshot and not (check and check.is_halted):
-                # A restored node would send the rejected one to new members.
-                self._lifecycle.guard(
-                    self._engine.snapshot, self.deadline_ns(timeout_s), partial(replaced, outcome)
-                )
-            else:
-                index = None if check is None else check.index
-                done = partial(saved, replica, index or self._engine.raft.commit_index)
-                replica.save_for_backup(done, on_progress, index)
-
-        def try_later(index: LogIndex) -> None:
-            retry_ns = self.clock.now_ns() + STEP_NS
-            if retry_ns < deadline_ns and self._lifecycle.is_open:
-                self.clock.call_at(retry_ns, partial(self._lifecycle.guard, confirmed, index))
-            else:
-                resolve(Unavailable("still compares its data after an edit: try again, or ask another node"))
-
-        def replaced(index: LogIndex, outcome: Snapshot | RaftError) -> None:
-            confirmed(outcome if isinstance(outcome, RaftError) else index)
-
-        def saved(replica: Replica, commit_index: LogIndex, state: BackupState) -> None:
-            if check is not None and check.is_outdated:  # The client then begins again.
-                resolve(SnapshotFailed("its data has changed since its comparison"))
-            elif not is_ready(replica):  # The replay may have come after the request.
-                try_later(commit_index)
-            else:
-                # Later commands are left out, because the program that restores the backup would execute them.
-                index = max(commit_index, index_of(state.checkpoint))
-                self.describe_backup(
-                    resolve, check.describe(state) if check else state, index, history=history
-                )
-
-        if is_forced and check and (check.is_halted or salvage) and self._engine.raft.commit_index:
-            confirmed(check.index)  # It gives what it has applied, so it needs no leader.
-        elif salvage:
-            resolve(Unavailable("cannot give a backup without a majority"))
-        else:
-            self.confirm_read(timeout_s, confirmed)
-
-    def describe_backup(
-        self,
-        resolve: Callable[[BackupStarted], None],
-        state: BackupState = LOG_ONLY,
-        last_index: LogIndex = 0,
-        *,
-        history: bool = False,
-    ) -> None:
-        """Like `begin_backup`, up to `last_index`; 0: for all that this node knows to be committed."""
-
-        def chosen(snapshot: Snapshot | None) -> None:
-            raft = self._engine.raft
-            base_index = raft.log.base_index if snapshot is None else snapshot.last_included_index
-            index, cluster_id = max(last_index or raft.commit_index, base_index), raft.cluster_id
-            term = raft.log.term_at(index)
-            assert term is not None, "the term of the commit index is known"
-            assert cluster_id is not None, "a read is confirmed by the leader of a cluster that is founded"
-            types = self._opened.types
-            schemas = types.schemas or types.program.catalog.encode()
-            started = BackupStarted(
-                0,
-                raft.id,
-                cluster_id,
-                types.fingerprint,
-                index,
-                term,
-                snapshot,
-                schemas,
-                state.checkpoint,
-                state.warning,
-                # The log does not lead to data that differs, and its checkpoint would bring the quarantine along.
-                starts_at_checkpoint=state.is_on_disk
-                and (not history or state.agreement <= Agreement.DIFFERENT),
-                agreement=state.agreement,
-            )
-            resolve(started)
-
-        self._snapshots.choose(chosen, history=history)
 
     def read_piece(
         self, snapshot: Snapshot, offset: int, size_bytes: int, resolve: Callable[[bytes | RaftError], None]

@@ -21,7 +21,6 @@ from ...state.apply.reading import LogReader
 from ...state.replica.backup_state import use_last_checkpoint
 from ...state.replica.replica import Replica
 from ...wire.client import (
-    BackupStarted,
     BeginBackup,
     ClientMessage,
     RangesRead,
@@ -73,7 +72,7 @@ class Salvage:
     def _begin_backup(self, client: Client, request_id: int) -> None:
         """Include the last checkpoint, or a restore would execute the commands of earlier programs again."""
         self._copying.add(client)
-        describe = partial(self._requests.describe_backup, partial(_send_started, client, request_id))
+        describe = partial(self._requests.backups.describe, request_id, client.send)
         replica = self._replica
         if replica is None or not (
             replica.auditor.may("send") or replica.auditor.comparer.can_compare_beside_commands
@@ -82,10 +81,6 @@ class Salvage:
         else:
             cause = ", and ".join(filter(None, ("its directory was deleted", replica.auditor.difference)))
             use_last_checkpoint(replica.context, replica.checkpoints, describe, cause)
-
-
-def _send_started(client: Client, request_id: int, begun: BackupStarted) -> None:
-    client.send(msgspec.structs.replace(begun, request_id=request_id))
 
 
 def _send_batches(client: Client, request_id: int, count: int, outcome: Sequence[Batch] | RaftError) -> None:

@@ -9,8 +9,6 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Protocol, TypeVar
 
-import msgspec
-
 from ....errors import ProtocolError, QueryFailed, RaftError, Unavailable
 from ....types import LogIndex
 from ...api.ranges import RANGES_MAX
@@ -126,21 +124,10 @@ def _serve_as_member(
             _request(node, client, message, MembersReport, node.list_members)
         case ChangeMembers(change=change):
             _request(node, client, message, MembersReport, partial(node.change_members, change))
-        case BeginBackup(wants_progress=wants_progress):
+        case BeginBackup():
             report = partial(node.reply, client, BackupProgress(message.request_id))
-            _request(
-                node,
-                client,
-                message,
-                lambda id, begun: msgspec.structs.replace(begun, request_id=id),
-                partial(
-                    node.begin_backup,
-                    on_progress=report if wants_progress else None,
-                    history=message.history,
-                    needs=message.needs,
-                    salvage=message.salvage,
-                ),
-            )
+            begin = partial(node.backups.begin, message, report if message.wants_progress else None)
+            _request(node, client, message, lambda _, started: started, begin)
         case AwaitCommit(after=after):
             _request(node, client, message, CommitReached, partial(node.report_commit, after))
 
