@@ -31,6 +31,7 @@ from tests.monitoring.alerting import (
     samples_of,
     stretched,
 )
+from tests.raft.system.test_tls_expiry import Files
 from tests.sqlite.shop import Ledger
 from totora import Client, Node, Overloaded, RaftError, SnapshotFailed, TransferFailed, Unavailable
 from totora.monitoring import Monitor
@@ -222,6 +223,34 @@ async def next_log_file_has_no_room(site, monkeypatch):
     monkeypatch.setattr(RealFile, "pwrite", pwrite)  # No write follows.
 
 
+@causes("DiskLow", says="node 3 has only 0 MiB free on its disk")
+async def another_program_fills_the_disk(site, monkeypatch):
+    real = shutil.disk_usage
+    with monkeypatch.context() as patch:
+        patch.setattr(shutil, "disk_usage", lambda path: real(path)._replace(free=1_000))
+        yield
+
+
+@causes("CertificateExpires", "EventNeedsAction", says="node 1 uses the certificate of http in ")
+async def certificate_is_old(site, _):
+    files = Files(site.folder, old="http")
+    async with Monitor(site.nodes[1]).listen("127.0.0.1:0", tls=files.server("http")):
+        yield
+        files.write()
+        await eventually("it is renewed", lambda: not site.nodes[1].status().faults)
+
+
+@causes("OtherProblem", says="so commands may have different effects")
+async def sqlite_differs(site, monkeypatch):
+    await site.stop(*site.addresses)
+    for id in site.addresses:
+        monkeypatch.setattr("totora.SqliteMachine.describe_engine", lambda _, id=id: f"SQLite {id}")
+        site.nodes[id] = Node(
+            id, site.addresses, machine=Ledger(), data_dir=site.folder / f"sql{id}", settings=QUICK
+        )
+        await site.nodes[id].start()
+
+
 @causes("DataCheckFailed", says="has data that failed its check: a row is wrong")
 async def sqlite_does_not_accept_a_file(site, monkeypatch):
     monkeypatch.setattr("totora.sqlite.store.check_file", lambda _: "a row is wrong")
@@ -324,6 +353,13 @@ async def store_of_etcd_is_full(site, _):
         ):
             pass
         assert refusals(site, "etcd_request") == 1
+        yield
+
+
+@causes("EtcdQuotaNear", says="node 1 has nearly used up the quota", source=ETCD)
+async def store_of_etcd_is_nearly_full(site, _):
+    async with site.objects[1][0].listen(free_addresses(1)[1]) as address:
+        assert "revision" in await post(address, "/v3/kv/put", {"key": "a2V5", "value": "x" * 120_000})
         yield
 
 

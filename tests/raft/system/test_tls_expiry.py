@@ -7,6 +7,7 @@ import datetime as dt
 import errno
 import os
 import ssl
+import time
 from collections import Counter
 from contextlib import AsyncExitStack
 
@@ -107,6 +108,12 @@ def test_each_certificate_is_watched_until_it_is_renewed(old, tmp_path, caplog, 
             if old is not None:
                 await eventually("repeated warnings", lambda: len(warned(caplog)) > 20)
             assert {names.removeprefix("the CA ").split()[0] for names in warned(caplog)} == {old} - {None}
+            status = node.status()
+            assert bool(status.faults) == (old is not None)
+            assert all(f"{old}" in each and each.endswith("renew it") for each in status.faults)
+            assert status.stopping is None
+            assert (await Monitor(node).answer("GET", "/readyz", {})).status == 200
+            assert days_left(node) == (100 if old is None else 1)
             files.write()
             caplog.clear()
             before = checks.copy()
@@ -114,6 +121,28 @@ def test_each_certificate_is_watched_until_it_is_renewed(old, tmp_path, caplog, 
                 "further checks", lambda: all(checks[each] > before[each] + 5 for each in before)
             )
             assert warned(caplog) == []
+            assert (node.status().faults, days_left(node)) == ((), 100)
+        assert expiry.certificates_in_use() == []
+
+    run(scenario())
+
+
+def days_left(node):
+    (metric,) = (each for each in node.metrics() if "certificate_expiry" in each.name)
+    return round((metric.samples[0].value - time.time()) / 86_400)
+
+
+def test_files_that_would_prevent_the_next_start_are_a_fault(tmp_path, monkeypatch):
+    monkeypatch.setattr(expiry, "CHECK_EVERY_S", 0.01)
+    files = Files(tmp_path)
+
+    async def scenario():
+        async with Node(1, free_addresses(1), entry_type=str, tls=files.pair("node-1")) as node:
+            (tmp_path / "node-1").write_text("cut off")
+            await eventually("a fault", lambda: "would not start again" in str(node.status().faults))
+            assert len(node.status().faults) == 1
+            files.write()
+            await eventually("it ends", lambda: not node.status().faults)
 
     run(scenario())
 

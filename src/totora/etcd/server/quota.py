@@ -5,6 +5,7 @@ from __future__ import annotations
 import logging
 from typing import Final
 
+from ...raft.node.health.faults import QuotaState
 from ...raft.system.log_messages import log_event
 from ...types import NodeId
 from ..store import Store
@@ -29,6 +30,12 @@ class Quota:
     def is_full(self) -> bool:
         """Whether the alarm is active: from a refused write until the store is smaller than it was then."""
         return self._is_full_at(self._store.used_bytes)
+
+    @property
+    def state(self) -> QuotaState:
+        if self.is_full:
+            return "full"
+        return "near" if self._store.used_bytes > WARN_AT * self._quota_bytes else None
 
     def _is_full_at(self, used_bytes: int) -> bool:
         refused = self._store.limits.refused

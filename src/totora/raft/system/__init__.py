@@ -10,7 +10,7 @@
 - `descriptors`: reserves file descriptors for the nodes of a process.
 - `dialling`: opens TCP connections to hosts with several addresses, some of which may not answer.
 - `disk`: a data directory on a file system.
-- `expiry`: a warning in the log before a certificate expires.
+- `expiry`: warns before a certificate expires.
 - `files`: the operations on files that differ between POSIX and Windows.
 - `forking`: keeps locks, ports, connections and signal handlers out of forked children.
 - `host_certificates`: accepts nodes whose certificates name hosts instead of node IDs, as those of etcd's members do.
@@ -18,7 +18,7 @@
 - `interpreter`: what a node asks of the interpreter while code of the user runs beside its event loop.
 - `log_messages`: the log messages of a node: a sentence for each event.
 - `loops`: the event loop for nodes and commands: uvloop if it is installed.
-- `machine_directory`: the directory in which a stored machine keeps its files.
+- `machine_directory`: the directory in which a stored machine keeps its files, and the space that is left beside it.
 - `native_threads`: threads of the operating system, also after gevent has replaced those of `threading` with greenlets.
 - `network`: TCP streams, optionally with TLS, and UDP datagrams.
 - `node_disk`: the data directory of a running node, which notices when another program deletes its files.

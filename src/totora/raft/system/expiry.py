@@ -1,4 +1,4 @@
-"""`CertificateWatch`: a warning in the log before a certificate expires.
+"""`CertificateWatch`: warns before a certificate expires, in the log and in the status of the nodes of its process.
 
 Open connections continue with an expired certificate, but new ones fail. Without a warning, the first sign would be a cluster
 that does not recover after a restart.
@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import math
 import ssl
 import time
 from collections.abc import Iterable, Iterator, Mapping
@@ -18,10 +19,11 @@ from contextlib import suppress
 from typing import Any, Final, NamedTuple
 from weakref import WeakKeyDictionary
 
+from ...ports import CertificateState
 from .certificate_fields import Certificate, read_certificate
 from .log_messages import log_event
 from .rate_limit import RateLimiter
-from .tls import current_context, loaded_chain
+from .tls import current_context, loaded_chain, why_not_renewed
 
 WARN_AT: Final = 5 / 6
 """The part of its lifetime after which a certificate should have been renewed; usual tools do that after two thirds."""
@@ -29,7 +31,11 @@ WARN_AT: Final = 5 / 6
 WARN_EVERY_S: Final = 24 * 3600.0
 
 CHECK_EVERY_S: Final = 60.0
-"""How often the files are examined without a new connection."""
+CHECK_PROBLEM_EVERY_S: Final = 2.0
+"""How often the files are examined without a new connection. A fault should end soon after their renewal."""
+
+CHECK_VALID_S: Final = 3 * CHECK_EVERY_S
+"""An older result is of a watch that no longer runs: its event loop was closed, or it is in the parent of this process."""
 
 AUTHORITIES_MAX: Final = 16
 """A context with more CAs has a public bundle, in which some always expire. Only the CA of its own certificate is watched."""
@@ -44,9 +50,21 @@ class _Watched(NamedTuple):
     def due_s(self) -> float:
         return self.begins_s + (self.ends_s - self.begins_s) * WARN_AT
 
+    @property
+    def expires(self) -> str:
+        return f"{time.asctime(time.gmtime(self.ends_s))[4:]} GMT"
+
 
 _own_warnings: Final[WeakKeyDictionary[asyncio.AbstractEventLoop, RateLimiter]] = WeakKeyDictionary()
 """The ports of a node often share certificates, and warn about them only once."""
+
+_checked: Final[dict[CertificateWatch, tuple[float, CertificateState]]] = {}
+"""The last result of each watch that is held, with its monotonic time."""
+
+
+def certificates_in_use() -> list[CertificateState]:
+    """`Ports.certificates`. Any thread may call it."""
+    return [state for at_s, state in _checked.copy().values() if time.monotonic() - at_s < CHECK_VALID_S]
 
 
 class CertificateWatch:
@@ -71,6 +89,7 @@ class CertificateWatch:
         self._users -= 1
         if not self._users and self._timer is not None:
             self._timer.cancel()
+            _checked.pop(self, None)
 
     def connected(self, certificate: Mapping[str, Any]) -> None:
         """The other side has shown this certificate, in the form of `getpeercert`."""
@@ -80,19 +99,32 @@ class CertificateWatch:
 
     def _check(self) -> None:
         warnings = _own_warnings.setdefault(self._loop, RateLimiter(int(WARN_EVERY_S * 1e9)))
-        delay_s = CHECK_EVERY_S
+        delay_s, ends_s, problems = CHECK_EVERY_S, math.inf, list[str]()
         for context in self._contexts:
             for watched in _in_use(current_context(context)):
+                ends_s = min(ends_s, watched.ends_s)
                 if (left_s := watched.due_s - time.time()) > 0:
                     delay_s = min(delay_s, left_s)
+                else:
+                    problems.append(
+                        f"uses the certificate of {watched.names}, which expires on {watched.expires}: renew it"
+                    )
                 _warn_if_due(watched, warnings)
+            if (why := why_not_renewed(context)) is not None:
+                problems.append(
+                    f"cannot use its changed certificate files, so it would not start again: {why}"
+                )
+        _checked[self] = time.monotonic(), CertificateState(ends_s, tuple(problems))
+        if problems:
+            delay_s = min(delay_s, CHECK_PROBLEM_EVERY_S)
         self._timer = self._loop.call_later(delay_s, self._check)
 
 
 def _warn_if_due(watched: _Watched, warnings: RateLimiter) -> None:
     if time.time() >= watched.due_s and warnings.allows(watched, time.time_ns()):
-        expires = f"{time.asctime(time.gmtime(watched.ends_s))[4:]} GMT"
-        log_event(logging.WARNING, "certificate_expires", {"names": watched.names, "expires": expires})
+        log_event(
+            logging.WARNING, "certificate_expires", {"names": watched.names, "expires": watched.expires}
+        )
 
 
 def _in_use(context: ssl.SSLContext) -> Iterator[_Watched]:

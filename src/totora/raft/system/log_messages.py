@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+import time
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from typing import Any, Final
@@ -55,6 +56,7 @@ EVENTS: Final[Mapping[str, str]] = {
     "snapshot_damaged": "found a damaged snapshot: {cause}",
     "snapshot_not_kept": "rejected a snapshot up to entry {index:,} from another node: {cause}",
     "catch_up_log_dropped": "is short of space for the log that node {peer} lacks, and may not send it a snapshot",
+    "disk_low": "{why}",
     "disk_short": "is short of disk space or file descriptors, and tries again: {cause}",
     "slow": "has a slow {part}, with repeated delays of {delay_s:.2f} s",
     "slow_ended": "no longer has a slow {part}",
@@ -151,6 +153,14 @@ def _escape_traceback(record: logging.LogRecord) -> bool:
 _LOGGER: Final = logging.getLogger("totora")
 _LOGGER.addFilter(_escape_traceback)
 
+_warned_s: Final[dict[str, float]] = {}
+"""By event, the monotonic time of its last warning or error in this process."""
+
+
+def warnings_since(since_s: float) -> dict[str, float]:
+    """`Ports.warnings`."""
+    return {event: time.monotonic() - at_s for event, at_s in _warned_s.copy().items() if at_s >= since_s}
+
 
 def message_of(event: str, fields: Mapping[str, Any]) -> str:
     """The sentence for an event. It begins with the node."""
@@ -175,6 +185,8 @@ def log_event(
     level: int, event: str, fields: Mapping[str, Any], *, error: BaseException | None = None
 ) -> None:
     """Log an event with the logger `totora`. error: the traceback, and the default of the field `cause`."""
+    if level >= logging.WARNING:
+        _warned_s[event] = time.monotonic()
     if _LOGGER.isEnabledFor(level):
         if error is not None and "cause" not in fields:
             fields = {"cause": repr(error), **fields}

@@ -1,12 +1,14 @@
-"""The directory in which a stored machine keeps its files."""
+"""The directory in which a stored machine keeps its files, and the space that is left beside it."""
 
 from __future__ import annotations
 
-from collections.abc import Generator
-from contextlib import contextmanager
+import shutil
+from collections.abc import Generator, Iterable
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Final
 
+from ...ports import DiskUsage
 from .files import temporary_directory
 
 MACHINE_DIRECTORY: Final = "machine"
@@ -23,3 +25,20 @@ def machine_directory(data_dir: str | None) -> Generator[str]:
         directory = Path(data_dir, MACHINE_DIRECTORY)
         directory.mkdir(mode=0o700, exist_ok=True)
         yield str(directory)
+
+
+def disk_usage(data_dir: Path) -> DiskUsage:
+    """`Ports.disk_usage`. The directory of the machine may be on another disk, and then the fuller one counts."""
+    machine = data_dir / MACHINE_DIRECTORY
+    disks = (shutil.disk_usage(each) for each in (data_dir, machine) if each == data_dir or each.is_dir())
+    disk = min(disks, key=lambda each: each.free)
+    unfinished_bytes = _size_of(data_dir / f"{name}.tmp" for name in ("snapshot", "checkpoint", "incoming"))
+    return DiskUsage(disk.total, disk.free, _size_of(machine.glob("*")), unfinished_bytes)
+
+
+def _size_of(files: Iterable[Path]) -> int:
+    size_bytes = 0
+    for file in files:
+        with suppress(FileNotFoundError):  # Other threads create and remove them.
+            size_bytes += file.stat().st_size
+    return size_bytes

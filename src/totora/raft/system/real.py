@@ -7,10 +7,12 @@ import logging
 import os
 import random
 import ssl
+import time
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from functools import partial
 from os import PathLike, fspath
+from pathlib import Path
 from typing import Any, Final, cast
 
 from ...ports import Ports
@@ -18,8 +20,9 @@ from ...types import Address, NodeId
 from .clock import LoopClock
 from .descriptors import has_spare, is_half_free
 from .disk import RealDisk
-from .log_messages import log_event
-from .machine_directory import machine_directory
+from .expiry import certificates_in_use
+from .log_messages import log_event, warnings_since
+from .machine_directory import disk_usage, machine_directory
 from .network import AsyncioNetwork
 from .platforms import IS_POSIX
 from .worker import RealMachineThread, ThreadWorker
@@ -100,7 +103,15 @@ def node_ports(
         log_event(logging.WARNING, "development_only", {"path": fspath(data_dir)})
     ports = real_ports(data_dir, tls, other_addresses=other_addresses, hidden=hidden)
     note = None if data_dir is None else FileNote(os.path.abspath(data_dir))
-    ports = replace(ports, calls=RealCallThreads(loop), crash_note=note, stopwatch=stopwatch)
+    ports = replace(
+        ports,
+        calls=RealCallThreads(loop),
+        crash_note=note,
+        stopwatch=stopwatch,
+        disk_usage=None if ports.disk is None else partial(disk_usage, Path(ports.disk.path)),
+        certificates=certificates_in_use,
+        warnings=partial(warnings_since, time.monotonic()),
+    )
     _held.append(_Held(loop, ports))
     return ports
 

@@ -110,7 +110,8 @@ class _Files:
     def __init__(self, paths: Sequence[_Path], load: Callable[[], Sequence[ssl.SSLContext]]) -> None:
         self._paths, self._load = paths, load
         self._state = self._read_state()
-        self._logged: object = None
+        self.failure: tuple[object, str] | None = None
+        """The state of the files if they cannot be used, and the cause."""
         self.contexts = self._loaded()
 
     def _loaded(self) -> Sequence[ssl.SSLContext]:
@@ -135,15 +136,17 @@ class _Files:
         files. Each cause is logged once.
         """
         state = self._read_state()
-        if state != self._state:
+        if state == self._state:
+            self.failure = None
+        else:
             try:
                 self.contexts = self._loaded()
             except ConfigurationError as error:
-                if (failure := (state, str(error))) != self._logged:
-                    self._logged = failure
+                if (failure := (state, str(error))) != self.failure:
+                    self.failure = failure
                     log_event(logging.WARNING, "certificate_not_renewed", {"cause": str(error)})
             else:
-                self._state, self._logged = state, None
+                self._state, self.failure = state, None
         return self.contexts
 
 
@@ -151,6 +154,13 @@ def current_context(context: ssl.SSLContext) -> ssl.SSLContext:
     """The context for the next connection. A context of this module is replaced if its files have changed."""
     origin: tuple[_Files, int] | None = getattr(context, "_totora_files", None)
     return context if origin is None else origin[0].newest()[origin[1]]
+
+
+def why_not_renewed(context: ssl.SSLContext) -> str | None:
+    """Why `current_context` could not use the present files. None: it could, or there are none."""
+    origin: tuple[_Files, int] | None = getattr(context, "_totora_files", None)
+    failure = None if origin is None else origin[0].failure
+    return None if failure is None else failure[1]
 
 
 def loaded_chain(context: ssl.SSLContext) -> tuple[str, list[Certificate]] | None:

@@ -8,6 +8,7 @@
 - `metrics`: the metrics of a running node, in the terms of Prometheus and OpenMetrics.
 - `program`: what a node knows about the command that `totora run` starts beside it.
 - `recent`: how much a counter has risen lately.
+- `space`: whether the disk of a node still has room for its next snapshot and for its log.
 - `stalls`: finds indexes that are behind and have stopped moving.
 
 The status and the metric `totora_fault` come from one list in `faults`, so that `status --check` and the alerts agree.

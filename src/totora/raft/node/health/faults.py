@@ -5,6 +5,7 @@ The status and the metric `totora_fault` are both made from `Faults.found`. So `
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Final, Literal, NamedTuple, TypeAlias, get_args
 
@@ -18,6 +19,7 @@ from .measures import Measures
 from .metrics import Metric, Sample, counter, gauge
 from .program import ProgramState
 from .recent import RecentCount
+from .space import Space
 from .stalls import Stalls
 
 Kind: TypeAlias = Literal[
@@ -25,8 +27,11 @@ Kind: TypeAlias = Literal[
     "refusals",
     "snapshot",
     "checkpoint",
+    "disk_low",
     "disk_space",
+    "certificate",
     "data_check",
+    "etcd_quota_near",
     "etcd_quota",
     "elections",
     "late_timers",
@@ -40,6 +45,8 @@ Kind: TypeAlias = Literal[
 
 PortRefusal: TypeAlias = Literal["http_connection", "etcd_request"]
 """The values of the label `reason` that the further ports of a node report."""
+
+QuotaState: TypeAlias = Literal["near", "full"] | None
 
 REFUSALS_SHOWN_NS: Final = 60 * SECOND_NS
 """A refusal is a fault for this time, so that a check which runs once a minute sees it."""
@@ -93,23 +100,24 @@ class Faults:
     The exception is `note_task_failure`, which any thread may call too, because it replaces a single value.
 
     program: None: the node runs without a command of `totora run`.
-    has_quota_alarm: whether etcd's alarm NOSPACE is active.
+    quota_state: returns `full` while etcd's alarm NOSPACE is active, and `near` before that.
     """
 
     def __init__(self, node: NodeContext, sources: Sources) -> None:
         self._engine = node.engine
-        self._clock = node.ports.clock
+        self._ports, self._clock = node.ports, node.ports.clock
         self._sources = sources
         self.program: ProgramState | None = None
-        self.has_quota_alarm: Callable[[], bool] = lambda: False
+        self.quota_state: Callable[[], QuotaState] = lambda: None
         self._is_stopping = False
-        self._is_over_quota = False
+        self._quota: QuotaState = None
         self._task_failure: tuple[int, str] | None = None
         self._port_refusals: Final[dict[str, int]] = dict.fromkeys(get_args(PortRefusal), 0)
         self._refusals = RecentCount(REFUSALS_SHOWN_NS)
         self._leader_changes = RecentCount(REPEATS_NS)
         self._program_failures = RecentCount(REPEATS_NS)
         self._stalls = Stalls(node, sources.next_index, sources.replica)
+        self._space = Space(node, sources.replica)
         self._timer_delay_ns = 0
         self._next_sample_ns = 0
 
@@ -125,10 +133,11 @@ class Faults:
             self._program_failures.note(self.program.failures, now_ns)
         replica = self._sources.replica
         if replica is not None and not replica.context.progress.is_restoring:
-            self._is_over_quota = self.has_quota_alarm()
+            self._quota = self.quota_state()
         self._timer_delay_ns = self._sources.timer_delay_ns()
         self._sources.sample_machine()
         self._stalls.sample()
+        self._space.measure()
 
     def count_refusal(self, reason: PortRefusal) -> None:
         self._port_refusals[reason] += 1
@@ -171,6 +180,8 @@ class Faults:
         """The faults that exist now."""
         yield from (Fault("no_progress", words) for words in self._stalls.found)
         yield from self._of_storage()
+        problems = (words for each in self._ports.certificates() for words in each.problems)
+        yield from (Fault("certificate", words) for words in dict.fromkeys(problems))  # Ports share them.
         yield from self._of_load()
         yield from self._sources.of_machine()
         yield from self._of_repeated_ends()
@@ -188,9 +199,13 @@ class Faults:
             yield Fault("checkpoint", f"cannot save its state: {why}")
         if sources.is_short_of_space():
             yield Fault("disk_space", _SHORT_OF_SPACE)
-        if self._is_over_quota:
-            remedy = "delete keys and compact the history, or raise the quota"
+        if (lack := self._space.lack) is not None:
+            yield Fault("disk_low", lack)
+        remedy = "delete keys and compact the history, or raise the quota"
+        if self._quota == "full":
             yield Fault("etcd_quota", f"refuses writes of etcd's clients with the alarm NOSPACE: {remedy}")
+        elif self._quota == "near":
+            yield Fault("etcd_quota_near", f"has nearly used up the quota for etcd's clients: {remedy}")
 
     def _of_load(self) -> Iterator[Fault]:
         if self._refusals.rise(sum(self._refusals_by_reason().values())):
@@ -247,6 +262,7 @@ class Faults:
             "For how long the earliest timer has been due. Only the leader knows it.",
             self._timer_delay_ns / 1e9,
         )
+        yield from self._metrics_of_host()
         if (program := self.program) is not None:
             is_up = self.program_problem is None
             yield gauge(
@@ -259,3 +275,22 @@ class Faults:
                 "How often the command of `totora run` has ended.",
                 program.failures,
             )
+
+    def _metrics_of_host(self) -> Iterator[Metric]:
+        if (space := self._space.sample) is not None:
+            yield gauge("totora_disk_free_bytes", "Free space on the disk of the data directory.", space[0])
+            yield gauge(
+                "totora_disk_needed_bytes", "With less free space, the node has `disk_low`.", space[1]
+            )
+        if (ends_s := min((each.ends_s for each in self._ports.certificates()), default=math.inf)) < math.inf:
+            yield gauge(
+                "totora_certificate_expiry_timestamp_seconds",
+                "When the first certificate or CA of this process expires, since 1970.",
+                ends_s,
+            )
+        yield Metric(
+            "totora_warning_age_seconds",
+            "gauge",
+            "Time since this process last logged the event as a warning or an error.",
+            tuple(Sample(age_s, {"event": event}) for event, age_s in self._ports.warnings().items()),
+        )

@@ -142,6 +142,9 @@ def _node(status: NodeStatus, measures: Measures) -> Iterator[Metric]:
         "Whether the node differs from a majority, and answers no calls.",
         status.quarantined,
     )
+    yield gauge(
+        "totora_problem", "Whether the status names a problem in its field `why`.", status.why is not None
+    )
     yield gauge("totora_directory_lost", "Whether the data directory was deleted.", status.directory_lost)
     yield gauge(
         "totora_release_unusable",

@@ -1,0 +1,57 @@
+"""`Space`: whether the disk of a node still has room for its next snapshot and for its log."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from ....ports import DiskUsage
+from ...state.replica.node_context import NodeContext
+from ...state.replica.replica import Replica
+
+SPARE_SHARE: Final = 0.1
+SPARE_BYTES_MAX: Final = 2 << 30
+SPARE_SEGMENTS_MIN: Final = 2
+"""The spare space gives an operator time. It is a share of the disk, within these limits."""
+
+
+class Space:
+    """sample: the free and the needed bytes; None: they are unknown, or the node has no real disk."""
+
+    def __init__(self, node: NodeContext, replica: Replica | None) -> None:
+        self._node, self._replica = node, replica
+        self._is_measuring = False
+        self.sample: tuple[int, int] | None = None
+
+    @property
+    def lack(self) -> str | None:
+        """The end of a sentence that begins with the node; None: there is enough space."""
+        if (sample := self.sample) is None or sample[0] >= sample[1]:
+            return None
+        free, needed = (f"{each / (1 << 20):,.0f} MiB" for each in sample)
+        return f"has only {free} free on its disk, and needs {needed} for its next snapshot and its log: free disk space"
+
+    def measure(self) -> None:
+        ports = self._node.ports
+        if ports.disk_usage is not None and not self._is_measuring:
+            self._is_measuring = True
+            ports.keeper.submit(ports.disk_usage, self._measured)
+
+    def _measured(self, usage: DiskUsage | None, error: BaseException | None) -> None:
+        """After an error the last sample stays, because the log reports a disk that fails."""
+        self._is_measuring = False
+        if usage is None or not usage.total_bytes:  # Some network file systems report no size.
+            return
+        node = self._node
+        share_bytes = min(int(SPARE_SHARE * usage.total_bytes), SPARE_BYTES_MAX)
+        spare_bytes = max(share_bytes, SPARE_SEGMENTS_MIN * node.settings.segment_bytes)
+        unsaved_bytes = max(0, self._state_bytes(usage) - usage.unfinished_bytes)
+        had_enough = self.lack is None
+        self.sample = usage.free_bytes, unsaved_bytes + spare_bytes
+        if had_enough and (lack := self.lack) is not None:
+            node.log("warning", "disk_low", why=lack)
+
+    def _state_bytes(self, usage: DiskUsage) -> int:
+        """An estimate. Only files show a growth since the last save, and only the snapshot a size from before the start."""
+        snapshot = self._node.engine.raft.snapshot
+        saved_bytes = 0 if self._replica is None else self._replica.context.local.state.size_bytes
+        return max(usage.machine_bytes, saved_bytes, 0 if snapshot is None else snapshot.size_bytes)
