@@ -337,3 +337,24 @@ def test_trigger_never_stores_a_missing_result(tmp_path):
     ]
     with pytest.raises(UnrepeatableRecord, match="no result for this call of same"):
         repeat_otherwise(texts, "1", "2", tmp_path)
+
+
+def test_digest_of_changed_rows_disturbs_no_other_statement():
+    texts = [
+        'CREATE TABLE u ("a""b", c AS (1))',
+        "CREATE VIRTUAL TABLE f USING fts5 (a)",
+        "CREATE TABLE w (a PRIMARY KEY) WITHOUT ROWID",
+        "INSERT INTO u VALUES (1)",
+        'UPDATE u SET "a""b" = same(c + 1) RETURNING c',
+        "UPDATE f SET a = same(1)",
+        "UPDATE w SET a = same(1)",
+        "UPDATE u SET lacking = same(1)",
+        "DELETE FROM lacking WHERE same(1)",
+        "DELETE FROM t WHERE same(a) > 'x'",
+    ]
+
+    @play(Declaring)
+    async def _(world, client, leader, follower):
+        errors = await commit(leader.machine, [*SCHEMA, *texts])
+        assert errors == ["no such column: lacking", "no such table: lacking"]
+        assert await contents(follower) == repr([[("x", None)], [(2, 1)]])
