@@ -344,7 +344,9 @@ def test_last_node_gives_a_file_with_a_warning(tmp_path, cause):
         backup.write_text("earlier")
         refused = totora(*words)
         assert (refused.exit_code, backup.read_text()) == (1, "earlier")
-        assert ("name a new FILE, or give --id" if "deleted" in cause else "no quorum") in refused.stderr
+        assert (
+            "name a new FILE for it, or give --id" if "deleted" in cause else "no quorum"
+        ) in refused.stderr
         made = totora(*words, "--id", 1)
         assert made.exit_code == 0, made.stderr
         assert re.search("lacks writes|may lack acknowledged writes", made.stderr)

@@ -31,7 +31,7 @@ from ...types import Address, NodeId, format_address
 from .. import extensions
 from ..etcd.flags import Flags
 from ..etcd.members import data_directory, founders
-from ..support.cluster_copy import copy_or_salvage, warn_about
+from ..support.cluster_copy import copy_cluster, warn_about
 from ..support.cluster_options import ClusterOptions, cluster_options
 from ..support.destinations import destination
 from ..support.exits import Failed
@@ -90,7 +90,7 @@ def backup(
     options.require_listed(node_id)
     target = destination(file, "replace" if force else "create")
     begin = partial(BackupWriter, RealDisk(str(target.parent)), target.name, replace=force)
-    copying = partial(copy_or_salvage, options, begin, node_id, history=history, is_new=not target.exists())
+    copying = partial(copy_cluster, options, begin, node_id, history=history, may_salvage=not target.exists())
     _print(path, run(copying, "in order"), options.as_json)
 
 

@@ -9,7 +9,7 @@ from collections.abc import Callable, Generator
 from contextlib import contextmanager, suppress
 from functools import partial
 from pathlib import Path
-from typing import Any, Final
+from typing import Final
 
 from ...errors import Unavailable
 from ...raft.client.backup import Unconfirmed, back_up
@@ -34,9 +34,7 @@ _SALVAGED: Final = (
     "if one of them still has its directory, use that"
 )
 _CUT_OFF: Final = "warning: node {} reaches no majority, so the backup may lack acknowledged writes"
-_NOT_REPLACED: Final = (
-    "Such a backup may lack writes, so it replaces no other one: name a new FILE, or give --id"
-)
+_NOT_REPLACED: Final = "Such a backup may lack writes: name a new FILE for it, or give --id"
 
 
 @contextmanager
@@ -46,45 +44,54 @@ def copy_of_cluster(options: ClusterOptions, *, history: bool = False) -> Genera
     history: see `BeginBackup`. Raises UsageError, Failed, RaftError, OSError.
     """
     options.require_nodes()
-
-    async def copy(folder: str) -> None:
-        begin = partial(BackupWriter, RealDisk(folder), "cluster.backup")
-        ids = await _nodes_to_copy(options, history=history)
-        try:
-            warn_about((await _copy_from(options, ids, begin, history=history)).details)
-        except Unavailable as error:
-            raise Failed(await why_failed(options, error)) from error
-
     with temporary_directory("totora-copy-") as folder:
-        run(partial(copy, folder), "in order")
+        begin = partial(BackupWriter, RealDisk(folder), "cluster.backup")
+        warn_about(run(partial(copy_cluster, options, begin, history=history), "in order").details)
         with exiting_on_sigterm():
             yield Path(folder, "cluster.backup")
 
 
-async def copy_or_salvage(
+async def copy_cluster(
     options: ClusterOptions,
     begin: Callable[[Details], BackupWriter],
-    node_id: NodeId | None,
+    node_id: NodeId | None = None,
     *,
     history: bool,
-    is_new: bool,
+    may_salvage: bool = False,
 ) -> BackupContents:
-    """Copy what a majority confirms, or else what one node knows. is_new: the backup replaces no file."""
+    """Copy what a majority confirms, or else what the named node knows. may_salvage: also one without its directory."""
     ids = await _nodes_to_copy(options, history=history) if node_id is None else [node_id]
-    copy = partial(_copy_from, options, begin=begin, history=history, on_progress=_new_progress_report())
-    salvage = partial(copy, needs=Agreement.OUTVOTED, salvage=True)
+    report = _new_progress_report()
+
+    async def copy_from(ids: list[NodeId], *, salvage: bool = False) -> BackupContents:
+        return await back_up(
+            [options.nodes[id] for id in ids],
+            real_ports(None, options.security.contexts()),
+            begin,
+            options.timeout_s,
+            salvage=salvage,
+            history=history,
+            needs=Agreement.OUTVOTED if salvage or node_id is not None else Agreement.HALTED,
+            on_progress=report,
+        )
+
     try:
-        return await copy(ids, needs=Agreement.HALTED if node_id is None else Agreement.OUTVOTED)
+        return await copy_from(ids)
+    except Unconfirmed as error:
+        raise Failed(
+            f"no two members are known to have the same data, so nothing was copied: {error.why}. "
+            "To copy the data of one node anyway, give `totora backup` the option --id"
+        ) from error
     except Unavailable as error:
         if deleted := await _without_directory(options, ids):
-            if node_id is None and not is_new:
+            if node_id is None and not may_salvage:
                 raise Failed(f"{await why_failed(options, error)}. {_NOT_REPLACED}") from error
-            account = await salvage(deleted)
+            account = await copy_from(deleted, salvage=True)
             print(_SALVAGED.format(account.details.node_id), file=sys.stderr)
             return account
         if node_id is not None:
             with suppress(Unavailable):  # The first error says more.
-                account = await salvage(ids)
+                account = await copy_from(ids, salvage=True)
                 print(_CUT_OFF.format(node_id), file=sys.stderr)
                 return account
         raise Failed(await why_failed(options, error)) from error
@@ -112,25 +119,6 @@ async def _without_directory(options: ClusterOptions, ids: list[NodeId]) -> list
 def warn_about(details: Details) -> None:
     if details.warning:
         print(f"warning: {details.warning}", file=sys.stderr)
-
-
-async def _copy_from(
-    options: ClusterOptions,
-    ids: list[NodeId],
-    begin: Callable[[Details], BackupWriter],
-    *,
-    needs: Agreement = Agreement.HALTED,
-    **choices: Any,
-) -> BackupContents:
-    """Like `back_up`, but it raises Failed if no two members agree."""
-    addresses, ports = [options.nodes[id] for id in ids], real_ports(None, options.security.contexts())
-    try:
-        return await back_up(addresses, ports, begin, options.timeout_s, needs=needs, **choices)
-    except Unconfirmed as error:
-        raise Failed(
-            f"no two members are known to have the same data, so nothing was copied: {error.why}. "
-            "To copy the data of one node anyway, give `totora backup` the option --id"
-        ) from error
 
 
 async def _nodes_to_copy(options: ClusterOptions, *, history: bool) -> list[NodeId]:
