@@ -35,7 +35,7 @@ class Tables(SqliteMachine):
 
 @pytest.fixture
 def repeat(tmp_path):
-    def repeat(damage, statements, rules=RULES, last_rowid=None):
+    def repeat(damage, statements, rules=RULES, last_rowid=None, engine=sqlite3.sqlite_version):
         """Returns the steps as they are encoded. last_rowid: what another SQLite has left at the leader."""
         damage_rows(machine, damage)
         leader.use_rules(rules)
@@ -43,6 +43,7 @@ def repeat(tmp_path):
         (entry,) = run_group(leader, [statements], Tables)
         assert decode_recorded(entry).raised is None
         fields = msgspec.msgpack.decode(entry)
+        fields[2] = engine
         if last_rowid is not None:
             fields[6][-1][6] = last_rowid
         follower.execute(Run([Commands(1, [msgspec.msgpack.encode(fields)])], rules))
@@ -115,3 +116,31 @@ def test_versions_of_sqlite_agree_on_an_insert_that_chooses_no_rowid(repeat, sta
     """After a write to an FTS4 table, SQLite 3.53 leaves the last rowid 0 where 3.40 keeps the earlier one."""
     statements = ["CREATE VIRTUAL TABLE old USING fts4(v)", "INSERT INTO old (docid, v) VALUES (3, 'a')"]
     repeat(LOSS, [*statements, statement], last_rowid=left)
+
+
+def test_another_sqlite_may_add_the_rows_of_a_select_in_another_order(repeat):
+    """SQLite 3.40 and 3.53 differ for `a LEFT JOIN b ... WHERE b.x IN (0, 1)`, and end with equal rows."""
+    copy = "INSERT INTO t (id) SELECT rowid + 10 FROM v"
+    repeat("SELECT 0", [copy], last_rowid=11, engine="3.999.0")
+
+
+@pytest.mark.parametrize(
+    ("statement", "engine"),
+    [
+        ("INSERT INTO t (v) SELECT rowid FROM v", sqlite3.sqlite_version),
+        ("INSERT INTO t (v) SELECT 'c'", "3.999.0"),
+        ("INSERT INTO t (v) VALUES ('c'), ('d')", "3.999.0"),
+        ("INSERT INTO t (v) SELECT id FROM t UNION SELECT 0", "3.999.0"),
+    ],
+)
+def test_follower_halts_if_no_order_explains_the_rowid(repeat, statement, engine):
+    with pytest.raises(UnrepeatableRecord, match="left the rowid"):
+        repeat(LOSS, [statement], engine=engine)
+
+
+def test_halt_does_not_depend_on_a_reset_of_the_rowid(repeat):
+    """Members form a majority only with the same outcome. A newer SQLite leaves 0 after this upsert."""
+    upsert = "INSERT INTO t (v) VALUES ('b') ON CONFLICT (v) DO UPDATE SET v = 'b'"
+    statements = ["CREATE VIRTUAL TABLE old USING fts4(v)", "INSERT INTO old (docid, v) VALUES (7, 'a')"]
+    with pytest.raises(UnrepeatableRecord, match="left the rowid 7 instead of 2"):
+        repeat(LOSS, [*statements, upsert])

@@ -70,14 +70,15 @@ class RepeatingConnection(CommandConnection):
         engine: the leader's version of SQLite. accepts_counts: other counts are no error.
         """
         self._draws.is_checked, has_counts = False, True
+        has_other_sqlite = engine != self._sqlite_version
         try:
             with self._own_statements():
                 for sql, step in with_texts(steps):
-                    difference = self._repeat_step(sql, step) or ""
+                    difference = self._repeat_step(sql, step, has_other_sqlite) or ""
                     if accepts_counts and step.rowcount is not None and difference.startswith(_COUNT):
                         has_counts = False
                     elif difference:
-                        is_rejected = difference.startswith("failed") and engine != self._sqlite_version
+                        is_rejected = difference.startswith("failed") and has_other_sqlite
                         raise UnrepeatableRecord(
                             f"{sql!r:.200} {_describe(step.rowcount)} at the leader, with SQLite {engine}, but "
                             f"{difference} here, with SQLite {self._sqlite_version}",
@@ -95,7 +96,7 @@ class RepeatingConnection(CommandConnection):
         with self._own_statements():
             return not self.deferred_keys.is_zero()
 
-    def _repeat_step(self, sql: str, step: Step) -> str | None:
+    def _repeat_step(self, sql: str, step: Step, has_other_sqlite: bool) -> str | None:
         """Returns its outcome if that differs from the recorded one."""
         self._cache.note(sql)
         statement = statement_of(sql)
@@ -144,10 +145,14 @@ class RepeatingConnection(CommandConnection):
             self._omit_trigger(table)
         # Also if only the leader has added a row, because later statements may use its rowid.
         if rowcount is not None and isinstance(step, StepWithRowid) and step.rowid not in (None, rowid):
-            # An INSERT that chooses none keeps the last rowid, unless a newer SQLite resets it to flush an FTS4 table.
-            is_chosen = {rowid, step.rowid} != {0, step.last_rowid}
-            if is_chosen:
-                return f"left the rowid {rowid} instead of {step.rowid}"
+            # An INSERT that chooses none keeps the last rowid, but a newer SQLite resets it to 0 to flush an FTS4 table.
+            here, there = rowid or step.last_rowid, step.rowid or step.last_rowid
+            # A SELECT may supply the rowids, and another SQLite may add the same rows in another order.
+            has_any_order = (
+                has_other_sqlite and "select" in statement.names and rowcount == step.rowcount != 1
+            )
+            if here != there and not has_any_order:
+                return f"left the rowid {here} instead of {there}"
         return None if rowcount == step.rowcount else _describe(rowcount)
 
     def _last_rowid(self) -> int:
