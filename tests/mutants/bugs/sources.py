@@ -86,7 +86,7 @@ BUGS: Final = (
     _bug(
         "halted_copy_is_a_holder",
         "Among the members that cannot repeat a record, a copy counts as one holder together with its source.",
-        [(verdict.outvotes_leader, "_holders(set(halted), frozenset(), reports)", "set(halted)")],
+        [(verdict.may_continue, "_holders(set(halted), frozenset(), reports)", "set(halted)")],
         "test_halted_copy_counts_as_one_with_its_source",
         LOSS,
     ),

@@ -273,21 +273,16 @@ def halted_majority(reports: _Reports, configuration: Configuration) -> list[Nod
     return []
 
 
-def outvotes_leader(halted: Collection[NodeId], reports: _Reports, configuration: Configuration) -> bool:
-    """Whether a halted majority is right. Either side may be, if a change explains it, or if it has copied one state."""
-    holders = _holders(set(halted), frozenset(), reports)
-    is_explained = any(is_changed(reports[peer]) for peer in halted)
-    return not is_explained and has_quorum(configuration, holders.__contains__)
-
-
 def may_continue(halted: Collection[NodeId], reports: _Reports, configuration: Configuration) -> bool:
     """Whether a halted majority may keep its rows, although the operator has named no source.
 
-    If no member has passed the record, there is no other state to choose, so copies count too.
+    It may be wrong if a change explains its outcome, or if it has copied one state. But copies count if no member has passed
+    the record, because then there is no other state to choose.
     """
-    if passed_halt(halted, reports):
-        return outvotes_leader(halted, reports, configuration)
-    return not any(is_changed(reports[peer]) for peer in halted)
+    if any(is_changed(reports[peer]) for peer in halted):
+        return False
+    holders = _holders(set(halted), frozenset(), reports)
+    return not passed_halt(halted, reports) or has_quorum(configuration, holders.__contains__)
 
 
 def passed_halt(halted: Collection[NodeId], reports: _Reports) -> list[NodeId]:
