@@ -70,6 +70,10 @@ def listed(world, event):
     return {index for _, _, name, fields in world.log if name == event for index in fields["indexes"]}
 
 
+def ranges_to_check(world):
+    return {(each["first"], each["last"]) for _, _, name, each in world.log if name == "records_to_check"}
+
+
 async def with_damaged_leader(world):
     for id in world.nodes:
         await world.hosts[id].start()
@@ -190,6 +194,23 @@ def test_record_is_undone_if_only_the_leader_has_chosen_a_rowid(insert):
         assert all("totora repair" in each for each in problems(world)), "there is no other advice"
         assert len((await damaged.running.repair()).undone) == 1
         assert await damaged.machine.rows() == GOOD
+
+    run(scenario)
+
+
+def test_operator_is_told_of_a_record_that_uses_the_rowid_of_an_undone_one():
+    """It has its recorded outcome, so it is kept, although it deletes another row."""
+
+    async def scenario(world):
+        damaged, *_ = await with_damaged_leader(world)
+        added, used = await write_unnoticed(world, damaged, order("cid"), ["DELETE FROM orders WHERE id = 2"])
+        await world.until(lambda: advice(world) == [str(damaged.id)])
+        done = await damaged.running.repair()
+        await damaged.machine.run(SHIP)
+        first, last = done.to_check
+        assert done.undone == (first,) == (added,)
+        assert used <= last < damaged.raft.log.summary.last_user_index
+        assert ranges_to_check(world) == {done.to_check}
 
     run(scenario)
 
@@ -315,6 +336,8 @@ def test_random_damage_of_the_leader_costs_only_the_listed_records(seed):
             if not damaged.up and not advice(world):
                 await damaged.start()
         undone = listed(world, "records_undone")
+        for index in (at for at in written if at >= min(undone, default=at + 1)):
+            assert any(first <= index <= last for first, last in ranges_to_check(world))
         with closing(sqlite3.connect(":memory:")) as db:
             db.executescript(TABLES)
             for statements in (

@@ -111,6 +111,7 @@ def damaged_leader(site):
     site.status_says(r"node 1 differs from a majority: .*? run `totora repair --id 1`")
     (text,) = site.run_commands(site.status_says(r"which is probably damaged: .*?`.*?`"))
     assert re.search(r"entries that were undone: \d+", text)
+    assert "lost" in site.run_commands(text)[0], "the log shows the entries to check"
     assert words_in(site, re.search(r"the former ones in (\S+)", text)[1]) == ["will"]
     return ["will"]
 

@@ -33,7 +33,7 @@ def repair(options: ClusterOptions, node_id: NodeId, source: NodeId | None) -> N
     kept in its data directory. Without --from, this only works on a node that differs from a majority, and only while that
     majority agrees. A majority that cannot repeat a record of SQLite continues with its own rows.
 
-    --json: an object with id, source, index, copy, majority_copy, undone and recounted.
+    --json: an object with id, source, index, copy, majority_copy, undone, recounted and to_check.
     """
     options.require_listed(node_id)
 
@@ -60,3 +60,9 @@ def _describe(id: NodeId, done: RepairStatus) -> Iterator[str]:
         if indexes:
             rest = f", and any others in the log of node {done.source}" * (len(indexes) == LISTED_MAX)
             yield f"entries that were {what}: {', '.join(map(str, indexes))}{rest}"
+    if done.to_check is not None:
+        first, last = done.to_check
+        yield (
+            f"check all calls in `totora log --from {first} --to {last}`: they were computed from other rows, so a "
+            "rowid that one has used or returned may belong to another row"
+        )

@@ -114,6 +114,7 @@ EVENTS: Final[Mapping[str, str]] = {
     "repaired": "took the state of node {peer} after entry {index:,}; its former state is in {copy}",
     "records_undone": "has undone the records in the entries {indexes}, because they have another outcome on its rows",
     "records_recounted": "has kept the records in the entries {indexes}, although they change another number of its rows",
+    "records_to_check": "has passed the entries {first:,} to {last:,}, whose rowids a leader has computed from other rows",
     "repair_failed": "keeps its state: {cause}",
     "checkpoint_failed": "could not save its state at entry {index:,}, so a restart executes earlier commands again: {cause}",
     "local_failure": "got {cause} in entry {index} ({command}): {remedy}",

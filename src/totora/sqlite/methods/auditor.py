@@ -226,12 +226,15 @@ class RecordedAuditor(StoredAuditor):
         for event, indexes in ("records_undone", undone), ("records_recounted", recounted):
             for start in range(0, len(indexes), LISTED_MAX):
                 self._context.log("warning", event, indexes=list(indexes[start : start + LISTED_MAX]))
+        # A record that uses the rowid of an undone one looks like any other. The log names all, also after a restart.
+        to_check = halt.index, batch.first_index - 1
+        self._context.log("warning", "records_to_check", first=to_check[0], last=to_check[1])
         # A saved state does not say in which way its records were passed, so only a comparison judges that.
         saved_index = min(self._progress.restored_index, self._checkpoints.index)
         if max(self.audit.continued_index, saved_index) < halt.index:
             self._quarantine(halt, f"the others have kept their own outcome for entry {halt.index:,}")
         self.compare_after(self._context.raft.commit_index + 1)
-        self.repair.continued(undone[:LISTED_MAX], recounted[:LISTED_MAX])
+        self.repair.continued(undone[:LISTED_MAX], recounted[:LISTED_MAX], to_check)
 
     # -- repairs
 

@@ -386,12 +386,19 @@ class Repair:
             self._begin(self._context.raft.id, Need(Claim("contradicted")), halt_of(self._judge.report()))
             self.review()  # It may be refused before it leaves a file.
 
-    def continued(self, undone: tuple[LogIndex, ...], recounted: tuple[LogIndex, ...]) -> None:
+    def continued(
+        self,
+        undone: tuple[LogIndex, ...],
+        recounted: tuple[LogIndex, ...],
+        to_check: tuple[LogIndex, LogIndex],
+    ) -> None:
         """The node has passed the entry that lets it continue. See `RepairStatus`."""
         if isinstance(stage := self._stage, _Continuing):
             self._stage, self._asking, path = _Idle(), None, stage.path
             status = RepairStatus(source=stage.plan.source, index=self._progress.applied_index, copy=path)
-            self._end(replace(status, majority_copy=path, undone=undone, recounted=recounted))
+            self._end(
+                replace(status, majority_copy=path, undone=undone, recounted=recounted, to_check=to_check)
+            )
 
     def _begin(self, source: NodeId, need: Need, halt: Halt | None = None) -> None:
         if self._checkpoints.quarantine is not None or self._checkpoints.is_disputed:
