@@ -171,8 +171,9 @@ class Site:
         self.until("the status names no problem", lambda: not self._problems())
 
     def _problems(self):
-        """The status always asks for a correction of `Inexact`."""
-        return [line for line in diagnose(self.statuses()) if "has a value of class Text" not in line]
+        """The status always asks for a correction of `Inexact`. It also counts the elections that a case has caused."""
+        expected = "has a value of class Text", "changes of the leader in ten minutes"
+        return [line for line in diagnose(self.statuses()) if not any(each in line for each in expected)]
 
     def require_health(self, words):
         """The cluster works, has equal replicas with these words, and accepts a new member."""
