@@ -20,14 +20,17 @@ JUDGES = [
     for name in (
         *("raft/state/replica", "raft/state/stored", "raft/session/differences.py", "raft/storage/audit.py"),
         *("sqlite/methods/auditor.py", "sqlite/disk", "sqlite/saving", "sqlite/store.py"),
+        *("raft/node/requests/backups.py", "raft/node/requests/backup_check.py", "raft/client/backup.py"),
+        *("cli/support/cluster_copy.py", "sqlite/running/damage.py"),
     )
 ]
 """Each order to the reader counts in these files. Elsewhere, only the words of `REPAIRS` do."""
 
 REPAIRS = re.compile(r"totora (repair|acknowledge)|builds it again")
-ORDER = re.compile(
-    r"(^|[:,.;] (and |or )?)([Rr]estart|[Ss]tart|[Rr]emove|move|delete|run|name|choose|replace|[Uu]pgrade|correct|check) \w"
+VERBS = (
+    "restart|start|remove|move|delete|run|name|choose|replace|upgrade|correct|check|give|use|copy|stop|try"
 )
+ORDER = re.compile(rf"(^|[:,.;] (and |or )?)({VERBS}|{VERBS.title()}) [\w`]")
 
 OTHER_SUBJECTS = {
     "a wrong setting or program": (
@@ -41,7 +44,15 @@ OTHER_SUBJECTS = {
         "__post_init__",
         "cannot restore its own checkpoint",
         "lone surrogate",
+        "in defensive mode",
+        "the rows were migrated after",
     ),
+    "a file that is to be imported or exported": (
+        "use another copy",
+        "cannot read it without writing",
+        "stop the program that uses it",
+    ),
+    "the loss of a majority, which `recover` mends": ("if one of them still has its directory",),
     "the node does it by itself": ("sets its SQLite file aside", "had a damaged file"),
     "a failed snapshot, a lost checkpoint and a changed file at once": ("is older than a repair",),
     "an edit of the program": (
@@ -51,11 +62,14 @@ OTHER_SUBJECTS = {
         "the original data could not be copied",
         "with code that may have changed",
         "have different scripts",
+        "still compares its data after an edit",
     ),
     "the check of a file after a change of SQLite": (
         "as before, and correct that",
         "could not be checked",
         "may be unusable",
+        "has written the file, use that one",
+        "so commands may have different effects",
     ),
 }
 
@@ -262,6 +276,35 @@ def damaged_files(site):
     return ["will"]
 
 
+def restore_only_node(site, file):
+    with site.stopped(1):
+        shutil.rmtree(site.data(1), ignore_errors=True)
+        site.must(f"restore {file} --id 1 --data {site.data(1)} --write")
+
+
+@case("use another backup", "name a new FILE for it, or give --id", size=1)
+def only_node_is_damaged_and_then_deleted(site):
+    good, bad = site.folder / "good.backup", site.folder / "bad.backup"
+    site.write("will")
+    site.must(f"backup {good}")
+    site.edit(
+        1,
+        "INSERT INTO words VALUES ('will'); CREATE INDEX one ON words (word); PRAGMA writable_schema = ON;"
+        "UPDATE sqlite_master SET sql = replace(sql, 'INDEX', 'UNIQUE INDEX')",
+    )
+    site.must(f"backup {bad}")
+    assert "use another backup" in site.refusal(f"backup --verify {bad}")
+    restore_only_node(site, good)
+
+    site.write("later")
+    shutil.rmtree(site.data(1))
+    site.until("it notices that", lambda: site.statuses()[1].directory_lost)
+    assert "or give --id" in site.refusal(f"backup {good} --force --timeout 1")
+    site.must(f"backup {good} --force --id 1")
+    restore_only_node(site, good)
+    return ["will", "later"]
+
+
 # -- every node executes the commands
 
 
@@ -296,12 +339,18 @@ def choose_a_state(site, words):
     return words
 
 
-@case("choose a state: take a backup", "because the other members differ too", kind="Applied")
+@case(
+    "choose a state: take a backup",
+    "because the other members differ too",
+    "give `totora backup` the option --id",
+    kind="Applied",
+)
 def members_differ(site):
     drift(site, 3)
     site.status_says("node 3 differs from a majority")
     drift(site, 2)
     site.status_says("choose a state, because the other members differ too")
+    assert "the option --id" in site.refusal(f"backup {site.folder}/any.backup")
     site.joiner_differs = True  # The log alone does not give the chosen state.
     return choose_a_state(site, ["will", "will2"])
 
