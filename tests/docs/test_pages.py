@@ -69,13 +69,14 @@ def environment() -> dict[str, str]:
 
 @pytest.mark.parametrize("snippet", list(snippets("python")), ids=str)
 def test_python_snippets_run(snippet: Snippet, tmp_path: Path) -> None:
-    """Each snippet runs in its own process and directory. Warnings are errors."""
+    """Each snippet runs in its own process and directory, and the one that grows a cluster twice. Warnings are errors."""
     script = tmp_path / "snippet.py"
     script.write_text(with_free_ports(shortened(snippet.text)))
-    with Program(script_arguments(script), environment(), cwd=tmp_path) as program:
-        out, err = program.communicate(timeout=HANG_S)
-    assert program.returncode == 0, out.decode() + err.decode()
-    assert ("print(" in snippet.text) == bool(out + err)
+    for _ in range(1 + ("async def grow(" in snippet.text)):
+        with Program(script_arguments(script), environment(), cwd=tmp_path) as program:
+            out, err = program.communicate(timeout=HANG_S)
+        assert program.returncode == 0, out.decode() + err.decode()
+        assert ("print(" in snippet.text) == bool(out + err)
 
 
 @pytest.mark.parametrize(
