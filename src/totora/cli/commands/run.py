@@ -6,8 +6,10 @@ import asyncio
 import os
 import socket
 from collections.abc import Sequence
+from contextlib import suppress
 from dataclasses import replace
 from functools import partial
+from pathlib import Path
 from typing import Any, Final, NoReturn
 
 import click
@@ -15,17 +17,21 @@ import msgspec
 
 from ...config import checked_nodes, is_loopback
 from ...environment import DEV_NODES, REPLACED_ARGUMENTS, ClusterConfig, variable_of
+from ...errors import ConfigurationError
 from ...raft.machine.checking import checking_side
 from ...raft.machine.listing import required_plugin
 from ...raft.node.node import Node
 from ...raft.service.service import Service, for_new_cluster
+from ...raft.storage.identity import IDENTITY, read_identity
 from ...raft.system.breakpoints import dev_ports
+from ...raft.system.disk import RealDisk
 from ...raft.system.platforms import IS_POSIX, require_posix
 from ...raft.system.processes import stop_when_asked
 from ...raft.system.real import node_ports
 from ...types import Address, Membership, NodeId, format_address
 from ..support import running
 from ..support.children import run_server
+from ..support.exits import Failed
 from ..support.inherited import inherited
 from ..support.leader_task import LeaderTask
 from ..support.node_options import NodeOptions, etcd_options, node_options
@@ -130,6 +136,8 @@ def run(
         raise click.UsageError("--probe needs a COMMAND after --, and does not work with --dev")
     if command and not dev:
         require_posix("supervising a COMMAND without --dev")
+    if options.data is not None and not (dev and service is not None):  # The first process of --dev does it.
+        _require_no_node_above(options.data / "dev" if dev else options.data)
     if service is None:
         _run_reloader(options, command, grace_s)
     elif dev and (directory := DevDirectory.inherited()) is not None:
@@ -142,6 +150,21 @@ def run(
         _runner(service, options)(service.settings, server, program=server.state)
     else:
         _runner(service, options)(service.settings)
+
+
+def _require_no_node_above(data: Path) -> None:
+    """A node that starts within the directory of another one ignores its data, and would look healthy without it."""
+    above = Path(os.path.abspath(data)).parent
+    if not os.path.isfile(above / IDENTITY):
+        return
+    problem = f"this node uses {data}, and not the data of the node in {above}"
+    remedy = f"move {above} away, and restore with --data {data}"
+    with suppress(OSError, ConfigurationError):
+        # Only a start records commands. In other cases the program may have always run like this.
+        identity = read_identity(RealDisk(str(above), read_only=True))
+        if identity.schemas and identity.commands is None and not (data / IDENTITY).exists():
+            raise Failed(f"{problem}, so it would start empty: {remedy}")
+    click.echo(f"totora run: warning: {problem}", err=True)
 
 
 def _runner(service: Service, options: NodeOptions) -> partial[NoReturn]:

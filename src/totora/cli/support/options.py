@@ -41,6 +41,8 @@ class OutputPath(click.Path):
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
         from ...raft.system.platforms import forbidden_character  # `--help` starts faster without `raft`.
 
+        if value == "" and self.type is Path:  # It would stand for the current directory.
+            self.fail("the path is empty, perhaps because a variable is not set", param, ctx)
         if (character := forbidden_character(str(value))) is not None:
             self.fail(f"Windows does not allow {character!r} in the name of a file", param, ctx)
         return super().convert(value, param, ctx)

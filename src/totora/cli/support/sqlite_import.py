@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Mapping
 from pathlib import Path
+from typing import Final
 
 from ...raft.api.machine_api import codec_of
 from ...raft.core.rules import RULES
@@ -18,6 +20,9 @@ from .exits import Failed
 from .progress import Progress
 from .text import count, escape
 from .user_code import import_named, machine_in
+
+_WAL_MODE_AT: Final = 18
+"""The offset of the write version in the header of a SQLite file, which is 2 in WAL mode."""
 
 
 def import_file(
@@ -37,6 +42,8 @@ def import_file(
         progress("writing the data directory", size_bytes / total_bytes)
 
     with exiting_on_sigterm(), adopted(file, machine, progress) as report:
+        if not report.problems and not any(report.rows.values()):
+            _report_no_rows(file, report)
         if data is not None and not report.problems:
             try:
                 origin = report.checksum.encode()
@@ -44,6 +51,17 @@ def import_file(
             finally:
                 local.data.end_reading()
     return report
+
+
+def _report_no_rows(file: Path, report: Report) -> None:
+    """A new project may begin with such a file. But one in WAL mode without any table has lost its WAL."""
+    words = f"{file} has no rows: check that it is the right file, and that any {file.name}-wal was copied with it"
+    with file.open("rb") as source:
+        source.seek(_WAL_MODE_AT)
+        if source.read(1) == b"\2" and not report.rows:
+            report.problems.append(words)
+        else:
+            print(f"warning: {escape(words)}", file=sys.stderr)
 
 
 def lines_of(file: Path, report: Report) -> list[str]:
