@@ -57,6 +57,47 @@ def test_each_source_has_all_rows(tmp_path):
     assert values_in(out) == [1, 2, 3, 4]
 
 
+@pytest.mark.ci
+def test_each_source_has_the_rows_after_each_entry(tmp_path):
+    """The history has snapshots, a migration, and for the last source a recovery, which changes the cluster's ID."""
+    nodes, data, out = free_addresses(1), tmp_path / "data", tmp_path / "out.db"
+    expected = {}
+
+    def note(node):
+        rows = node.wait(node.query, "SELECT a FROM t", timeout_s=HANG_S)
+        expected[node.status().applied_index] = [a for (a,) in rows]
+
+    def check(*source):
+        for index, values in expected.items():
+            words = "export", "--sqlite", out, "--force", "--at", index, *source
+            assert (result := totora(*words, machine=NewShop)).exit_code == 0, result.output
+            assert values_in(out) == values, (source, index)
+
+    with Node(1, nodes, machine=Shop(), data_dir=data, settings=QUICK) as node:
+        add(node, 1)
+        node.wait(node.snapshot)
+        for value in 2, 3:
+            add(node, value)
+            note(node)
+    with Node(1, nodes, machine=NewShop(), data_dir=data, settings=QUICK) as node:
+        eventually_in_thread("migrated", lambda: node.status().upgrade.version_in_force == 2)
+        note(node)
+    check("--data", data)
+    with Node(1, nodes, machine=NewShop(), data_dir=data, settings=QUICK) as node:
+        node.wait(node.snapshot)
+        add(node, 4)
+        note(node)
+        add(node, 5)
+        assert totora("backup", "--history", tmp_path / "backup", option_of(nodes)).exit_code == 0
+        check(option_of(nodes))
+    assert list(expected.values()) == [[1, 2], [1, 2, 3], [10, 20, 30], [10, 20, 30, 4]]
+    check("--data", tmp_path / "backup")
+    assert totora("recover", "--data", data, "--write").exit_code == 0
+    check("--data", data)
+    refused = totora("export", "--sqlite", out, "--force", "--data", data, "--at", min(expected))
+    assert refused.stderr.endswith("give your service with --objects\n")
+
+
 def test_tools_say_what_they_do(tmp_path):
     data = tmp_path / "data"
     with Node(1, nodes := free_addresses(1), machine=Shop(), data_dir=data, settings=QUICK) as node:

@@ -275,7 +275,9 @@ def _restore_sqlite(
     report = import_file(file, service, data if write else None, id, members)
     lines = lines_of(file, report)
     if service == DEFAULT_DATABASE and not report.problems:
-        lines.append(f"the data is for {service}; a class of your own needs --objects")
+        lines.append(
+            f"the data is for {service} or totora.django:service; a class of your own needs --objects"
+        )
     if report.problems and not as_json:
         print(*lines, sep="\n")
     else:

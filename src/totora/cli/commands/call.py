@@ -19,6 +19,7 @@ from ...raft.methods.method import Method, methods_of
 from ...raft.schema.json_values import JsonForm
 from ...raft.service.machine import ServiceMachine
 from .. import extensions
+from ..support.built_in import service_name
 from ..support.callee import Callee, arguments_of
 from ..support.cluster_options import ClusterOptions, cluster_options
 from ..support.exits import Failed, Unusable
@@ -44,9 +45,11 @@ If the method raises an error, the exit code is 1."""
 @objects_option
 @click.option("--key", metavar="TEXT", help="Idempotency key: a repeated command takes effect once.")
 @cluster_options(10.0, has_json=False)
-def call(options: ClusterOptions, method: str, words: tuple[str, ...], name: str, key: str | None) -> None:
+def call(
+    options: ClusterOptions, method: str, words: tuple[str, ...], name: str | None, key: str | None
+) -> None:
     """Run a command or a query, and print its result."""
-    found = import_named(name)
+    found = import_named(service_name(name, options, accepts_machine=True))
     if (machine := machine_in(found)) is None:
         objects = objects_in(found)
         whole = together(objects, None)

@@ -11,6 +11,7 @@ import click
 from ...raft.offline import upgrade_check
 from ...raft.offline.missing_declarations import Conflicts
 from ...raft.service.service import Service
+from ..support.built_in import service_name
 from ..support.exits import Failed
 from ..support.options import json_option
 from ..support.points import source_option
@@ -27,7 +28,7 @@ from ..support.user_code import import_named, machine_in, objects_in, objects_op
     help="Succeed if the program starts, although the data lacks the checksums or schemas to compare.",
 )
 @json_option
-def check_upgrade(source: Path, name: str, allow_unchecked: bool, as_json: bool) -> None:
+def check_upgrade(source: Path, name: str | None, allow_unchecked: bool, as_json: bool) -> None:
     """Start your program on a temporary copy of the data, without a network, and run their migrations. Fails
     unless they start with the acknowledged state. Then it prints all changes that the data does not allow, and the missing
     declarations as code to paste.
@@ -35,7 +36,7 @@ def check_upgrade(source: Path, name: str, allow_unchecked: bool, as_json: bool)
     --json: an object with index, warnings, migrated_to (a version or null), and unchecked, why_not_back and back_unless (each
     a text or null). If the data does not allow some changes: with conflicts, version (that of the declarations) and code.
     """
-    program = import_named(name)
+    program = import_named(service_name(name, source, accepts_machine=True))
     check = partial(upgrade_check.check_upgrade, source, allow_unchecked=allow_unchecked)
     try:
         if (machine := machine_in(program)) is not None:

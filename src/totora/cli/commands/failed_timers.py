@@ -11,6 +11,7 @@ from ...raft.wire.object_entries import name_of_call
 from ..inspection.typed_calls import TypedCallReader
 from ..inspection.values import time_of
 from ..records.cluster import client_of
+from ..support.built_in import service_name
 from ..support.cluster_options import ClusterOptions, cluster_options
 from ..support.exits import Failed, Unusable
 from ..support.running import run
@@ -23,7 +24,7 @@ from ..support.user_code import import_objects, objects_option
 @click.option("--retry", metavar="WHICH", help="Run these timers again.")
 @click.option("--discard", metavar="WHICH", help="Forget these failures.")
 @cluster_options(10.0)
-def failed_timers(options: ClusterOptions, name: str, retry: str | None, discard: str | None) -> None:
+def failed_timers(options: ClusterOptions, name: str | None, retry: str | None, discard: str | None) -> None:
     """List the timers whose commands have raised an error. WHICH is the ID of one, or OBJECT.COMMAND for all of that command. A
     retry runs once, soon afterwards, and is listed with a new ID if it fails too. A repeating timer continues in any case.
 
@@ -31,7 +32,7 @@ def failed_timers(options: ClusterOptions, name: str, retry: str | None, discard
     """
     if retry is not None and discard is not None:
         raise Unusable("give --retry or --discard, not both")
-    whole, which = Objects(import_objects(name)), discard if retry is None else retry
+    whole, which = Objects(import_objects(service_name(name, options))), discard if retry is None else retry
     schedules, calls = whole.program.schedules, TypedCallReader(whole)
     change, done = (schedules.discard, "discarded ") if retry is None else (schedules.retry, "retrying ")
 

@@ -23,6 +23,7 @@ from ..records.importing import Choices, Import
 from ..records.line_format import Line
 from ..records.line_memory import COPIES, LINE_MEMORY_MIB, excess_mib
 from ..records.plan import Outcome, new_plan
+from ..support.built_in import service_name
 from ..support.cluster_options import ClusterOptions, cluster_options
 from ..support.exits import Failed
 from ..support.lines import Splitter
@@ -58,7 +59,7 @@ CONFLICTS_SHOWN_MAX: Final = 10
 def import_records(
     options: ClusterOptions,
     file: BufferedReader,
-    name: str,
+    name: str | None,
     dry_run: bool,
     only_edited: bool,
     force: bool,
@@ -82,7 +83,7 @@ def import_records(
     run, an object for each difference comes first, with line, action, object, attribute, key, before and after. Lines of the
     past may also count as expired, or with --until as not_concerned.
     """
-    found = import_named(name)
+    found = import_named(service_name(name, options))
     whole = Objects(objects_in(found))
     choices = Choices(force, only_edited, entry_limit(found), until, backup, dry_run)
     started: list[Import] = []

@@ -18,6 +18,7 @@ from ...raft.offline.points import Wanted
 from ..inspection.attributes import AttributeReader, View
 from ..inspection.names import is_selected, require_known
 from ..inspection.values import WantedKey
+from ..support.built_in import service_name
 from ..support.cluster_copy import copy_of_cluster
 from ..support.cluster_options import ClusterOptions, cluster_options
 from ..support.exits import Failed
@@ -42,7 +43,7 @@ from ..support.user_code import import_objects, objects_option
 @cluster_options(30.0, nodes_required=False)
 def state(
     options: ClusterOptions,
-    name: str,
+    name: str | None,
     source: Path | None,
     index: Wanted | None,
     owners: Sequence[str],
@@ -59,7 +60,7 @@ def state(
     """
     if source is None and not options.nodes:
         raise click.UsageError(NO_SOURCE)
-    whole = Objects(import_objects(name))
+    whole = Objects(import_objects(service_name(name, source or options)))
     require_known("--object", owners, whole.objects)
     selected = (each for owner, each in whole.objects.items() if is_selected(owner, owners))
     known = {

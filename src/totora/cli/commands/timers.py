@@ -14,6 +14,7 @@ from ...types import NUMBER_MAX
 from ..inspection.typed_calls import TypedCallReader
 from ..inspection.values import time_of
 from ..records.cluster import client_of
+from ..support.built_in import service_name
 from ..support.cluster_options import ClusterOptions, cluster_options
 from ..support.exits import Failed, Unusable
 from ..support.running import run
@@ -36,7 +37,7 @@ class _Which(NamedTuple):
 @click.option("--command", "command", metavar="OBJECT.COMMAND", help="List only the timers of this command.")
 @click.option("--cancel", metavar="WHICH", help="Cancel these timers.")
 @cluster_options(10.0)
-def timers(options: ClusterOptions, name: str, command: str | None, cancel: str | None) -> None:
+def timers(options: ClusterOptions, name: str | None, command: str | None, cancel: str | None) -> None:
     """List the pending timers, the earliest first. WHICH is the ID of one, or OBJECT.COMMAND for all of that command. A cancelled
     timer never runs again, unless your program sets it again. Cancelling waits up to two minutes for a command that is running.
 
@@ -46,7 +47,7 @@ def timers(options: ClusterOptions, name: str, command: str | None, cancel: str 
     if command is not None and cancel is not None:
         raise Unusable("give --command or --cancel, not both")
     which = None if cancel is None else _parse(cancel)
-    whole = Objects(import_objects(name))
+    whole = Objects(import_objects(service_name(name, options)))
 
     async def main() -> None:
         async with client_of(options, whole):

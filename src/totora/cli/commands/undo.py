@@ -24,6 +24,7 @@ from ..records.plan import Plan, new_plan
 from ..records.undo_report import UndoReport
 from ..records.undo_writer import KEEPING, STOP_WRITERS, Resolution
 from ..records.undoing import Undo
+from ..support.built_in import service_name
 from ..support.cluster_options import ClusterOptions, cluster_options
 from ..support.exits import Failed
 from ..support.options import INDEX
@@ -97,7 +98,7 @@ def _parse_ranges(
 def undo(
     options: ClusterOptions,
     ranges: list[tuple[LogIndex, LogIndex]],
-    name: str,
+    name: str | None,
     first: Wanted | None,
     last: Wanted | None,
     owners: Sequence[str],
@@ -132,7 +133,7 @@ def undo(
         )
     words: list[str] = click.get_current_context().meta[_WORDS]
     connecting = _connecting_options(words)
-    found = import_named(name)
+    found = import_named(service_name(name, options))
     whole = Objects(objects_in(found))
     started: list[Undo] = []
 

@@ -3,6 +3,7 @@
 - `append_view`: shows the progress of `totora append`.
 - `blocked_exit`: ends the process although threads of the user still run.
 - `blocked_loop`: ends the process after a repeated signal, if its event loop is blocked.
+- `built_in`: recognizes the data of the services that come with totora, so that no command needs --objects for it.
 - `callee`: a command or query that `totora call` can run, and its arguments from the command line.
 - `certificates`: creates and renews the certificates in a directory.
 - `children`: runs the commands of the user as child processes, under `supervisor.py`.

@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 from ...classes.declaring.listing import Handle, Since
+from ...etcd.api import Etcd
 from ...objects import Batteries
 from ...raft.core.rules import Rule
 from ...raft.core.version_numbers import library_version
 
 
-def served_objects(store: Handle) -> list[Handle]:
+def served_objects(store: Handle | None = None) -> list[Handle]:
     """The objects of `totora serve`, with this store for etcd's API."""
     # Members with an earlier release do not know the store. Its requests fail until all members are upgraded.
-    return [Batteries(), Since(library_version(Rule.ETCD_STORE), store)]
+    return [Batteries(), Since(library_version(Rule.ETCD_STORE), Etcd() if store is None else store)]

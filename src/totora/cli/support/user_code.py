@@ -28,8 +28,7 @@ objects_option = click.option(
     "--objects",
     "name",
     metavar="MODULE:NAME",
-    required=True,
-    help="Your Service, a list of objects, or a function that returns either.",
+    help="Your Service, a list of objects, or a function that returns either. A built-in service needs none.",
 )
 
 

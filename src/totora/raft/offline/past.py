@@ -32,6 +32,7 @@ class Past(NamedTuple):
     fingerprint: that of the entry type; empty: there is no log.
     unread: the same as `snapshots`, for a reader that needs only some parts.
     times_ns: see `SnapshotFiles`. cluster_id: empty: unknown. made_ns: the time of a backup.
+    schemas: the encoded `Catalog`; empty: unknown.
     """
 
     snapshots: dict[LogIndex, Callable[[], Iterator[bytes]]]
@@ -43,6 +44,7 @@ class Past(NamedTuple):
     times_ns: Mapping[LogIndex, int] = MappingProxyType({})
     cluster_id: bytes = b""
     made_ns: int = 0
+    schemas: bytes = b""
 
     @property
     def earliest_index(self) -> LogIndex:
@@ -72,6 +74,7 @@ def open_past(source: Path, *, checks_parts: bool = True) -> Generator[Past]:
                 {} if checks_parts else found.unread_states(),
                 found.times_ns,
                 recovered.summary.configuration.cluster_id or b"",
+                schemas=found.identity.schemas,
             )
     elif (
         source.is_file()
@@ -108,6 +111,7 @@ def open_past(source: Path, *, checks_parts: bool = True) -> Generator[Past]:
                 else {snapshot.last_included_index: backup.snapshot()[0].clock.time_ns},
                 details.cluster_id,
                 details.made_ns,
+                details.schemas,
             )
     else:
         raise ConfigurationError(f"{source} does not exist: give a data directory or a backup")

@@ -181,14 +181,22 @@ def check_upgrade(
 
 
 @contextmanager
-def replayed_copy(source: Path, machine: Any, entry_type: Any) -> Generator[Path]:
-    """A temporary data directory in which the machine has executed the whole log of the source, but no new migration.
+def replayed_copy(
+    source: Path, machine: Any, entry_type: Any, index: LogIndex | None = None
+) -> Generator[Path]:
+    """A temporary data directory in which the machine has executed the log of the source, but no new migration.
 
-    machine: a stored one must have `open`. Raises the errors of `check_upgrade`.
+    machine: a stored one must have `open`. index: the last entry to execute; None: all.
+
+    Raises the errors of `check_upgrade`.
     """
     with temporary_directory("totora-replay-") as folder:
         copy = Path(folder, "data")
-        id, _ = _copy(source, copy)
+        if index is not None and source.is_dir():  # Only a restore can leave out entries.
+            with frozen(RealDisk(str(source), read_only=True), random.SystemRandom()) as found:
+                found.back_up(RealDisk(folder), "backup", index)
+            source = Path(folder, "backup")
+        id, _ = _copy(source, copy, index)
         node: _Node = _DryRunNode(
             id,
             {id: _ADDRESS},
@@ -201,12 +209,15 @@ def replayed_copy(source: Path, machine: Any, entry_type: Any) -> Generator[Path
         yield copy
 
 
-def _copy(source: Path, copy: Path) -> tuple[NodeId, LogIndex]:
-    """Make a cluster of one member from the source. Returns that member, and the last entry of the source."""
+def _copy(source: Path, copy: Path, index: LogIndex | None = None) -> tuple[NodeId, LogIndex]:
+    """Make a cluster of one member from the source. Returns that member, and the last entry of the source.
+
+    index: the last entry to keep of a backup.
+    """
     disk, rng = RealDisk(str(copy)), random.SystemRandom()
     if source.is_file():
         with open_backup(RealDisk(str(source.parent), read_only=True), source.name) as backup:
-            planned = plan(backup, backup.details.node_id, _ADDRESS)
+            planned = plan(backup, backup.details.node_id, _ADDRESS, index)
             restore(backup, planned, disk, rng, _SETTINGS.segment_bytes, time.time_ns())
             return planned.node_id, backup.details.index
     if not source.is_dir():

@@ -18,6 +18,8 @@ from ...types import LogIndex, Random
 from ..core.batch import Batch
 from ..core.log import Recovered
 from ..core.summary import Snapshot
+from .backup import BackupWriter
+from .backup_format import Details
 from .checkpoints import CheckpointFiles, state_of
 from .etcd_files import refuse_etcd_directory
 from .identity import IDENTITY, LOCK, Identity, foreign_files, read_identity
@@ -97,6 +99,34 @@ class Frozen:
         if (snapshot := self.recovered.snapshot) is not None:
             states.setdefault(snapshot.last_included_index, partial(self.parts, snapshot))
         return states
+
+    def back_up(self, disk: Disk, name: str, index: LogIndex) -> None:
+        """Write the log as a backup that a restore can cut after this entry. Raises StorageError."""
+        identity, recovered = self.identity, self.recovered
+        snapshot = next(
+            (each for each in reversed(self.snapshots()) if each.last_included_index <= index), None
+        )
+        details = Details(
+            identity.node_id,
+            recovered.summary.configuration.cluster_id or b"",
+            bytes.fromhex(identity.fingerprint),
+            recovered.last_index,
+            recovered.runs[-1][1] if recovered.runs else recovered.base_term,
+            snapshot,
+            made_ns=0,
+            schemas=identity.schemas,
+        )
+        writer = BackupWriter(disk, name, details)
+        try:
+            if snapshot is not None:
+                for offset in range(0, snapshot.size_bytes, PAGE_BYTES):
+                    writer.write_piece(self._files.read(snapshot, offset, PAGE_BYTES))
+            for batch in self.batches(details.first_index, details.index):
+                writer.write_batch(batch)
+            writer.finish()
+        except BaseException:
+            writer.abandon()
+            raise
 
     def damages(self) -> Generator[StorageError]:
         """Read everything and yield the first damage of each snapshot and segment."""

@@ -73,7 +73,7 @@ def use_last_checkpoint(
         agreement = Agreement.UNCOMPARED
         warning = (
             f"the backup has the log of node {context.raft.id} in place of its present data, so a restore executes "
-            f"that log again, and an export needs --objects. The node could not save its data: {cause}. {NOT_COMPARED}"
+            f"that log again, and so does an export. The node could not save its data: {cause}. {NOT_COMPARED}"
         )
     checkpoints.request_stored(
         lambda checkpoint: resolve(BackupState(checkpoint, warning, is_on_disk, agreement))

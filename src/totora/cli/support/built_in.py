@@ -1,0 +1,102 @@
+"""Recognizes the data of the services that come with totora, so that no command needs --objects for it."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from functools import partial
+from pathlib import Path
+from typing import Final, Literal
+
+import click
+
+from ...errors import RaftError, Unavailable
+from ...raft.api.machine_api import codec_of
+from ...raft.api.plugin import together
+from ...raft.client.client_stream import ClientIdentity, NodeConnection
+from ...raft.machine.signature import signature_of
+from ...raft.offline.past import open_past
+from ...raft.schema.catalog import Catalog
+from ...raft.schema.entry_types import EntryTypes
+from ...raft.system.real import real_ports
+from ...raft.wire.handshake import Welcome
+from .cluster_options import ClusterOptions
+from .exits import Failed
+from .running import run, why_failed
+from .user_code import DEFAULT_DATABASE, import_named, machine_in
+
+SERVED: Final = "totora.cli.support.served_objects:served_objects"
+"""The objects of `totora serve` and `totora etcd`."""
+
+_FOR_SQL: Final = "For a SQL database, use totora sql, or totora export --sqlite."
+
+
+def service_name(given: str | None, source: ClusterOptions | Path, *, accepts_machine: bool = False) -> str:
+    """The value of --objects, or else the built-in service of a cluster or of its files. Raises UsageError, Failed."""
+    if given is not None:
+        return given
+    objects = kind_of_objects(source)
+    if objects == "served":
+        return SERVED
+    if objects == "none" and not accepts_machine:
+        raise Failed(f"this data has no replicated objects. {_FOR_SQL}")
+    if objects == "none" and isinstance(source, Path) and is_default_database(source):
+        return DEFAULT_DATABASE
+    raise click.UsageError(f"Missing option '--objects' with your service. {_FOR_SQL}")
+
+
+def kind_of_objects(source: ClusterOptions | Path) -> Literal["none", "served", "own"]:
+    """Data of a release that stored no types counts as the user's own."""
+    if isinstance(source, Path):
+        stored = _catalog_in(source)
+        if stored is not None and not stored.objects:
+            return "none"
+        return "served" if _is_of(SERVED, stored) else "own"
+    welcome = run(partial(_welcome, source), "at once", use_uvloop=False)
+    if not welcome.stored_types:
+        return "none"
+    types = _types_of(SERVED)
+    is_same = (welcome.interface, welcome.stored_types) == (types.interface_digest, types.stored_digest)
+    return "served" if is_same else "own"
+
+
+def is_default_database(source: Path) -> bool:
+    """It also stands for Django's, because a replay uses the recorded results of SQL functions."""
+    from ...sqlite.saving.plain_file import saved_rows  # Python may lack the module sqlite3.
+    from ...sqlite.schema.scripts import Scripts
+
+    if not _is_of(DEFAULT_DATABASE, _catalog_in(source)):
+        return False
+    with saved_rows(source) as rows:  # A subclass with `tables` may have the same calls.
+        return rows is None or Scripts("SqlDatabase", "", {}).have_built(rows.position)
+
+
+def _catalog_in(source: Path) -> Catalog | None:
+    with open_past(source, checks_parts=False) as past:
+        return Catalog.decode(past.schemas)
+
+
+def _is_of(name: str, stored: Catalog | None) -> bool:
+    own = _types_of(name).catalog
+    return stored is not None and (stored.commands.keys(), stored.version) == (
+        own.commands.keys(),
+        own.version,
+    )
+
+
+def _types_of(name: str) -> EntryTypes:
+    machine = machine_in(found := import_named(name))
+    return codec_of(None, signature_of(together(found, None)) if machine is None else machine.signature).types
+
+
+async def _welcome(options: ClusterOptions) -> Welcome:
+    """The handshake of the first node that answers. It needs no leader."""
+    options.require_nodes()
+    ports = real_ports(None, options.security.contexts())
+    for address in options.nodes.values():
+        connection = NodeConnection(ports, address, ClientIdentity(b""))
+        try:
+            with suppress(RaftError):
+                return await connection.open(round(options.timeout_s * 1e9))
+        finally:
+            await connection.close()
+    raise Failed(await why_failed(options, Unavailable("no node has answered")))

@@ -1,0 +1,140 @@
+"""No command needs --objects for the data of a built-in service, and none guesses for other data."""
+
+import importlib
+import re
+from contextlib import closing
+from pathlib import Path
+
+import click
+import pytest
+
+from support.ports import free_addresses
+from support.waiting import HANG_S
+from tests.machinery.nodes import QUICK
+from tests.machinery.pages import Terminal, block, guide
+from tests.sqlite.existing import select, totora
+from totora import Node, command
+from totora.cli.commands import totora as group
+from totora.cli.support.served_objects import served_objects
+from totora.objects import Batteries, Counter
+from totora.sqlite import SqlDatabase
+
+pytestmark = pytest.mark.ci
+
+SQL = "use totora sql"
+
+COMMANDS = {
+    "call": ("call kv.get a --nodes {nodes}", SQL, '"'),
+    "check-upgrade": ("check-upgrade --data backup", "the program starts", "the program starts"),
+    "export": ("export --sqlite out.db --force {source}", "exported", "exported"),
+    "failed-timers": ("failed-timers --nodes {nodes}", SQL, ""),
+    "import": ("import empty --nodes {nodes}", SQL, ""),
+    "log": ("log {source}", "INSERT", "put"),
+    "state": ("state {source}", SQL, "after entry"),
+    "timers": ("timers --nodes {nodes}", SQL, ""),
+    "undo": ("undo 1 --nodes {nodes}", SQL, ""),
+}
+"""The words, and a part of the output for SQL and for `totora serve`."""
+
+
+class OwnDatabase(SqlDatabase):
+    @command
+    def clear(self) -> None: ...
+
+
+class OwnTables(SqlDatabase):
+    tables = "CREATE TABLE t (a)"
+
+
+def outputs(nodes):
+    listed = "1={}:{}".format(*nodes[1])
+    Path("empty").touch()
+    assert totora("backup", "backup", "--history", "--nodes", listed).exit_code == 0
+    for name, (words, *_) in COMMANDS.items():
+        for line in {
+            words.format(nodes=listed, source=each) for each in ("--data backup", f"--nodes {listed}")
+        }:
+            yield name, totora(*line.split()).output
+
+
+@pytest.fixture(autouse=True)
+def folder(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+
+
+def test_table_has_each_command_with_the_option():
+    context = click.Context(group)
+    commands = (group.get_command(context, name) for name in group.list_commands(context))
+    found = {each.name for each in commands if any("--objects" in option.opts for option in each.params)}
+    assert found == {*COMMANDS, "restore", "sql"}, "these two have the default database as their default"
+
+
+@pytest.mark.parametrize("module", ["totora.sqlite.default", "totora.django"])
+def test_database_needs_no_option(module):
+    database, nodes = type(importlib.import_module(module).database)(), free_addresses(1)
+
+    def check(*source):
+        assert totora("export", "--sqlite", "out.db", "--force", "--at", index, *source).exit_code == 0
+        assert select("out.db", "SELECT a FROM t") == [("--a",)]
+
+    with Node(1, nodes, machine=database, data_dir="data", settings=QUICK) as node:
+        with closing(database.connect(timeout=HANG_S)) as db:
+            value = "LPAD('a', 3, '-')" if "django" in module else "'--a'"
+            db.executescript(f"CREATE TABLE t (a); INSERT INTO t VALUES ({value})")
+            index = node.status().applied_index
+            db.executescript("DELETE FROM t")
+        for name, output in outputs(nodes):
+            assert COMMANDS[name][1] in output, name
+            assert name == "call" or "--objects" not in output, name
+        check("--nodes", "1={}:{}".format(*nodes[1]))
+    check("--data", "backup")
+    check("--data", "data")
+
+
+def test_served_objects_need_no_option():
+    objects, nodes = served_objects(), free_addresses(1)
+    with Node(1, nodes, objects=objects, data_dir="data", settings=QUICK):
+        assert totora("kv", "put", "a", "b", "--nodes", "1={}:{}".format(*nodes[1])).exit_code == 0
+        for name, output in outputs(nodes):
+            assert COMMANDS[name][2] in output, name
+            assert "--objects" not in output, name
+
+
+@pytest.mark.parametrize(
+    "program",
+    [
+        lambda: {"machine": OwnDatabase()},
+        lambda: {"machine": OwnTables()},
+        lambda: {"objects": [Batteries(), Counter("own")]},
+    ],
+    ids=["methods", "tables", "objects"],
+)
+def test_program_that_extends_a_built_in_service_is_not_taken_for_it(program):
+    with Node(1, nodes := free_addresses(1), data_dir="data", settings=QUICK, **program()):
+        for name, output in outputs(nodes):
+            is_refused = "Missing option '--objects'" in output or "has no replicated objects" in output
+            assert is_refused or name in ("export", "log"), name
+
+
+def test_guide_gets_deleted_rows_back_and_keeps_later_writes(tmp_path):
+    page, database, nodes = guide("backup"), SqlDatabase(), free_addresses(1)
+    with (
+        Node(1, nodes, machine=database, data_dir="data", settings=QUICK),
+        closing(database.connect(timeout=HANG_S)) as db,
+        Terminal(tmp_path, TOTORA_NODES="1={}:{}".format(*nodes[1])) as terminal,
+    ):
+        db.executescript("""
+            CREATE TABLE bookings (id INTEGER PRIMARY KEY, guest);
+            INSERT INTO bookings VALUES (1, 'O''Hara'), (2, x'ff'), (3, 'Ann'), (4, 'Bob');
+            BEGIN; UPDATE bookings SET id = id; delete FROM bookings WHERE id < 3; COMMIT;
+            DROP TABLE IF EXISTS other; UPDATE bookings SET guest = 'Anna' WHERE id = 3;
+            INSERT INTO bookings VALUES (5, 'Eve');
+        """)
+        found = terminal.run(block(page, "sh", "totora log"))
+        index = int(re.search(r"^ *(\d+) .*\n.*delete", found, re.MULTILINE)[1])
+        terminal.run(
+            block(page, "sh", "--at 1203").replace("1203", str(index - 1)).replace("1204", str(index))
+        )
+        terminal.run(block(page, "sh", "rows.sql"))
+        guests = [guest for (guest,) in db.execute("SELECT guest FROM bookings")]
+        assert guests == ["O'Hara", b"\xff", "Anna", "Bob", "Eve"]
