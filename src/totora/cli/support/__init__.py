@@ -7,7 +7,7 @@
 - `callee`: a command or query that `totora call` can run, and its arguments from the command line.
 - `certificates`: creates and renews the certificates in a directory.
 - `children`: runs the commands of the user as child processes, under `supervisor.py`.
-- `cluster_copy`: gets one consistent state of a running cluster: a backup in a temporary file.
+- `cluster_copy`: copies a running cluster to a backup, which may be a temporary file.
 - `cluster_options`: the options of every command that talks to a running cluster.
 - `ctrl_c`: how the commands that wrap another one treat SIGINT.
 - `destinations`: decides where a command writes what the user has named, or refuses before the work begins.
