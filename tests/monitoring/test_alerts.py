@@ -231,7 +231,7 @@ async def another_program_fills_the_disk(site, monkeypatch):
         yield
 
 
-@causes("CertificateExpires", "EventNeedsAction", says="node 1 uses the certificate of http in ")
+@causes("CertificateExpires", "EventNeedsAction", says="node 1 warns that the certificate of http in ")
 async def certificate_is_old(site, _):
     files = Files(site.folder, old="http")
     async with Monitor(site.nodes[1]).listen("127.0.0.1:0", tls=files.server("http")):

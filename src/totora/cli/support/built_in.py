@@ -47,9 +47,8 @@ def service_name(given: str | None, source: ClusterOptions | Path, *, accepts_ma
 def kind_of_objects(source: ClusterOptions | Path) -> Literal["none", "served", "own"]:
     """Data of a release that stored no types counts as the user's own."""
     if isinstance(source, Path):
-        stored = _catalog_in(source)
-        if stored is not None and not stored.objects:
-            return "none"
+        if not (stored := _catalog_in(source)).objects:
+            return "none" if stored.commands else "own"
         return "served" if _is_of(SERVED, stored) else "own"
     welcome = run(partial(_welcome, source), "at once", use_uvloop=False)
     if not welcome.stored_types:
@@ -70,17 +69,14 @@ def is_default_database(source: Path) -> bool:
         return rows is None or Scripts("SqlDatabase", "", {}).have_built(rows.position)
 
 
-def _catalog_in(source: Path) -> Catalog | None:
+def _catalog_in(source: Path) -> Catalog:
     with open_past(source, checks_parts=False) as past:
-        return Catalog.decode(past.schemas)
+        return Catalog.decode(past.schemas) or Catalog()
 
 
-def _is_of(name: str, stored: Catalog | None) -> bool:
+def _is_of(name: str, stored: Catalog) -> bool:
     own = _types_of(name).catalog
-    return stored is not None and (stored.commands.keys(), stored.version) == (
-        own.commands.keys(),
-        own.version,
-    )
+    return stored.commands.keys() == own.commands.keys() and stored.version == own.version
 
 
 def _types_of(name: str) -> EntryTypes:

@@ -57,8 +57,7 @@ def _report_no_rows(file: Path, report: Report) -> None:
     """A new project may begin with such a file. But one in WAL mode without any table has lost its WAL."""
     words = f"{file} has no rows: check that it is the right file, and that any {file.name}-wal was copied with it"
     with file.open("rb") as source:
-        source.seek(_WAL_MODE_AT)
-        if source.read(1) == b"\2" and not report.rows:
+        if source.read(_WAL_MODE_AT + 1).endswith(b"\2") and not report.rows:
             report.problems.append(words)
         else:
             print(f"warning: {escape(words)}", file=sys.stderr)

@@ -103,9 +103,8 @@ class Frozen:
     def back_up(self, disk: Disk, name: str, index: LogIndex) -> None:
         """Write the log as a backup that a restore can cut after this entry. Raises StorageError."""
         identity, recovered = self.identity, self.recovered
-        snapshot = next(
-            (each for each in reversed(self.snapshots()) if each.last_included_index <= index), None
-        )
+        earlier = [each for each in self.snapshots() if each.last_included_index <= index]
+        snapshot = earlier[-1] if earlier else None
         details = Details(
             identity.node_id,
             recovered.summary.configuration.cluster_id or b"",
@@ -124,9 +123,8 @@ class Frozen:
             for batch in self.batches(details.first_index, details.index):
                 writer.write_batch(batch)
             writer.finish()
-        except BaseException:
-            writer.abandon()
-            raise
+        finally:
+            writer.abandon()  # It keeps a finished file.
 
     def damages(self) -> Generator[StorageError]:
         """Read everything and yield the first damage of each snapshot and segment."""

@@ -21,7 +21,7 @@ from weakref import WeakKeyDictionary
 
 from ...ports import CertificateState
 from .certificate_fields import Certificate, read_certificate
-from .log_messages import log_event
+from .log_messages import log_event, message_of
 from .rate_limit import RateLimiter
 from .tls import current_context, loaded_chain, why_not_renewed
 
@@ -31,8 +31,8 @@ WARN_AT: Final = 5 / 6
 WARN_EVERY_S: Final = 24 * 3600.0
 
 CHECK_EVERY_S: Final = 60.0
-CHECK_PROBLEM_EVERY_S: Final = 2.0
-"""How often the files are examined without a new connection. A fault should end soon after their renewal."""
+FAULT_S: Final = 2.0
+"""How often the files are examined without a new connection, and during a fault, which should end soon after a renewal."""
 
 CHECK_VALID_S: Final = 3 * CHECK_EVERY_S
 """An older result is of a watch that no longer runs: its event loop was closed, or it is in the parent of this process."""
@@ -51,8 +51,8 @@ class _Watched(NamedTuple):
         return self.begins_s + (self.ends_s - self.begins_s) * WARN_AT
 
     @property
-    def expires(self) -> str:
-        return f"{time.asctime(time.gmtime(self.ends_s))[4:]} GMT"
+    def fields(self) -> dict[str, str]:
+        return {"names": self.names, "expires": f"{time.asctime(time.gmtime(self.ends_s))[4:]} GMT"}
 
 
 _own_warnings: Final[WeakKeyDictionary[asyncio.AbstractEventLoop, RateLimiter]] = WeakKeyDictionary()
@@ -106,25 +106,17 @@ class CertificateWatch:
                 if (left_s := watched.due_s - time.time()) > 0:
                     delay_s = min(delay_s, left_s)
                 else:
-                    problems.append(
-                        f"uses the certificate of {watched.names}, which expires on {watched.expires}: renew it"
-                    )
+                    problems.append(f"warns that {message_of('certificate_expires', watched.fields)}")
                 _warn_if_due(watched, warnings)
             if (why := why_not_renewed(context)) is not None:
-                problems.append(
-                    f"cannot use its changed certificate files, so it would not start again: {why}"
-                )
+                problems.append(f"would not start again, because of its certificate files: {why}")
         _checked[self] = time.monotonic(), CertificateState(ends_s, tuple(problems))
-        if problems:
-            delay_s = min(delay_s, CHECK_PROBLEM_EVERY_S)
-        self._timer = self._loop.call_later(delay_s, self._check)
+        self._timer = self._loop.call_later(min(delay_s, FAULT_S) if problems else delay_s, self._check)
 
 
 def _warn_if_due(watched: _Watched, warnings: RateLimiter) -> None:
     if time.time() >= watched.due_s and warnings.allows(watched, time.time_ns()):
-        log_event(
-            logging.WARNING, "certificate_expires", {"names": watched.names, "expires": watched.expires}
-        )
+        log_event(logging.WARNING, "certificate_expires", watched.fields)
 
 
 def _in_use(context: ssl.SSLContext) -> Iterator[_Watched]:
