@@ -7,7 +7,7 @@ from statistics import median
 from typing import Final, NamedTuple
 
 from bench.harness.loads import Load
-from bench.report.markdown import listed, paragraph, with_trial_warning
+from bench.report.markdown import listed, paragraph, table, with_trial_warning
 from bench.report.results import Case, Results, Samples
 from bench.systems.shop.worker import RIVALS
 
@@ -93,12 +93,20 @@ def _other_databases(figure: Comparison) -> str:
     return f". {listed(parts)}." if parts else "."
 
 
-def _connection(results: Results) -> str:
-    ours, theirs = (
+def _databases(results: Results, shop: Comparison) -> str:
+    """A cell is empty if its system was not measured."""
+    rivals = [shop.others.get(name) for name in ("psycopg", "rqlite", "dqlite")]
+    booked = [
         results["tickets"].samples("per_s", system=name, call="book") for name in ("connection", "PostgreSQL")
+    ]
+    rows = {
+        "reads and writes of a shop, with SQLite methods": [shop.own, *rivals],
+        "small transactions through SQLAlchemy": [*booked, None, None],
+    }
+    return table(
+        ["per second", "totora", "PostgreSQL", "rqlite", "dqlite"],
+        [[title, *(each.median if each else "" for each in rates)] for title, rates in rows.items()],
     )
-    end = f", and replicated PostgreSQL {theirs.median}, with weaker isolation." if theirs else "."
-    return _sentence(ours, "Through SQLAlchemy, totora", "commits {} small transactions per second", end)
 
 
 def _items(*sentences: str) -> str:
@@ -129,12 +137,11 @@ def headline(results: Results) -> str:
     _, failover, sqlite, _ = main_figures(results)
     items = _items(
         _log(results, "The log"),
-        _sentence(sqlite.own, "A small shop with SQLite methods", MIX, _other_databases(sqlite)),
-        _connection(results),
         _sentence(failover.own, "Failover", "takes {} ms after `kill -9`", f". {AFTER_POWER_FAILURE}"),
     )
     method = (
         "`make bench` measures [these figures](docs/performance.md). Three nodes sync every write to disk, "
         f"and share {results.hardware} with their callers."
     )
-    return "\n\n".join([with_trial_warning(results, method), items])
+    weaker = "PostgreSQL is replicated too, with weaker reads and isolation. dqlite also has weaker reads."
+    return "\n\n".join([with_trial_warning(results, method), items, _databases(results, sqlite), weaker])

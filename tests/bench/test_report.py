@@ -86,9 +86,9 @@ def test_sentences_are_true_whichever_system_wins(factor, time, rate):
 
 
 def test_readme_has_both_ways_to_call_the_log_and_sqlite():
-    log, sqlite, *_ = items_of(headline(with_systems(totora=5, channels=4, methods=1, apply=2, psycopg=3)))
-    assert re.search(r"5,000 .* `propose` .* channels, it commits 4,000", log)
-    assert re.search(r"SQLite methods answers 1,000 .* 3,000 with psycopg", sqlite)
+    text = headline(with_systems(totora=5, channels=4, methods=1, apply=2, psycopg=3))
+    assert re.search(r"5,000 .* `propose` .* channels, it commits 4,000", items_of(text)[0])
+    assert "SQLite methods | 1,000 | 3,000 |  |  |" in text
 
 
 def test_readme_has_the_rate_of_a_connection():
@@ -96,7 +96,7 @@ def test_readme_has_the_rate_of_a_connection():
     rates = {"connection": 40, "methods": 300, "PostgreSQL": 150}
     lines = [{"system": name, "call": "book", "per_s": [rate]} for name, rate in rates.items()]
     results.cases["tickets"] = Case(lines=lines)
-    assert re.search(r"SQLAlchemy, totora commits 40.0 .* PostgreSQL 150", items_of(headline(results))[2])
+    assert "SQLAlchemy | 40.0 | 150 |  |  |" in headline(results)
 
 
 def test_bars_are_proportional_to_the_figures():

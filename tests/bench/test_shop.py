@@ -27,11 +27,13 @@ def test_pages_have_the_rate_of_each_system():
     results = results_of(Case(lines=lines))
     assert "| totora, transactional classes | 9.00 | 1.00 |" in shop(results)
     assert "| rqlite, linearizable reads | 4.00 | 6.00 |" in sqlite_shop(results)
-    readme = " ".join(headline(results).split())
-    assert "4.00 with psycopg, rqlite answers 6.00 and dqlite answers 5.00 with weaker reads." in readme
+    assert "| totora | PostgreSQL | rqlite | dqlite |" in headline(results)
+    assert "SQLite methods | 2.00 | 4.00 | 6.00 | 5.00 |" in headline(results)
+    sentences = " ".join(opening(results).split())
+    assert "4.00 with psycopg, rqlite answers 6.00 and dqlite answers 5.00 with weaker reads." in sentences
     assert (
         "answers 1.00 mixed reads and writes per second. Replicated PostgreSQL, whose reads are weaker, answers 3.00 with Django"
-        in " ".join(opening(results).split())
+        in sentences
     )
 
 
