@@ -45,7 +45,6 @@ OTHER_SUBJECTS = {
         "cannot restore its own checkpoint",
         "lone surrogate",
         "in defensive mode",
-        "the rows were migrated after",
     ),
     "a file that is to be imported or exported": (
         "use another copy",
