@@ -91,7 +91,7 @@ class Deployment(NamedTuple):
         for worker in workers:
             worker.send(load.call, style=load.style, seconds=seconds)
         answers = [worker.answer(ANSWER_S + seconds) for worker in workers]
-        servers_s = sum(now_s - before_s.get(id, 0.0) for id, now_s in family_processor_s(pids).items())
+        servers_s = family_processor_s(pids) - before_s
         times_s = sorted(time_s for answer in answers for time_s in answer["times_s"])
         elapsed_s = max(each["ended_s"] for each in answers) - min(each["began_s"] for each in answers)
         count = len(times_s)

@@ -52,15 +52,19 @@ def _processor_s(ids: Iterable[int]) -> float:
     return total_s
 
 
-def family_processor_s(ids: Iterable[int]) -> dict[int, float]:
-    """Return the processor time so far of these processes and their children, by process ID."""
-    parents, found = set(ids), {}
+def family_processor_s(ids: Iterable[int]) -> float:
+    """Return the processor time so far of these processes and their children, in seconds.
+
+    Children that have ended count too, in steps of 10 ms, because PostgreSQL has one for each connection.
+    """
+    parents, total_s = set(ids), 0.0
     for id in map(int, filter(str.isdigit, os.listdir("/proc"))):
         with suppress(OSError):  # The process has ended.
-            parent = int(Path(f"/proc/{id}/stat").read_text().rpartition(")")[2].split()[1])
+            fields = Path(f"/proc/{id}/stat").read_text().rpartition(")")[2].split()
+            parent, cutime, cstime = (int(fields[number - 3]) for number in (4, 16, 17))  # proc_pid_stat(5)
             if id in parents or parent in parents:
-                found[id] = _processor_s([id])
-    return found
+                total_s += _processor_s([id]) + (cutime + cstime) / os.sysconf("SC_CLK_TCK")
+    return total_s
 
 
 def peak_memory_bytes(id: int) -> int:

@@ -56,6 +56,7 @@ class Figures(NamedTuple):
     worker_us: float
     leader_us: float
     follower_us: float
+    total_us: float
 
 
 def rounded(rounds: Sequence[Figures]) -> dict[str, list[float]]:
@@ -73,7 +74,7 @@ class Deployment(NamedTuple):
     done: Counter[str]
 
     def measure(self, call: str, seconds: float) -> Figures:
-        before = [family_processor_s([pid]) for pid in self.servers.processes.pids]
+        before_s = [family_processor_s([pid]) for pid in self.servers.processes.pids]
         reporter = self.reporter if call == BESIDE_REPORT else None
         if reporter is not None:
             reporter.send("report", seconds=seconds)
@@ -82,12 +83,14 @@ class Deployment(NamedTuple):
         answers = [worker.answer(ANSWER_S + seconds) for worker in self.workers]
         if reporter is not None:
             reporter.answer()
-        *followers_s, leader_s = sorted(self._used_until_rest(before))
+        servers_s = self._used_until_rest(before_s)
+        *followers_s, leader_s = sorted(servers_s) or (0.0, 0.0)  # A plain file has no servers.
         for answer in answers:
             self.done.update(answer["done"])
         times_s = sorted(time_s for answer in answers for time_s in answer["times_s"])
         elapsed_s = max(each["ended_s"] for each in answers) - min(each["began_s"] for each in answers)
-        used_s = sum(answer["cpu_s"] for answer in answers), leader_s, median(followers_s)
+        workers_s = sum(answer["cpu_s"] for answer in answers)
+        used_s = workers_s, leader_s, median(followers_s), workers_s + sum(servers_s)
         return Figures(
             len(times_s) / elapsed_s,
             median(times_s) * 1e3,
@@ -95,17 +98,18 @@ class Deployment(NamedTuple):
             *(each / len(times_s) * 1e6 for each in used_s),
         )
 
-    def _used_until_rest(self, before: list[dict[int, float]]) -> list[float]:
+    def _used_until_rest(self, before_s: list[float]) -> list[float]:
         """The processor time of each server. A checkpoint must count for its own system, and disturb no other."""
         used_s: list[float] = []
         for _ in range(RESTS_MAX):
+            began_s, last_s = time.monotonic(), sum(used_s)
             time.sleep(REST_S)
-            last_s = sum(used_s)
             used_s = [
-                sum(now_s - known.get(id, 0.0) for id, now_s in family_processor_s([pid]).items())
-                for pid, known in zip(self.servers.processes.pids, before, strict=True)
+                family_processor_s([pid]) - known_s
+                for pid, known_s in zip(self.servers.processes.pids, before_s, strict=True)
             ]
-            if sum(used_s) - last_s < REST_S / 5:
+            # On a busy machine, a step takes so long that heartbeats alone would exceed a fixed limit.
+            if sum(used_s) - last_s < (time.monotonic() - began_s) / 5:
                 break
         return used_s
 
