@@ -44,10 +44,10 @@ CASES: Final = {
     "compare": Plan(430, "--rounds 5 --seconds 5", "--rounds 1 --seconds 0.2"),
     # Election timeouts are random, so the spread is part of the result.
     "failover": Plan(60, "--trials 5", "--trials 1", spread_max=0),
-    "steady": Plan(400, "--seconds 120", "--seconds 2 --scale 0.01", spread_max=0),
+    "steady": Plan(340, "--seconds 100", "--seconds 2 --scale 0.01", spread_max=0),
     "sqlite_shop": Plan(400, "--rounds 3 --seconds 5", TINY_SHOP),
     "shop": Plan(265, "--rounds 3 --seconds 5 --calls mix page transfer", TINY_SHOP),
-    "tickets": Plan(110, "--rounds 3 --seconds 2", "--rounds 1 --seconds 0.05 --workers 1"),
+    "tickets": Plan(170, "--rounds 3 --seconds 2", "--rounds 1 --seconds 0.05 --workers 1"),
     "web_workers": Plan(115, "--rounds 3 --seconds 2", "--rounds 1 --seconds 0.1 --workers 1,2"),
     "etcd_api": Plan(110, "--rounds 3 --seconds 2", "--rounds 1 --seconds 1"),
 }

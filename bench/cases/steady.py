@@ -20,7 +20,7 @@ from bench.systems.steady.states import KINDS
 __all__ = ["main"]
 
 SNAPSHOT_MIB: Final = {"log": 32, "memory": 32, "sqlite": 4}
-"""Smaller than in the soak test, so that each kind compacts its log several times in two minutes."""
+"""Smaller than in the soak test, so that each kind compacts its log several times in a run."""
 
 
 def _percentile_ms(ordered_s: Sequence[float], share: float) -> float:

@@ -1,10 +1,16 @@
-"""Measure the same SQLAlchemy code on totora and on PostgreSQL with a synchronous standby, and its SQL in methods.
+"""Measure the same code of SQLAlchemy and of Django on totora and on PostgreSQL with a synchronous standby.
 
-    python -m bench.tickets [--rounds 5] [--seconds 2] [--workers 12] [--systems connection methods PostgreSQL]
+    python -m bench.tickets [--rounds 5] [--seconds 2] [--workers 12]
+        [--systems connection methods PostgreSQL django django-PostgreSQL django-file]
 
-`read` gets one row. `book` reads a row, updates it, and inserts another. The system `immediate` begins each
+`read` gets one row. `book` reads a row, updates it, and inserts another. `autocommit` inserts a row outside of a
+transaction, with foreign keys on. The system `methods` has the same SQL without SQLAlchemy, and `immediate` begins
 with BEGIN IMMEDIATE. One worker alone also runs transactions of 100 and of 1,000 statements through a connection.
+
+The systems of Django run afterwards. Their `page` is a whole request, with four reads and one `save()`.
+
 Each line of the output has the figures of one call and system, with a value for each round.
+If a system lacks an acknowledged write, that is a failure, and those that took turns with it print no figures either.
 """
 
 from __future__ import annotations
@@ -13,7 +19,7 @@ import os
 import sys
 from collections import Counter, defaultdict, deque
 from collections.abc import Sequence
-from contextlib import ExitStack
+from contextlib import AbstractContextManager, ExitStack
 from functools import partial
 from itertools import product
 from pathlib import Path
@@ -26,34 +32,54 @@ from bench.harness.options import argument_parser
 from bench.harness.output import emit, reporting_failure
 from bench.systems.shop.comparison import Deployment, Figures, rounded
 from bench.systems.tickets.worker import LONG_CALLS
-from bench.systems.web.servers import forget_deployment, missing, running, start_nodes, started
+from bench.systems.web.servers import Servers, forget_deployment, missing, running, start_nodes, started
 
 __all__ = ["main"]
 
-SYSTEMS: Final = ("connection", "immediate", "methods", "PostgreSQL")
-CALLS: Final = ("read", "book")
+ON_SQLALCHEMY: Final = {
+    "connection": ("read", "book", "autocommit"),
+    "immediate": ("read", "book"),
+    "methods": ("read", "book"),
+    "PostgreSQL": ("read", "book", "autocommit"),
+}
+ON_DJANGO: Final = dict.fromkeys(("django", "django-PostgreSQL", "django-file"), ("page",))
+CALLS: Final[dict[str, Sequence[str]]] = {**ON_SQLALCHEMY, **ON_DJANGO}
+"""The calls of each system."""
+ON_POSTGRESQL: Final = ("PostgreSQL", "django-PostgreSQL")
+SERVICES: Final = {
+    "connection": "totora.sqlite.default",
+    "immediate": "totora.sqlite.default",
+    "methods": "bench.systems.tickets.methods",
+    "django": "totora.django",
+}
+
+
+def _servers(system: str, folder: Path) -> AbstractContextManager[Servers]:
+    if system in ON_POSTGRESQL:
+        return running("PostgreSQL", folder, None)
+    if system in SERVICES:
+        return started(partial(start_nodes, SERVICES[system]), folder, None)
+    return started(lambda _: None, folder, None)  # A plain file needs only the folder.
 
 
 def deploy(system: str, worker_count: int, folder: Path, stack: ExitStack) -> Deployment:
-    if system == "PostgreSQL":
-        servers = stack.enter_context(running(system, folder, None))
-    else:
-        module = "bench.systems.tickets.methods" if system == "methods" else "totora.sqlite.default"
-        servers = stack.enter_context(started(partial(start_nodes, module), folder, None))
+    servers = stack.enter_context(_servers(system, folder))
     processes = stack.enter_context(worker_processes())
-    command = python({"system": system, "ports": servers.ports}, "bench.systems.tickets.worker")
+    setup = {"system": system, "ports": servers.ports, "folder": str(folder)}
+    command = python(setup, "bench.systems.tickets.worker")
     workers = [Worker(processes, id, command) for id in range(worker_count)]
     workers[0].ask("load")
     deployment = Deployment(servers, workers, None, Counter())
-    for call in CALLS:  # The first call connects, and compiles its statements.
+    for call in CALLS[system]:  # The first call connects, and compiles its statements.
         deployment.measure(call, 0)
     return deployment
 
 
-def require_all_bookings(system: str, deployment: Deployment) -> None:
-    totals, acknowledged = deployment.workers[0].ask("totals"), deployment.done["book"]
-    if set(totals.values()) != {acknowledged}:
-        raise RuntimeError(f"{system} has acknowledged {acknowledged} bookings, but has {totals}")
+def require_all_bookings(system: str, done: Counter[str], totals: dict[str, int]) -> None:
+    """Counting is enough, because guests are unique, and a call that fails ends the run."""
+    acknowledged = {"taken": done["book"], "booked": done["book"] + done["autocommit"] + done["page"]}
+    if totals != acknowledged:
+        raise RuntimeError(f"{system} has acknowledged {acknowledged}, but has {totals}")
 
 
 def compare(names: Sequence[str], workers: int, rounds: int, seconds: float, parent: Path | None) -> None:
@@ -64,21 +90,23 @@ def compare(names: Sequence[str], workers: int, rounds: int, seconds: float, par
         systems = {name: deploy(name, workers, folder / name, stack) for name in names}
         os.sync()  # Otherwise the files that the servers have prepared are written during the load.
         turns = deque(systems)
+        calls = dict.fromkeys(call for name in names for call in CALLS[name])
         for _ in range(rounds):
-            for call, name in product(CALLS, turns):
-                found[call, name].append(systems[name].measure(call, seconds))
+            for call, name in product(calls, turns):
+                if call in CALLS[name]:
+                    found[call, name].append(systems[name].measure(call, seconds))
             turns.rotate()
             if (connection := systems.get("connection")) is not None:
                 alone = connection._replace(workers=connection.workers[:1])
                 for call in LONG_CALLS:
                     found[call, "connection"].append(alone.measure(call, seconds))
         for name, deployment in systems.items():
-            require_all_bookings(name, deployment)
+            require_all_bookings(name, deployment.done, deployment.workers[0].ask("totals"))
         for (call, name), figures in found.items():
             short = rounded(figures)
             emit(workers=1 if call in LONG_CALLS else workers, call=call, system=name, **short)
             medians = "".join(f"  {field} {median(values):<6g}" for field, values in short.items())
-            print(f"{call:<17}{name:<11}{medians}", file=sys.stderr)
+            print(f"{call:<17}{name:<18}{medians}", file=sys.stderr)
 
 
 def main() -> None:
@@ -86,17 +114,18 @@ def main() -> None:
     parser.add_argument("--rounds", type=int, default=5)
     parser.add_argument("--seconds", type=float, default=2.0, help="duration of each measurement")
     parser.add_argument("--workers", type=int, default=12)
-    parser.add_argument(
-        "--systems", nargs="+", choices=SYSTEMS, default=["connection", "methods", "PostgreSQL"]
-    )
+    usual = [name for name in CALLS if name != "immediate"]
+    parser.add_argument("--systems", nargs="+", choices=CALLS, default=usual)
     options = parser.parse_args()
     if min(options.rounds, options.seconds, options.workers) <= 0:
         parser.error("all numbers must be positive")
     systems = list(dict.fromkeys(options.systems))
-    if "PostgreSQL" in systems and (remedy := missing("PostgreSQL")):
+    if set(systems).intersection(ON_POSTGRESQL) and (remedy := missing("PostgreSQL")):
         print(f"without PostgreSQL: {remedy}", file=sys.stderr)
-        systems.remove("PostgreSQL")
-    compare(systems, options.workers, options.rounds, options.seconds, options.folder)
+        systems = [name for name in systems if name not in ON_POSTGRESQL]
+    for group in ON_SQLALCHEMY, ON_DJANGO:  # Together, their workers would need twice the memory.
+        if names := [name for name in systems if name in group]:
+            compare(names, options.workers, options.rounds, options.seconds, options.folder)
 
 
 if __name__ == "__main__":

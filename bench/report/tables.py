@@ -11,7 +11,7 @@ from bench.report.results import Case, Results
 from bench.report.shop import shop, sqlite_shop
 from bench.report.steady import steady
 from bench.report.summary import BUSY, LIBRARIES, headline, opening
-from bench.report.tickets import tickets
+from bench.report.tickets import django_page, tickets
 from bench.report.web_workers import web_workers
 
 __all__ = ["BLOCKS"]
@@ -110,6 +110,7 @@ MEASURED_BY: Final[dict[Block, str]] = {
     failover: "failover",
     sqlite_shop: "sqlite_shop",
     tickets: "tickets",
+    django_page: "tickets",
     shop: "shop",
     web_workers: "web_workers",
     etcd_api: "etcd_api",

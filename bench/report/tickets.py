@@ -1,46 +1,45 @@
-"""The table of `bench.tickets`."""
+"""The tables of `bench.tickets`."""
 
 from __future__ import annotations
 
 from typing import Final
 
-from bench.report.markdown import NOT_MEASURED, paragraph, table
-from bench.report.results import Results
+from bench.report.markdown import paragraph, table
+from bench.report.results import Case, Results, Samples
 
-__all__ = ["tickets"]
+__all__ = ["django_page", "tickets"]
 
-SYSTEMS: Final = {
-    "connection": "SQLAlchemy on totora",
-    "methods": "methods with the same SQL",
-    "PostgreSQL": "SQLAlchemy on PostgreSQL",
-}
-CALLS: Final = {"read": "read", "book": "read, update and insert"}
+CALLS: Final = {"read": "read", "book": "read, update and insert", "autocommit": "insert in autocommit mode"}
+SITES: Final = {"django": "totora", "django-PostgreSQL": "PostgreSQL", "django-file": "a plain SQLite file"}
+
+
+def _rates(case: Case) -> str:
+    rows: list[list[object]] = []
+    for call, title in CALLS.items():
+        ours, theirs, methods = (
+            case.samples("per_s", system=name, call=call) for name in ("connection", "PostgreSQL", "methods")
+        )
+        rows.append([title, ours, theirs, ours.relative_to(theirs), methods or ""])
+    return table(["calls/s", "totora", "PostgreSQL", "ratio", "methods with the same SQL"], rows)
+
+
+def _long_transactions(case: Case) -> str:
+    short, long = (case.samples("p50_ms", call=f"{count:,} statements") for count in (100, 1_000))
+    text = (
+        f"A transaction of 1,000 statements takes {long.median} ms, and one of 100 takes {short.median} ms."
+    )
+    return paragraph(text) if short and long else ""
 
 
 def tickets(results: Results) -> str:
     case = results["tickets"]
-    rates = {
-        system: [case.samples("per_s", system=system, call=call) for call in CALLS]
-        for system in SYSTEMS
-        if case.select(system=system)
-    }
-    if not rates:
-        return NOT_MEASURED
-    sentences = []
-    if "connection" in rates and "PostgreSQL" in rates:
-        read, book = (
-            ours.relative_to(theirs)
-            for ours, theirs in zip(rates["connection"], rates["PostgreSQL"], strict=True)
-        )
-        sentences.append(
-            f"SQLAlchemy on totora has {read} times PostgreSQL's rate for reads, and {book} times for writes."
-        )
-    short, long = (case.samples("p50_ms", call=f"{count:,} statements") for count in (100, 1_000))
-    if short and long:
-        sentences.append(
-            f"A transaction of 1,000 statements takes {long.median} ms, and one of 100 takes {short.median} ms."
-        )
-    rows = [[SYSTEMS[system], *each] for system, each in rates.items()]
-    return "\n\n".join(
-        filter(None, [table(["calls/s", *CALLS.values()], rows), paragraph(" ".join(sentences))])
-    )
+    return "\n\n".join(filter(None, [_rates(case), _long_transactions(case)]))
+
+
+def django_page(results: Results) -> str:
+    case = results["tickets"]
+    rows: list[list[object]] = []
+    for system, title in SITES.items():
+        rate, used_us = (case.samples(field, system=system) for field in ("per_s", "total_us"))
+        rows.append([title, rate, Samples(each / 1e3 for each in used_us).limited_to(case.spread_max)])
+    return table(["database", "pages/s", "processor time for a page, ms"], rows)

@@ -1,1 +1,1 @@
-"""A ticket office with the same SQLAlchemy code on totora and on PostgreSQL, and with the same SQL in methods."""
+"""A ticket office: with SQLAlchemy, with the same SQL in methods, and as a site of Django."""

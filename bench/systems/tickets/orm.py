@@ -1,10 +1,13 @@
-"""Ordinary SQLAlchemy code. Only its URL tells the systems apart."""
+"""Ordinary SQLAlchemy code. Only its connections differ between the systems."""
 
 from __future__ import annotations
 
+from contextlib import suppress
 from datetime import datetime
+from typing import Any
 
 from sqlalchemy import Connection, ForeignKey, create_engine, event, func, insert, select, text
+from sqlalchemy.exc import IntegrityError
 from sqlalchemy.orm import DeclarativeBase, Mapped, Session, mapped_column
 
 from bench.systems.tickets.methods import EVENTS, SEATS
@@ -33,16 +36,26 @@ def _begin_at_once(db: Connection) -> None:
     db.exec_driver_sql("BEGIN IMMEDIATE")
 
 
+def _check_foreign_keys(connection: Any, _: object) -> None:
+    connection.execute("PRAGMA foreign_keys = ON")
+
+
 class Orm:
     def __init__(self, url: str, *, begins_at_once: bool) -> None:
         self._engine = create_engine(url)
         if begins_at_once:
             event.listen(self._engine, "begin", _begin_at_once)
+        self._autocommit = create_engine(url, isolation_level="AUTOCOMMIT")
+        if self._autocommit.name == "sqlite":
+            event.listen(self._autocommit, "connect", _check_foreign_keys)
 
     def load(self) -> None:
         Base.metadata.create_all(self._engine)
         with self._engine.begin() as db:
             db.execute(insert(Event), [{"id": id, "name": "concert", "free": SEATS} for id in range(EVENTS)])
+        with suppress(IntegrityError):
+            self.autocommit(EVENTS, "nobody")
+            raise RuntimeError("a write in autocommit mode has not checked its foreign key")
 
     def read(self, event_id: int) -> int:
         with Session(self._engine) as session:
@@ -54,6 +67,12 @@ class Orm:
             session.add(booking := Booking(event_id=event_id, guest=guest))
             session.flush()
             return booking.id
+
+    def autocommit(self, event_id: int, guest: str) -> int:
+        """Insert a booking, without taking a seat."""
+        with self._autocommit.connect() as db:
+            row = {"event_id": event_id, "guest": guest}
+            return db.execute(insert(Booking).returning(Booking.id), row).scalar_one()
 
     def rename(self, count: int, name: str) -> None:
         """One transaction with so many statements."""

@@ -1,6 +1,7 @@
 """A worker of the ticket office: a process that makes one blocking call at a time.
 
-Its argument is a JSON object with `system` and `ports`. It answers each line of JSON on stdin, like a worker of the shop.
+Its argument is a JSON object with `system`, `ports` and `folder`. It answers each line of JSON on stdin, like a
+worker of the shop.
 """
 
 from __future__ import annotations
@@ -11,34 +12,53 @@ import random
 import sys
 import time
 from collections.abc import Callable
+from functools import partial
 from typing import Any, Final
 from uuid import uuid4
 
 from bench.systems.tickets.methods import EVENTS, SEATS, tickets
 from support.ports import HOST
 
+TIMEOUT_S: Final = 20
+"""How long a statement of SQLite or totora waits for other writers. On a slow machine, the default would end a run."""
 URLS: Final = {
-    "connection": "sqlite+totora://",
-    "immediate": "sqlite+totora://",
+    "connection": f"sqlite+totora://?timeout={TIMEOUT_S}",
+    "immediate": f"sqlite+totora://?timeout={TIMEOUT_S}",
     "PostgreSQL": "postgresql+psycopg://postgres@{host}:{port}/postgres?sslmode=disable",
 }
 LONG_CALLS: Final = {"100 statements": 100, "1,000 statements": 1_000}
 
-_ARGUMENTS: Final[dict[str, Callable[[], tuple[object, ...]]]] = {
-    "read": lambda: (random.randrange(EVENTS),),
-    "book": lambda: (random.randrange(EVENTS), uuid4().hex),
-}
+
+def _django_database(system: str, port: int, folder: str) -> dict[str, object]:
+    if system == "django-PostgreSQL":
+        address = {"HOST": HOST, "PORT": port, "USER": "postgres", "NAME": "postgres"}
+        return {"ENGINE": "django.db.backends.postgresql", **address, "OPTIONS": {"sslmode": "disable"}}
+    engine = "django.db.backends.sqlite3" if system == "django-file" else "totora.django"
+    return {"ENGINE": engine, "NAME": f"{folder}/db.sqlite3", "OPTIONS": {"timeout": TIMEOUT_S}}
 
 
-def _function_finder(system: str, ports: list[int]) -> Callable[[str], Any]:
-    """It returns the function with a name of `orm.Orm`."""
+def _function_finder(system: str, ports: list[int], folder: str) -> Callable[[str], Any]:
+    """It returns the function for a call, for `load` or for `totals`."""
     os.environ["TOTORA_NODES"] = ",".join(f"{id}={HOST}:{port}" for id, port in enumerate(ports, 1))
     if system == "methods":
         return lambda name: getattr(tickets, name).wait
-    from bench.systems.tickets.orm import Orm
+    if system in URLS:
+        from bench.systems.tickets.orm import Orm
 
-    orm = Orm(URLS[system].format(host=HOST, port=ports[0]), begins_at_once=system == "immediate")
-    return lambda name: getattr(orm, name)
+        orm = Orm(URLS[system].format(host=HOST, port=ports[0]), begins_at_once=system == "immediate")
+        return partial(getattr, orm)
+    from bench.systems.tickets.django_site.settings import set_up
+
+    set_up(_django_database(system, ports[0], folder))
+    from bench.systems.tickets.django_site.visitor import Visitor  # Its models need the settings.
+
+    return partial(getattr, Visitor())
+
+
+def _arguments(call: str) -> tuple[object, ...]:
+    if call == "read":
+        return (random.randrange(EVENTS),)
+    return LONG_CALLS.get(call) or random.randrange(EVENTS), uuid4().hex
 
 
 def _run(function_of: Callable[[str], Any], call: str, seconds: float) -> dict[str, object]:
@@ -46,7 +66,7 @@ def _run(function_of: Callable[[str], Any], call: str, seconds: float) -> dict[s
     times_s: list[float] = []
     began_s, cpu_s = time.perf_counter(), time.process_time()
     while not times_s or time.perf_counter() < began_s + seconds:
-        arguments = (LONG_CALLS[call], uuid4().hex) if call in LONG_CALLS else _ARGUMENTS[call]()
+        arguments = _arguments(call)
         sent_s = time.perf_counter()
         function(*arguments)
         times_s.append(time.perf_counter() - sent_s)
@@ -56,7 +76,7 @@ def _run(function_of: Callable[[str], Any], call: str, seconds: float) -> dict[s
 
 def main() -> None:
     setup = json.loads(sys.argv[1])
-    function_of = _function_finder(setup["system"], setup["ports"])
+    function_of = _function_finder(setup["system"], setup["ports"], setup["folder"])
     for command in map(json.loads, sys.stdin):
         answer: dict[str, object] = {}
         if command["do"] == "load":
