@@ -11,6 +11,7 @@ import pytest
 from tests.machinery.connections import in_async_transaction, in_transaction
 from tests.raft.entrances.entrances import CLUSTERS
 from totora.sqlite import SqlDatabase
+from totora.sqlite.connections.leader.single_writes import SingleWrites
 
 VALUES = [
     [None, True, -(2**63), 2**63 - 1, -0.0, 0.1, float("inf"), float("nan")],
@@ -27,6 +28,20 @@ def write(values, connection):
     connection.executemany("INSERT INTO stored VALUES (?)", [[each] for each in values])
     connection.commit()
     return connection.execute("SELECT value, typeof(value) FROM stored ORDER BY rowid").fetchall()
+
+
+def write_singly(values, connection):
+    """Each statement is one command. The first only tells this process the term."""
+    connection.isolation_level = None
+    connection.execute("PRAGMA foreign_keys = ON")
+    connection.execute("DELETE FROM stored")
+    rows = ", ".join(["(?)"] * len(values))
+    connection.execute(f"INSERT INTO stored VALUES {rows}", values)
+    return connection.execute("SELECT value, typeof(value) FROM stored ORDER BY rowid").fetchall()
+
+
+def write_in_both_ways(values, connection):
+    return [outcome_of(each, values, connection) for each in (write, write_singly)]
 
 
 def read(values, connection):
@@ -57,7 +72,7 @@ class Use:
 
 
 class Echo(SqlDatabase):
-    write = property(lambda self: Use(self, write))
+    write = property(lambda self: Use(self, write_in_both_ways))
     read = property(lambda self: Use(self, read))
 
 
@@ -69,12 +84,20 @@ class Echo(SqlDatabase):
         *(pytest.param("real", transport, marks=pytest.mark.ci) for transport in ("tcp", "udp", "own")),
     ],
 )
-def test_value_is_kept_or_refused_as_in_sqlite3(cluster, transport, tmp_path):
+def test_value_is_kept_or_refused_as_in_sqlite3(cluster, transport, tmp_path, monkeypatch):
+    def count(self, *arguments, original=SingleWrites._try):
+        commands.append(self)
+        return original(self, *arguments)
+
+    commands = []
+    monkeypatch.setattr(SingleWrites, "_try", count)
     with ExitStack() as stack:
         for entrance in CLUSTERS[cluster](stack, None, Echo, transport, tmp_path):
+            commands.clear()
             for values in VALUES:
-                for method, use in ("apply", write), ("query", read):
+                for method, use in ("apply", write_in_both_ways), ("query", read):
                     with closing(sqlite3.connect(":memory:")) as plain:
                         expected = outcome_of(use, values, plain)
                     found = entrance.call(method, deepcopy(values), lambda: None)
                     assert found == expected, f"{entrance.name}, {method}({values!r:.60})"
+            assert commands or transport == "udp", entrance.name

@@ -204,6 +204,25 @@ def test_read_may_run_as_long_as_a_statement_of_a_transaction(at_node, monkeypat
         assert await run_script(database, [MARKED_READ], timeout=14) == [[]], "as in release 0.9.0"
 
 
+def test_read_that_has_waited_for_a_thread_may_run_as_long():
+    """Its client gets other answers all the time, so it never asks what the node is doing."""
+
+    @play()
+    async def _(world, client, leader, follower):
+        database, durations_ms = await client(leader.id), [700] * 4
+        for _ in range(5):  # After a few requests, a client asks once for the status.
+            await numbers(database)
+        leader.query_ns = lambda: (durations_ms.pop() if durations_ms else 0) * MS
+        reads = asyncio.gather(*(run_script(database, [MARKED_READ]) for _ in range(5)))
+        await world.sleep(0.5)
+        durations_ms.append(6_000)
+        await world.sleep(0.4)
+        while not reads.done():
+            await numbers(database)
+            await world.sleep(0.3)
+        assert (await reads, durations_ms) == ([[[]]] * 5, [])
+
+
 def test_read_in_the_thread_of_the_machine_has_the_same_limit(monkeypatch):
     @play(InTurns, command_timeout_s=12)
     async def _(world, client, leader, follower):

@@ -22,6 +22,7 @@ def test_concurrent_transactions_have_a_serial_history_under_faults(seed):
     cluster = ConnectedCluster(seed)
     cluster.run()
     assert cluster.counts["committed"] > 3
+    assert cluster.counts["written as a command"] > 0
 
 
 async def kill(world, leader, follower):

@@ -22,6 +22,7 @@ from totora.sqlite.connections.leader import single_writes
 from totora.sqlite.connections.leader.execution import Execution
 from totora.sqlite.connections.leader.turns import Turns
 from totora.sqlite.connections.statements import SMALL_BYTES, Sql
+from totora.sqlite.methods.data import RecordedData
 from totora.sqlite.methods.proposer import Proposer
 
 KEYS_ON = "PRAGMA foreign_keys = ON"
@@ -169,8 +170,12 @@ def test_write_keeps_its_turn_while_a_member_has_an_earlier_release(turns):
 
     @play()
     async def _(world, client, leader, follower):
+        earlier = await informed(await client())
         with former_release():
             await upgrade(world, follower)
+        turns.clear()
+        await write(earlier)  # Only the leader knows that the member has gone back.
+        assert len(turns) == 1
         for expected_turns in 1, 0:
             database = await informed(await client())
             turns.clear()
@@ -180,10 +185,11 @@ def test_write_keeps_its_turn_while_a_member_has_an_earlier_release(turns):
             await upgrade(world, follower)
 
 
-def test_write_that_waits_for_a_transaction_is_locked_and_never_takes_effect():
-    @play()
+@pytest.mark.parametrize("transport", ["tcp", "udp"])
+def test_write_that_waits_for_a_transaction_is_locked_and_never_takes_effect(transport):
+    @play(transport=transport)
     async def _(world, client, leader, follower):
-        database = await informed(await client())
+        database = await informed(follower.machine if transport == "udp" else await client())
         first = await appending(await client(), 7)
         waiting = asyncio.ensure_future(write(database))
         while not waiting.done():
@@ -193,6 +199,20 @@ def test_write_that_waits_for_a_transaction_is_locked_and_never_takes_effect():
         await first.commit()
         await world.sleep(1)
         assert await numbers(database) == [7]
+
+
+def test_write_waits_while_its_node_applies_a_long_record(turns, monkeypatch):
+    @play()
+    async def _(world, client, leader, follower):
+        def slowly(self, run, original=RecordedData.execute):
+            if self._target is follower.machine:
+                follower._machine_thread.spend(6_000 * MS)
+            return original(self, run)
+
+        database = await informed(follower.machine)
+        turns.clear()
+        monkeypatch.setattr(RecordedData, "execute", slowly)
+        assert (await write(database), turns) == ([], [])
 
 
 def test_write_at_a_leader_that_is_cut_off_has_no_answer_before_its_commit():
@@ -243,6 +263,16 @@ def test_write_that_ends_its_node_is_sent_once_more(deadly_times, monkeypatch):
                 await write(database, timeout=60)
         await world.sleep(3)
         assert (len(hosts), await numbers(database)) == (2, [1] * (deadly_times == 1))
+
+
+def test_handover_is_no_loss(monkeypatch):
+    @play()
+    async def _(world, client, leader, follower):
+        database = await informed(await client())
+        await leader.running.transfer(follower.id)
+        hosts = slow_down(world, monkeypatch, 50, lambda host: len(hosts) == 1 and end_soon(world, host, 20))
+        await write(database, timeout=60)
+        assert (len(hosts), await numbers(database)) == (2, [1])
 
 
 def test_method_of_a_subclass_may_be_named_write_sql(turns):

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Container, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from functools import cache, cached_property, partial
@@ -99,6 +99,10 @@ class MachineApi(LogApi[T], Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
         self._unwraps_errors = self._has_calls
         side = None if signature is None or signature.plugin is None else caller_side(signature.plugin)
         self._renewal: Final = None if side is None else side.renewal
+        self._patient: Final[Container[str]] = (
+            signature.builtin if signature is not None and signature.has_methods and not any_entries else ()
+        )
+        """The writes of connections at a node. Like a commit, they wait while it repeats a long migration."""
         self._objects: Final[CallerObjects | None] = (
             calls_of(machine) if side is None or objects is None else side.for_caller(objects)
         )
@@ -164,8 +168,8 @@ class MachineApi(LogApi[T], Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
         """
         if timeout_s is not None and type(command).__name__ == self._renewal:
             return asked(partial(self._renew, command, timeout_s), self._settle)
-        # A group is the short way for many commands. It encodes no key, and would overtake delayed commands.
-        if self._delayed.queue or key is not None:
+        # A group is the short way for many commands. It encodes no key, has one deadline, and would overtake delayed commands.
+        if self._delayed.queue or key is not None or type(command).__name__ in self._patient:
             return asked(partial(self._command, command, timeout_s, key=key), self._settle)
         try:
             payload = self._encode(command)
@@ -306,6 +310,8 @@ class MachineApi(LogApi[T], Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
         backend = self._backend()
         backend.admit()
         deadline_ns = backend.deadline_ns(timeout_s)
+        if type(command).__name__ in self._patient:
+            deadline_ns += self._settings.migration_timeout_ns
         try:
             payload = self._encode(command)
             self._check_depth(command, payload)

@@ -5,7 +5,8 @@ The statement of a connection has the node's time limit instead, and is repeated
 
 Invariant: a query of the user is reported before it begins, unless its code is provably short. Afterwards would be too late
 for one that ends or blocks the process. A connection of the program cannot send at once, so the query waits until it has.
-A statement is repeated with or without a report. So its first attempt is reported only when its client misses the answer.
+A statement is repeated with or without a report. So its first attempt is reported only when its client misses the answer,
+or after it was queued.
 """
 
 from __future__ import annotations
@@ -160,6 +161,7 @@ class ClientQuery:
         return self._report_sent is not None
 
     def queued(self) -> None:
+        self._is_quiet = False  # Its client no longer misses the answer, so it would not ask.
         if self._report_sent is not None:
             self._lost_turns += 1
         if self._lost_turns < LOST_TURNS_MAX:
