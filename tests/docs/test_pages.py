@@ -29,7 +29,7 @@ PAGES: Final = [
 ]
 SNIPPET: Final = re.compile(r"^```(python|console)\n(.*?)^```$", re.MULTILINE | re.DOTALL)
 SIMULATED: Final = re.compile(r"(--seconds |\bseconds=)\d+")
-AT_CI: Final = ("totora serve ", "totora simulate --seeds ")
+AT_CI: Final = ("totora simulate --seeds ",)
 """Console snippets with one of these commands run only at LEVEL=ci, because they start many interpreters.
 
 The tests in tests/cli cover these commands at every level.
