@@ -90,6 +90,15 @@ def test_line_endings_only_within_texts_are_kept(script, monkeypatch):
     assert read(script.encode(), monkeypatch) == script
 
 
+def test_definition_with_crlf_leaves_the_texts_of_its_dump(monkeypatch):
+    dump = content_after("CREATE TABLE pages (\r\ntext\r\n); INSERT INTO pages VALUES ('a\r\nb')")
+    assert "'a\r\nb'" in read("\n".join(dump).encode(), monkeypatch)
+
+
+def test_last_line_without_an_ending_is_read_like_the_one_before(monkeypatch):
+    assert read(b"SELECT 1;\r\nSELECT 'a\r\nb';", monkeypatch) == "SELECT 1;\nSELECT 'a\nb';"
+
+
 @pytest.mark.parametrize("before", ["", "SELECT 1;\n", "SELECT '\n';\r"])
 def test_comment_cannot_hide_the_next_line(before, monkeypatch):
     with pytest.raises(Unusable, match="CR alone"):

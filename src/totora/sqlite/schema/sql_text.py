@@ -132,8 +132,8 @@ def with_backticks(sql: str) -> str:
 
 
 def without_quoted(sql: str) -> str:
-    """Each quoted text or name becomes an empty text."""
-    return _TOKEN.sub(lambda token: "''" if token.lastgroup == "quoted" else token[0], sql)
+    """Each quoted text or name becomes as many quotation marks as it has characters."""
+    return _TOKEN.sub(lambda token: "'" * len(token[0]) if token.lastgroup == "quoted" else token[0], sql)
 
 
 def without_tables(sql: str, tables: Iterable[str]) -> str:
