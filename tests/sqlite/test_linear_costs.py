@@ -16,6 +16,7 @@ from totora.raft.state.stored.data import Commands, Run
 from totora.raft.wire.recorded import Stamp
 from totora.sqlite.guards.definitions import definitions_of, last_kept_by
 from totora.sqlite.methods.data import RecordedData
+from totora.sqlite.schema.own_tables import OwnTables, Position
 from totora.sqlite.schema.sql_text import statement_of, statements_of, tokens_of
 
 TABLE = """
@@ -118,6 +119,24 @@ def test_inspection_of_a_new_index_does_not_read_earlier_tables():
             found = definitions_of(db, after)
             db.set_progress_handler(None, 1)
             assert found == {f"t{count - 1}": definitions_of(db)[f"t{count - 1}"]}
+            return len(steps)
+
+    assert steps_after(40) == steps_after(10)
+
+
+def test_setting_the_last_rowid_does_not_read_the_schema_after_a_change_of_triggers():
+    def steps_after(count):
+        with closing(sqlite3.connect(":memory:", isolation_level=None)) as db:
+            own, steps = OwnTables(db), []
+            own.create(Position(), owner=None)
+            db.executescript(f"{tables(count)} BEGIN; DROP TRIGGER r0")
+            before = list(db.iterdump())
+            db.set_progress_handler(lambda: steps.append(1), 1)
+            for rowid in (7, 0, -(1 << 63), (1 << 63) - 1, 7):
+                own.set_last_rowid(rowid)
+                assert db.execute("SELECT last_insert_rowid()").fetchall() == [(rowid,)]
+            db.set_progress_handler(None, 1)
+            assert list(db.iterdump()) == before
             return len(steps)
 
     assert steps_after(40) == steps_after(10)

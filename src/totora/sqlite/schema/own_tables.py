@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import sqlite3
 from collections.abc import Generator, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from typing import Final, NamedTuple
 
 KEY_TABLES: Final = ("totora (keys)", "totora (outcomes)", "totora (result types)")
@@ -71,11 +71,12 @@ class OwnTables:
         )
 
     def set_last_rowid(self, rowid: int) -> None:
-        """Set `last_insert_rowid()`. Only an insert does that, and a rollback does not undo it."""
-        self.execute("SAVEPOINT totora_rowid")
-        self.execute("INSERT INTO totora_rowid VALUES (?)", (rowid,))
-        self.execute("ROLLBACK TO totora_rowid")
-        self.execute("RELEASE totora_rowid")
+        """Set `last_insert_rowid()`. Only an insert does that. Its second row fails, which undoes all but that value.
+
+        With ROLLBACK TO, SQLite would read the whole schema each time, once the transaction has changed a trigger.
+        """
+        with suppress(sqlite3.IntegrityError):
+            self.execute("INSERT INTO totora_rowid VALUES (?), (?)", (rowid, rowid))
 
     @contextmanager
     def keeping_last_rowid(self) -> Generator[None]:
