@@ -148,7 +148,13 @@ def test_grace_period_leaves_time_for_the_server_and_the_node(name: str, setting
 def test_unit_for_totora_serve_takes_the_same_environment() -> None:
     """The pages show only `web.service`, and their procedures must work with both units."""
     own, served = (
-        set(re.findall(r"--(?:id|data|http) \S+|\$\w+|^Env.*", (DEPLOY / name).read_text(), re.MULTILINE))
+        set(
+            re.findall(
+                r"--(?:id|data|http) \S+|\$(?:JOIN|EXTRA)\w*|^Environment(?:File|=JOIN).*",
+                (DEPLOY / name).read_text(),
+                re.MULTILINE,
+            )
+        )
         for name in ("web.service", "totora.service")
     )
     assert own == served
@@ -165,16 +171,14 @@ def test_unit_gives_a_node_up_only_for_a_wrong_configuration(name):
     assert float(service["RestartSec"]) >= 1
     assert service["RestartPreventExitStatus"] == str(MISCONFIGURED)
     assert service["Type"] == "exec"
-    assert "--supervised" in service["ExecStart"].partition(" -- ")[0].split()
+    assert {"--supervised", "$JOIN"} <= set(service["ExecStart"].partition(" -- ")[0].split())
+    assert "\nEnvironment=JOIN=--join\n" in sections["Service"], "an empty node never forms a cluster"
 
 
 def test_manual_gives_the_service_no_file_that_root_executes():
+    """`make test-hosts` checks what the scripts install."""
     pages = "".join(page.read_text() for page in (ROOT / "docs").rglob("*.md"))
-    changes = re.findall(r"chown (?:-R )?(\S+) /(?:etc/totora|opt|srv|usr)", pages)
-    assert changes == ["root:totora"]
-    modes = re.findall(r"chmod (\d+) (?:/etc/totora|\{\})", pages)
-    assert len(modes) == 2
-    assert not any(int(mode, 8) & 0o022 for mode in modes)
+    assert re.findall(r"ch(?:own|mod) (?:-R )?\S+ /(?:etc/totora|opt|srv|usr)", pages) == []
 
 
 @pytest.mark.ci

@@ -1,6 +1,7 @@
 """The procedures of "Operate" on three hosts, which are network namespaces with the addresses of the pages.
 
 Where namespaces are not permitted, for example without root, the hosts are addresses of the loopback interface.
+They have no systemd and no ssh, so only `make test-hosts` runs the scripts that set them up.
 """
 
 from __future__ import annotations
@@ -19,22 +20,21 @@ import pytest
 
 from support.waiting import HANG_S, eventually_in_thread
 from tests.cli.shell import TOTORA, environment
+from tests.deploy.page import DEPLOY, FOR_ALL, unit_command
 from tests.frameworks.recipe import COUNTING_STATE
 from tests.machinery.hosts import IDS, Network, done
-from tests.machinery.pages import ROOT, block, guide
+from tests.machinery.pages import block, guide
 
 pytestmark = pytest.mark.ci
 
-DEPLOYMENT: Final = guide("deployment")
-UNIT: Final = (ROOT / "deploy/web.service").read_text()
 BACKUP: Final = guide("backup")
 MEMBERS: Final = guide("members")
-JOIN: Final = block(MEMBERS, "sh", "--join")
-PREPARE: Final = block(DEPLOYMENT, "sh", "totora status\n").removesuffix("totora status\n")
-RESTART: Final = block(DEPLOYMENT, "sh", "--can-stop")
+RESTART: Final = (DEPLOY / "host/restart-web").read_text()
+PREPARE: Final = "".join(re.findall(r"^(?:set -a;|export) .*\n", RESTART, re.MULTILINE))
 (CAN_STOP,) = re.findall("totora status --can-stop.*", RESTART)
-COPY: Final = block(DEPLOYMENT, "sh", "cp -rT")
-SWITCH: Final = block(DEPLOYMENT, "sh", "restart-web ln").partition("restart-web ")[2].strip()
+(OF_NODE,) = re.findall(
+    r"<<END\n(.*)^END", (DEPLOY / "host/install.sh").read_text(), re.MULTILINE | re.DOTALL
+)
 READY: Final = RESTART.splitlines()[-1]
 WSGI: Final = """
 from shop.state import visits
@@ -54,33 +54,36 @@ class Host:
         self._service: subprocess.Popen[bytes] | None = None
         (self._folder / "etc/totora").mkdir(parents=True)
         self.project = self._folder / "srv/shop"
-        self.upload = self._folder / "srv/upload"
-        shutil.copytree(root / "shop", self.upload / "shop")
-        self.upload.chmod(0o700)
+        self.project.symlink_to(self.upload(1).parent)
         self.configure(id)
-        self.run(COPY + block(DEPLOYMENT, "sh", "useradd").splitlines()[0])
+
+    def upload(self, release: int) -> Path:
+        return shutil.copytree(self._root / "shop", self._folder / f"srv/releases/{release}/shop")
 
     def configure(self, id: int, more: str = "") -> None:
         """Install the certificate and the environment of this node. Later lines override earlier ones."""
         for name in ("ca.pem", f"node-{id}.pem", f"node-{id}.key"):
             shutil.copy(self._root / "certs" / name, self._folder / "etc/totora")
-        text = block(DEPLOYMENT, "sh", "TOTORA_ID=").replace("_ID=1", f"_ID={id}")
-        text = text.replace("node-1", f"node-{id}") + more
+        server = f"gunicorn shop.wsgi --bind unix:{self._folder}/http --bind 127.0.0.1:8000"
+        text = (
+            f"{FOR_ALL}SERVICE=shop.state:service\nSERVER='{server}'{OF_NODE.replace('$id', str(id))}{more}"
+        )
+        if not self._network.has_namespaces:
+            text += "\nEXTRA_OPTIONS="  # They open a port on all addresses.
         (self._folder / "etc/totora/environment").write_text(self._here(text))
 
-    def start(self) -> None:
+    def start(self, **variables: str) -> None:
         """What systemd does with the unit."""
         if self._service is not None:
             return
-        (command,) = re.findall(r"ExecStart=((?:.*\\\n)*.*)", UNIT)
-        command = command.replace("-w 4", f"--bind unix:{self._folder}/http --bind 127.0.0.1:8000")
         with (self._folder / "journal").open("ab") as journal:
             self._service = subprocess.Popen(
-                self._shell(f"exec {command}"),
+                self._shell(f"exec {unit_command()}"),
                 cwd=self.project,
-                env=environment(HOME=str(self._folder)),
+                env=environment(HOME=str(self._folder), **variables),
                 stdout=journal,
                 stderr=journal,
+                start_new_session=True,
             )
 
     def stop(self) -> None:
@@ -176,7 +179,7 @@ def hosts(network: Network, tmp_path: Path) -> Iterator[dict[int, Host]]:
     with ExitStack() as stack:
         for host in made.values():
             stack.callback(host.stop)
-            host.run(block(DEPLOYMENT, "sh", "systemctl enable"))
+            host.start(JOIN="")
         for host in made.values():
             host.run(READY)
         assert made[1].visit() == 1
@@ -185,10 +188,7 @@ def hosts(network: Network, tmp_path: Path) -> Iterator[dict[int, Host]]:
 
 def test_documented_three_host_deployment(hosts: dict[int, Host], network: Network) -> None:
     """A rolling restart and the loss of the leader's host lose nothing."""
-    if network.has_namespaces:
-        hosts[3].configure(3, block(guide("monitoring"), "sh", "EXTRA_OPTIONS"))
     for host in hosts.values():
-        host.run(block(DEPLOYMENT, "sh", "--join"))
         host.run(RESTART)
     if network.has_namespaces:
         fetch = "import http.client as h; c = h.HTTPConnection('10.0.0.3:8080'); c.request('GET', '/metrics')"
@@ -217,13 +217,11 @@ def test_documented_three_host_deployment(hosts: dict[int, Host], network: Netwo
 )
 def test_rollout_stops_at_a_release_whose_web_server_cannot_start(hosts, mistake, words):
     def script_for(release):
-        return RESTART.replace('"$@"', SWITCH.replace("releases/2", f"releases/{release}"))
+        return RESTART.replace('"$@"', f"ln -sfT /srv/releases/{release} /srv/shop")
 
-    (hosts[1].upload / "shop/wsgi.py").write_text(f"{mistake}\n{WSGI}")
-    hosts[1].run(COPY.replace("releases/1", "releases/2"))
+    (hosts[1].upload(2) / "wsgi.py").write_text(f"{mistake}\n{WSGI}")
     with pytest.raises(AssertionError, match=f"totora health: .*{words}"):
-        hosts[1].run(script_for(2).replace("--wait 60", "--wait 30"))
-    assert hosts[1].project.stat().st_mode & 0o777 == 0o755, "the service can read what only root could"
+        hosts[1].run(script_for(2).replace(READY, f"WAIT_S=30; {READY}"))
     assert [hosts[id].visit_web_server() for id in (2, 3)] == [2, 3]
     assert f"node 1: {words}" in hosts[2].attempt(CAN_STOP).stderr, "the next host must not go on"
 
@@ -239,8 +237,9 @@ def test_rollout_stops_at_a_release_whose_web_server_cannot_start(hosts, mistake
 def test_documented_changes_of_members(hosts: dict[int, Host], tmp_path: Path) -> None:
     hosts[2].lose_disk()
     assert done([*TOTORA, "certs", "node-4"], cwd=tmp_path)
-    hosts[2].configure(4, JOIN + "TOTORA_NODES=1=10.0.0.1:7000,3=10.0.0.3:7000,4=10.0.0.4:7000")
+    hosts[2].configure(4, "TOTORA_NODES=1=10.0.0.1:7000,3=10.0.0.3:7000,4=10.0.0.4:7000")
     hosts[2].start()
+    hosts[2].run(f"{READY} --live")
     for words, voters in (
         ("members replace", [1, 3, 4]),
         ("members remove", [1, 3]),
@@ -258,7 +257,7 @@ def test_documented_restore_and_recovery(hosts: dict[int, Host]) -> None:
         hosts[first].run(READY)
         for id in set(IDS) - {first}:
             start, add = block(BACKUP, "sh", "members add").splitlines()
-            hosts[id].run(start)
+            hosts[id].run(f"{start}\n{READY} --live")
             hosts[first].run(add.replace("2", str(id)))
         assert hosts[first].voters() == list(IDS)
 

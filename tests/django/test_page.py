@@ -10,7 +10,7 @@ import pytest
 
 from support.waiting import HANG_S, eventually_in_thread
 from tests.django.projects import Project, kill
-from tests.frameworks.recipe import LOCAL_SCP
+from tests.machinery.hosts import NODES, copying_to_hosts, variables_of
 from tests.machinery.pages import block, guide, with_free_ports
 from tests.sqlite.existing import select
 
@@ -25,10 +25,13 @@ def sign_up(request, name):
 urlpatterns.append(path("<name>", sign_up))
 """
 
+RESTORE = "totora restore db.sqlite3 --objects totora.django:service --data data --id $TOTORA_ID --nodes $TOTORA_NODES --write"
+RUN = "totora run totora.django:service --id $TOTORA_ID --data data --join -- gunicorn shop.wsgi --workers 2"
+
 
 @pytest.fixture
 def page():
-    return with_free_ports(guide("django")).replace("10.0.0.", "127.77.0.")
+    return guide("django")
 
 
 @pytest.fixture
@@ -58,31 +61,32 @@ def test_development_node_keeps_its_rows(project, page):
 
 
 def test_project_moves_in_survives_a_host_and_leaves(project, page):
-    def follow(id, word):
-        return block(page, "sh", "export TOTORA_ID").replace("ID=1", f"ID={id}") + block(page, "sh", word)
+    nodes = with_free_ports(NODES).replace("10.0.0.", "127.77.0.")
+
+    def run_on(id, script):
+        return hosts[id].run(variables_of(id, nodes) + script)
 
     project.run("python manage.py migrate auth")  # The other migrations are left for the cluster.
     with closing(sqlite3.connect(project.folder / "db.sqlite3")) as reader:  # The user stays in the WAL.
         reader.executescript("PRAGMA journal_mode = WAL; SELECT * FROM auth_user")
         project.run("python manage.py createsuperuser --no-input --username ann --email ann@example.com")
         change_engine(project, page)
-        project.run(LOCAL_SCP.replace(" cp ", " cp -r ") + block(page, "sh", "totora certs"))
-    hosts = {id: Project(project.folder / f"127.77.0.{id}") for id in (1, 2, 3)}
-    assert len({host.run(follow(id, "totora restore")).splitlines()[0] for id, host in hosts.items()}) == 1
+        project.run(copying_to_hosts("db.sqlite3* manage.py shop"))
+    hosts = {id: Project(project.folder / f"host-{id}") for id in (1, 2, 3)}
+    assert len({run_on(id, RESTORE).splitlines()[0] for id in hosts}) == 1
 
     with ExitStack() as stack:
         listening = "unix:http --no-control-socket"
         running = {
-            id: stack.enter_context(host.running(follow(id, "--join").replace("0.0.0.0:8000", listening)))
+            id: stack.enter_context(host.running(f"{variables_of(id, nodes)}{RUN} --bind {listening}"))
             for id, host in hosts.items()
         }
         assert hosts[1].get("/bob") == "ann bob"
-        printed = hosts[2].run(follow(2, "totora backup"))
-        assert "Applying sessions.0001_initial... OK" in printed
-        assert "'bob'" in printed
+        assert "Applying sessions.0001_initial... OK" in run_on(2, "python manage.py migrate")
+        assert "'bob'" in run_on(2, block(page, "sh", "dbshell").removeprefix("as-service "))
         kill(running[1])
         assert eventually_in_thread("a write succeeds", lambda: hosts[3].get("/eve"), HANG_S) == "ann bob eve"
-        hosts[3].run(follow(3, "totora export"))
+        run_on(3, block(page, "sh", "totora export"))
 
     change_engine(hosts[3], page, back=True)
     hosts[3].run("python manage.py migrate --check")

@@ -1,17 +1,15 @@
 """Follows the pages on operation with the service of a state machine. A shell takes the place of systemd."""
 
-import re
-
 import pytest
 
 from support.ports import free_addresses
 from support.waiting import HANG_S
 from tests.cli.shell import totora
+from tests.deploy.page import unit_command
 from tests.examples.process import Process
 from tests.machinery.pages import Terminal, block, guide, write_files
 
-UNIT = block(guide("deployment"), "ini", "run state:service")
-(COMMAND,) = re.findall(r"ExecStart=/opt/totora/bin/((?:.*\\\n)*.*)", UNIT)
+COMMAND = unit_command().removeprefix("/opt/totora/bin/")
 
 
 def identity(name):
@@ -35,7 +33,7 @@ def test_machine_is_deployed_with_tls_gets_a_new_member_and_is_restored(tmp_path
     def stop(id):
         terminal.run(f"kill $node{id}; wait $node{id}")
 
-    with Terminal(tmp_path, TOTORA_HOLD="1") as terminal:
+    with Terminal(tmp_path, TOTORA_HOLD="1", SERVICE="state:service", PROBE="", JOIN="") as terminal:
         terminal.run(block(guide("security"), "sh", "totora certs").strip() + " node-4")
         terminal.run(f"export {identity('client')}")
         list_nodes(1, 2, 3)
@@ -49,7 +47,7 @@ def test_machine_is_deployed_with_tls_gets_a_new_member_and_is_restored(tmp_path
 
         stop(2)
         list_nodes(1, 3, 4)
-        terminal.run(block(guide("members"), "sh", "--join"))
+        terminal.run("unset JOIN")
         start(4)
         terminal.run(block(guide("members"), "sh", "members replace").replace("10.0.0.4:7000", nodes[4]))
 

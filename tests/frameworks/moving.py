@@ -18,6 +18,7 @@ from pathlib import Path
 from support.waiting import HANG_S, eventually_in_thread
 from tests.cli.shell import environment
 from tests.frameworks.recipe import PATH
+from tests.machinery.hosts import variables_of
 from tests.machinery.pages import block
 
 
@@ -38,11 +39,11 @@ def shell(words, folder="."):
 class Host:
     """read_path, write_path: of the web service, with a place for an ID or a text."""
 
-    def __init__(self, id, network, page, read_path, write_path):
+    def __init__(self, id, network, nodes, page, service, read_path, write_path):
         self.read_path, self.write_path = read_path, write_path
-        self.folder, self.page = Path(network.address(f"10.0.0.{id}")), page
+        self.folder, self.page, self.service = Path(f"host-{id}"), page, service
         self.bash = [*network.enter(id), "bash", "-e", "-c"]
-        self.variables = block(page, "sh", "export TOTORA_ID").replace("ID=1", f"ID={id}")
+        self.variables = variables_of(id, network.address(nodes)) + "export DATABASE_URL=sqlite+totora://\n"
 
     def run(self, script):
         return shell([*self.bash, self.variables + script], self.folder)
@@ -50,12 +51,18 @@ class Host:
     def follow(self, word):
         return self.run(block(self.page, "sh", word))
 
+    def restore(self, file):
+        """Returns the line with the checksum."""
+        options = f"--objects {self.service} --data data --id $TOTORA_ID --nodes $TOTORA_NODES --write"
+        return self.run(f"totora restore {file} {options}").splitlines()[0]
+
     def statuses(self):
         return self.run("totora status || true")
 
     def start(self):
         (self.folder / "http").unlink(missing_ok=True)
-        command = block(self.page, "sh", "--join").replace("--host 0.0.0.0", "--uds http --no-access-log")
+        server = "uvicorn web:app --workers 2 --uds http --no-access-log"
+        command = f"totora run {self.service} --id $TOTORA_ID --data data --join -- {server}"
         self.process = subprocess.Popen(
             [*self.bash, f"{self.variables}exec {command}"],
             cwd=self.folder,

@@ -7,7 +7,6 @@ from pathlib import Path
 from tests.machinery.pages import block, guide
 
 PATH = f"{Path(sys.executable).parent}{os.pathsep}{os.environ['PATH']}"
-LOCAL_SCP = 'scp() { host="${!#}"; mkdir "${host%:}"; cp "${@:1:$#-1}" "${host%:}"; }\n'
 
 PAGE = guide("web-services")
 

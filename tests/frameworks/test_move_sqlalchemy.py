@@ -9,14 +9,13 @@ from pathlib import Path
 import pytest
 
 from tests.frameworks.moving import Host, Load, leader_among, shell
-from tests.frameworks.recipe import LOCAL_SCP
-from tests.machinery.hosts import IDS, Network
+from tests.machinery.hosts import IDS, NODES, Network, copying_to_hosts
 from tests.machinery.pages import ROOT, block, guide, patched, with_free_ports, write_files
 from tests.sqlite.existing import select
 
 pytestmark = pytest.mark.ci
 
-SCP = LOCAL_SCP.replace(" cp ", " cp -r ")
+SERVICE = "totora.sqlite.default:service"
 GUESTS = "SELECT id, guest FROM bookings ORDER BY id"
 
 
@@ -27,7 +26,7 @@ def example(tmp_path, monkeypatch):
 
 
 def follow(page, word):
-    return shell(["bash", "-e", "-c", SCP + block(page, "sh", word)])
+    return shell(["bash", "-e", "-c", block(page, "sh", word)])
 
 
 def deploy_revision(hosts, page, load, wait_for_all):
@@ -41,7 +40,7 @@ def deploy_revision(hosts, page, load, wait_for_all):
         (host.folder / "models.py").write_text(models)
         shutil.copy(revision, host.folder / "migrations/versions")
     with load.on(hosts), ThreadPoolExecutor() as pool:
-        first.follow("totora backup")
+        first.run("totora backup before.backup && alembic upgrade head")
         # The guide says that more runs do no harm.
         list(pool.map(lambda host: host.run("alembic upgrade head"), hosts))
         load.wait_for_writes()
@@ -55,18 +54,21 @@ def test_application_moves_in_and_leaves_with_equal_rows():
     with ExitStack() as stack:
         network = Network()
         stack.callback(network.remove)
-        page = network.address(with_free_ports(guide("connections")))
+        page, nodes = guide("connections"), with_free_ports(NODES)
         follow(page, "Tosca")
-        follow(page, "totora certs")
+        shell(["bash", "-e", "-c", copying_to_hosts("tickets.db* *.py alembic.ini migrations")])
         load = Load(select("tickets.db", GUESTS))
-        hosts = [Host(id, network, page, "/bookings/{}", "/events/1/bookings?guest={}") for id in IDS]
+        hosts = [
+            Host(id, network, nodes, page, SERVICE, "/bookings/{}", "/events/1/bookings?guest={}")
+            for id in IDS
+        ]
         first = hosts[0]
 
         def wait_for_all():
             for host in hosts:
                 host.wait_for(*load.notes[-1])
 
-        (summary,) = {host.follow("totora restore").splitlines()[0] for host in hosts}
+        (summary,) = {host.restore("tickets.db") for host in hosts}
         assert "3 rows in 3 tables, with the checksum" in summary
         for host in hosts:
             host.start()
@@ -98,6 +100,13 @@ def test_application_moves_in_and_leaves_with_equal_rows():
         ]
         hosts[-1].run("DATABASE_URL=sqlite:///plain.db alembic check")
         assert (first.folder / "tickets.db").read_bytes() == Path("tickets.db").read_bytes()
+
+
+def test_development_node_has_the_rows_of_the_file():
+    page = with_free_ports(guide("connections"))
+    follow(page, "Tosca")
+    Path("show.py").write_text("import web\nprint(web.engine.url, web.guest_of(1))")
+    assert "sqlite+totora:// Ann" in follow(page.replace("uvicorn web:app", "python show.py"), "--dev")
 
 
 def test_tests_of_the_guide_pass():

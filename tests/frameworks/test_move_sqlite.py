@@ -7,8 +7,7 @@ import pytest
 
 from support.waiting import eventually_in_thread
 from tests.frameworks.moving import Host, Load, leader_among, shell
-from tests.frameworks.recipe import LOCAL_SCP
-from tests.machinery.hosts import IDS, Network
+from tests.machinery.hosts import IDS, NODES, Network, copying_to_hosts
 from tests.machinery.pages import block, guide, patched, with_free_ports, write_files
 from tests.sqlite.existing import select
 
@@ -39,20 +38,20 @@ def test_service_moves_in_and_leaves_with_equal_rows(has_migration, tmp_path, mo
     with ExitStack() as stack:
         network = Network()
         stack.callback(network.remove)
-        variables = block(guide("connections"), "sh", "export TOTORA_ID")  # The page links to them.
-        page = network.address(with_free_ports(f"{guide('move-sqlite')}```sh\n{variables}```\n"))
+        page, nodes = guide("move-sqlite"), with_free_ports(NODES)
         write_files(tmp_path, "move-sqlite")
-        for word in "CREATE TABLE", " .schema", "--address", "totora certs":
-            shell(["bash", "-e", "-c", LOCAL_SCP + block(page, "sh", word)])
+        for word in "CREATE TABLE", " .schema", "--address":
+            shell(["bash", "-e", "-c", block(page, "sh", word)])
+        shell(["bash", "-e", "-c", copying_to_hosts("notes.db* schema.sql *.py")])
         load = Load(select("notes.db", "SELECT * FROM notes"))
-        hosts = [Host(id, network, page, "/notes/{}", "/notes?text={}") for id in IDS]
+        hosts = [Host(id, network, nodes, page, "store:service", "/notes/{}", "/notes?text={}") for id in IDS]
         first = hosts[0]
 
         def wait_for_all():
             for host in hosts:
                 host.wait_for(*load.notes[-1])
 
-        (summary,) = {host.follow("--nodes").splitlines()[0] for host in hosts}
+        (summary,) = {host.restore("notes.db") for host in hosts}
         assert "2 rows in 1 table, with the checksum" in summary
         for host in hosts:
             host.start()

@@ -2,7 +2,6 @@
 
 import json
 import os
-import re
 import signal
 import socket
 import subprocess
@@ -16,8 +15,8 @@ import pytest
 
 from support.waiting import HANG_S, eventually_in_thread
 from tests.cli.shell import environment
-from tests.frameworks.recipe import COUNTING_STATE, COUNTING_URLS, LOCAL_SCP, PAGE, PATH
-from tests.machinery.hosts import IDS, Network
+from tests.frameworks.recipe import COUNTING_STATE, COUNTING_URLS, PAGE, PATH
+from tests.machinery.hosts import IDS, NODES, Network, copying_to_hosts, variables_of
 from tests.machinery.pages import block, with_free_ports
 
 STATE = COUNTING_STATE.replace("import Page, Service,", "import Page, Service, Settings,").replace(
@@ -46,11 +45,12 @@ def write_code(folder, state, urls):
 class Host:
     """gunicorn listens on a Unix socket here, which the test reaches from outside the network namespace."""
 
-    def __init__(self, id, network, command):
-        self.folder = Path(f"10.0.0.{id}")
-        command = command.replace("--id 1", f"--json --id {id}").replace("node-1", f"node-{id}")
-        command = network.address(re.sub(r"-w 4 -b \S+", "-w 1 --bind unix:http --timeout 0", command))
-        self.command = [*network.enter(id), "bash", "-c", f"exec {command}"]
+    def __init__(self, id, network, nodes):
+        self.folder = Path(f"host-{id}")
+        node = f"totora run shop.state:service --json --id {id} --data data"
+        server = "gunicorn shop.wsgi -w 1 --bind unix:http --timeout 0"
+        script = f"{variables_of(id, network.address(nodes))}exec {node} -- {server}"
+        self.command = [*network.enter(id), "bash", "-c", script]
 
     def start(self):
         env = environment(PATH=PATH, HOME=str(self.folder.absolute()))
@@ -122,13 +122,13 @@ def test_no_request_fails_on_hosts_that_stay_up(tmp_path, monkeypatch):
     subprocess.run(["bash", "-e", "-c", create], env=environment(PATH=PATH), check=True)
     write_code(tmp_path, STATE, COUNTING_URLS)
     (tmp_path / "worker.py").write_text(block(PAGE, "py", "# worker.py"))
-    script = LOCAL_SCP + block(PAGE, "sh", "totora certs")
+    script = copying_to_hosts("shop *.py")
     subprocess.run(["bash", "-e", "-c", script], env=environment(PATH=PATH), check=True)
-    command = with_free_ports(block(PAGE, "sh", "totora run shop"))
+    nodes = with_free_ports(NODES)
     with ExitStack() as stack:
         network = Network()
         stack.callback(network.remove)
-        hosts = {Host(id, network, command) for id in IDS}
+        hosts = {Host(id, network, nodes) for id in IDS}
         for host in hosts:
             host.start()
             stack.callback(host.kill)

@@ -6,11 +6,24 @@ from collections.abc import Sequence
 from pathlib import Path
 
 IDS = (1, 2, 3)
+NODES = "1=10.0.0.1:7000,2=10.0.0.2:7000,3=10.0.0.3:7000"
 
 
 def done(command: Sequence[str], cwd: Path | None = None) -> bool:
     """Run a command, and return whether it succeeded."""
     return subprocess.run(command, capture_output=True, check=False, cwd=cwd).returncode == 0
+
+
+def copying_to_hosts(files: str) -> str:
+    """A script that creates certificates, and a folder for each host with its certificate and these files."""
+    copy = f"mkdir host-$id; cp -r {files} certs/ca.pem certs/node-$id.* host-$id"
+    return f"totora certs node-1 node-2 node-3; for id in 1 2 3; do {copy}; done"
+
+
+def variables_of(id: int, nodes: str) -> str:
+    """A line that sets the variables of a host in its folder."""
+    tls = f"TOTORA_TLS_CA=ca.pem TOTORA_TLS_CERT=node-{id}.pem TOTORA_TLS_KEY=node-{id}.key"
+    return f"export TOTORA_ID={id} TOTORA_NODES={nodes} {tls}\n"
 
 
 class Network:

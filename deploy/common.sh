@@ -1,0 +1,69 @@
+# What the scripts of docs/guide/deployment.md share. They run on your own computer, in this folder.
+
+fail() {
+    echo "${0##*/}: $*" >&2
+    exit 1
+}
+
+# Otherwise ssh would swallow the commands that you type ahead.
+exec </dev/null
+
+[ -f environment ] || fail "create the file environment first"
+unset TOTORA_NODES SERVICE SERVER MIGRATE ALERT WAIT_S
+. ./environment
+: "${TOTORA_NODES:?}" "${SERVICE:?}" "${SERVER?}" "${MIGRATE?}" "${ALERT:?}"
+
+IDS=$(tr , '\n' <<<"$TOTORA_NODES" | cut -d= -f1)
+FIRST=${TOTORA_NODES%%=*}
+
+address_of() { tr , '\n' <<<"$TOTORA_NODES" | sed -n "s/^$1=//p"; }
+host_of() { address_of "$1" | sed 's/:[0-9]*$//'; }
+
+# on ID COMMANDS: runs them as root on the host of that node.
+on() { ssh -o ConnectTimeout=10 -o ServerAliveInterval=10 "root@$(host_of "$1")" "set -e; $2"; }
+
+is_ready() { on "$1" "as-service totora health 127.0.0.1:8080" >/dev/null 2>&1; }
+
+fail_with_log() {
+    on "$1" "journalctl -u web -n 30"
+    fail "stopped at host $1"
+}
+
+wait_until_ready() {
+    on "$1" "as-service totora health 127.0.0.1:8080 --wait ${WAIT_S:-60}" || fail_with_log "$1"
+}
+
+# The name of a release becomes part of commands, so it has no special characters.
+check_name() { [[ $1 =~ ^[A-Za-z0-9][A-Za-z0-9._-]*$ ]] || fail "name a release, such as 1"; }
+
+has_release() { on "$1" "test -e /srv/releases/$2/.complete"; }
+
+require_release() {
+    local id
+    check_name "$1"
+    for id in $IDS; do
+        has_release "$id" "$1" || fail "host $id lacks release $1: run ./upload.sh"
+    done
+}
+
+# configure ID...: gives these hosts their variables, certificates, units and scripts. It restarts no node.
+configure() {
+    local id
+    for id; do
+        [ -f "certs/node-$id.key" ] || fail "run totora certs node-$id first"
+        tar -cf - environment web.service host certs/ca.pem "certs/node-$id".{pem,key} |
+            on "$id" "cd \$(mktemp -d); trap 'rm -r \$PWD' EXIT; tar -x; sh host/install.sh $id"
+    done
+}
+
+# copy_release FROM TO RELEASE: the copy includes the packages, so all hosts run the same ones.
+copy_release() {
+    local folder=/srv/releases/$3
+    if has_release "$2" "$3"; then return; fi
+    on "$1" "tar -c -C $folder --exclude=./.complete ." |
+        on "$2" "test ! -e $folder/.complete; rm -rf $folder; mkdir $folder; tar -x -C $folder"
+    on "$2" "sync -f $folder; touch $folder/.complete; sync -f $folder"
+}
+
+# migrate FOLDER: runs MIGRATE once, with the code and the packages of that release.
+migrate() { on "$FIRST" "as-service -C $1 sh -c 'eval \"\$MIGRATE\"'"; }

@@ -1,0 +1,37 @@
+#!/bin/sh
+# sh host/install.sh ID
+# Sets up this host for that node. The scripts on your computer send it here with its files.
+set -eu
+id=$1
+
+for key in /etc/totora/node-*.key; do
+    if [ -e "$key" ] && ! cmp -s "$key" "certs/node-$id.key"; then
+        echo "$key is not the key of node $id: this host belongs to another node or cluster" >&2
+        exit 1
+    fi
+done
+
+python3 -c 'import ensurepip' 2>/dev/null || { apt-get -qq update && apt-get -qq install python3-venv; }
+id totora >/dev/null 2>&1 || useradd --system --home-dir /var/lib/totora totora
+install -d -o totora -g totora -m 750 /var/lib/totora
+install -d /srv/releases
+# So the link /srv/shop switches the code and its packages together.
+ln -sfT /srv/shop/.venv /opt/totora
+
+cat >>environment <<END
+
+TOTORA_ID=$id
+TOTORA_TLS_CA=/etc/totora/ca.pem
+TOTORA_TLS_CERT=/etc/totora/node-$id.pem
+TOTORA_TLS_KEY=/etc/totora/node-$id.key
+END
+# Root loads these variables, so the service must not be able to change them.
+install -d -g totora -m 750 /etc/totora
+install -C -g totora -m 640 environment certs/* /etc/totora
+
+install -C -m 755 host/as-service host/restart-web host/totora-backup /usr/local/sbin
+install -C -m 644 host/totora.sh /etc/profile.d
+install -C -m 644 web.service host/*.service host/*.timer /etc/systemd/system
+systemctl daemon-reload
+systemctl enable --quiet --now totora-backup.timer
+sync

@@ -1,0 +1,31 @@
+#!/bin/bash
+# ./replace.sh ID
+# Sets up the host of that node again, and gives it the releases and the data of the other hosts.
+set -euo pipefail
+. ./common.sh
+lost=${1-}
+grep -qxF -- "$lost" <<<"$IDS" || fail "name a node of TOTORA_NODES, such as 2"
+
+origin=
+for id in $IDS; do
+    if [ "$id" != "$lost" ] && is_ready "$id"; then origin=$id; fi
+done
+[ -n "$origin" ] || fail "no other host is ready: start them, or recover the cluster"
+
+# The other hosts may need a new address.
+configure $IDS
+releases=$(on "$origin" "ls /srv/releases/*/.complete | cut -d/ -f4")
+for release in $releases; do copy_release "$origin" "$lost" "$release"; done
+
+if ! is_ready "$lost"; then
+    current=$(on "$origin" "readlink /srv/shop")
+    # The cluster refuses this unless the other nodes can carry it, so they have every write.
+    on "$origin" "as-service totora members remove $lost --if-needed"
+    on "$lost" "systemctl stop web
+        ln -sfT $current /srv/shop
+        [ ! -e /var/lib/totora/data ] || mv -T /var/lib/totora/data /var/lib/totora/replaced-$(date +%s)
+        systemctl enable --now web; sync
+        as-service totora health 127.0.0.1:8080 --live --wait ${WAIT_S:-60}"
+fi
+on "$origin" "as-service totora members add $lost $(address_of "$lost") --if-needed --timeout 3600"
+wait_until_ready "$lost"

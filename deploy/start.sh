@@ -1,0 +1,59 @@
+#!/bin/bash
+# ./start.sh FILE, or ./start.sh --empty
+# Starts a new cluster with the rows of a SQLite file, or without data.
+set -euo pipefail
+. ./common.sh
+file=${1-} earlier=
+new=/var/lib/totora/new
+[ "$file" = --empty ] || [[ -f $file && -s $file ]] || fail "name a SQLite file that has your rows, or give --empty"
+
+restore() {
+    local suffix path
+    path=$(realpath "$file")
+    on "$1" "as-service rm -rf $new; as-service mkdir $new"
+    for suffix in "" -wal -journal; do
+        [ ! -e "$path$suffix" ] || on "$1" "as-service tee $new/file$suffix >/dev/null" <"$path$suffix"
+    done
+    on "$1" "as-service totora restore $new/file --objects $SERVICE --data $new/data \
+        --id $1 --nodes $TOTORA_NODES --write" | tee restore.log
+}
+
+# A second cluster would lack the writes of the first. This file remembers it if all disks are lost.
+for id in $IDS; do
+    state=$(on "$id" "if [ -e /var/lib/totora/data ]; then echo started; elif [ -e /srv/shop ]; then echo new; fi")
+    [ "$state" != started ] || touch started
+    [ -n "$state" ] || [ -e started ] || fail "host $id has no release: run ./upload.sh first"
+done
+
+if [ -e started ]; then
+    echo "This cluster was started before, so it keeps its data and ignores $file."
+    for id in $IDS; do
+        on "$id" "[ -e /var/lib/totora/data ] || [ -e $new/data ]" ||
+            fail "host $id has no data: run ./replace.sh $id, or restore a backup if most hosts have none"
+    done
+elif [ "$file" = --empty ]; then
+    configure $IDS
+    touch started
+    for id in $IDS; do
+        # Only this one start lacks --join.
+        on "$id" "as-service rm -rf $new; trap 'rm /run/totora-first-start' EXIT
+            echo JOIN= >/run/totora-first-start; systemctl restart web"
+    done
+else
+    configure $IDS
+    for id in $IDS; do
+        restore "$id"
+        rows=$(grep 'with the checksum' restore.log)
+        [[ $rows != *" has 0 rows "* ]] || fail "$file has no rows: is it the right file?"
+        [ "$rows" = "${earlier:=$rows}" ] || fail "$file has changed meanwhile: stop the old service"
+    done
+    touch started
+fi
+
+for id in $IDS; do
+    on "$id" "[ ! -e $new/data ] || as-service mv -T $new/data /var/lib/totora/data
+        as-service rm -rf $new; systemctl enable --now web; sync"
+done
+for id in $IDS; do wait_until_ready "$id"; done
+migrate /srv/shop
+on "$FIRST" "totora-backup; as-service totora status"
