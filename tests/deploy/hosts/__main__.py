@@ -1,0 +1,198 @@
+"""Follows the page for each kind of project that is named, or for all. `tools/hosts.sh test` runs this."""
+
+import sys
+
+from support.waiting import eventually_in_thread
+from tests.deploy.hosts.load import WAIT_S, Load
+from tests.deploy.hosts.machines import DESK, IDS, Reader, hosts, is_ready, leader, on, say
+from tests.deploy.hosts.projects import PROJECTS
+
+BACKUPS = "/var/backups/totora"
+FOR_TEST = """
+ALERT='cat >/root/alert'
+WAIT_S=300
+UVICORN_TIMEOUT_WORKER_HEALTHCHECK=300
+GUNICORN_CMD_ARGS=--timeout=300
+"""
+"""The hosts reach no service for alerts, and share a few cores."""
+FAILING = "WAIT_S=30\n"
+
+
+def wait_until_ready(id):
+    eventually_in_thread(f"host {id} is ready", lambda: is_ready(id), WAIT_S, every_s=1)
+
+
+def expect_release(load, edition, hall):
+    """The balancer takes the hosts in turn."""
+    assert [load.get("/about") for _ in range(6)] == [["https", edition, hall]] * 6
+
+
+def start(reader, project):
+    """From the file to the balancer. Returns the load, and the command that has started the cluster."""
+    project.create()
+    reader.follow("pip wheel")
+    project.prepare()
+    reader.follow("totora certs")
+    reader.write("environment", project.environment + FOR_TEST)
+    assert "./upload.sh" in reader.type("./start.sh ~/shop/db.sqlite3", fails=True)
+    upload, _ = reader.follow("upload.sh")
+    assert "stays as it is" in reader.type(upload)
+
+    reader.run("sqlite3 ~/other.db 'CREATE TABLE bookings (guest)'")
+    assert "name a SQLite file" in reader.type("./start.sh ~/shop/wrong.sqlite3", fails=True)
+    assert "has no rows" in reader.type("./start.sh ~/other.db", fails=True)
+    assert "never started" in reader.type("./switch.sh 1", fails=True)
+    command, _ = reader.follow("start.sh")
+    for id in IDS:
+        folders = "/etc/totora /srv /usr/local/sbin"
+        assert on(id, f"as-service find {folders} -writable") == "", "root runs or loads these files"
+
+    reader.run(f"totora certs --dir ~/site site=10.0.0.{DESK}; cp ~/site/site.* .")
+    balance, _ = reader.follow("balance.sh")
+    load = Load(reader.run("cat ~/site/ca.pem"), ["Ann"])
+    with load.during("running the first commands again"):
+        assert "keeps its data" in reader.type(command)
+        reader.type(balance)
+        reader.type(balance.replace("site.key", "certs/node-1.key"), fails=True)
+        on(DESK, "haproxy -c -f /etc/haproxy/haproxy.cfg")
+    expect_release(load, 1, None)
+    return load, command
+
+
+def back_up(reader):
+    reader.follow("totora-alert")
+    assert "A backup has failed on host1" in on(1, "cat alert")
+
+    say("the timer takes a backup, and removes an old one")
+    old, recent = (f"{BACKUPS}/2020-01-0{day}T030000Z.backup" for day in (1, 2))
+    on(2, f"mkdir -p {BACKUPS}; touch -d '16 days ago' {old}; touch -d '13 days ago' {recent}")
+    on(
+        2,
+        "systemctl stop totora-backup.timer; touch -d '2 days ago' /var/lib/systemd/timers/stamp-totora-backup.timer",
+    )
+    delay = "/run/systemd/system/totora-backup.timer.d"
+    on(2, f"mkdir {delay}; printf '[Timer]\\nRandomizedDelaySec=0\\nAccuracySec=1\\n' >{delay}/now.conf")
+    on(
+        2,
+        "systemctl daemon-reload; systemctl is-enabled totora-backup.timer; systemctl start totora-backup.timer",
+    )
+    eventually_in_thread("it is removed", lambda: old not in on(2, f"ls {BACKUPS}/*"), WAIT_S, every_s=1)
+    kept, new = on(2, f"ls {BACKUPS}/*").split()
+    assert kept == recent
+    on(2, f"/opt/totora/bin/totora backup --verify {new}; test ! -e alert")
+
+    say("a backup fails")
+    on(2, f"mv {BACKUPS} saved; touch {BACKUPS}; ! systemctl start totora-backup")
+    eventually_in_thread("it is reported", lambda: BACKUPS in on(2, "cat alert || true"), WAIT_S, every_s=1)
+    on(2, f"rm {BACKUPS}; mv saved {BACKUPS}")
+
+
+def cut_power(load):
+    with load.during("the leader's power cut"):
+        id = leader()
+        say(f"cutting the power of host {id}")
+        hosts("cut", id)
+        load.wait_for_writes()
+        hosts("up", id)
+        wait_until_ready(id)
+
+
+def deploy_and_go_back(reader, project, load):
+    project.add_column()
+    with load.during("the deploy"):
+        reader.follow("deploy.sh")
+    expect_release(load, 2, "main")
+
+    reader.write("environment", project.with_another_database + FOR_TEST + FAILING)
+    with load.during("a deploy with another database"):
+        assert "stopped at host 1" in reader.type("./deploy.sh 2", fails=True)
+        guests = "curl -sf 127.0.0.1:8000/guests || true"
+        eventually_in_thread(
+            "its server has an empty database", lambda: on(1, guests) == "[]", WAIT_S, every_s=1
+        )
+        assert on(1, "curl -s -o /dev/null -w '%{http_code}' 127.0.0.1:8000/healthz") == "500"
+        assert not is_ready(1)
+    expect_release(load, 2, "main")
+
+    reader.write("environment", project.environment + FOR_TEST)
+    with load.during("going back"):
+        reader.follow("switch.sh")
+    expect_release(load, 1, None)
+
+
+def replace_host(reader, load, start_command):
+    with load.during("the replacement of a host"):
+        hosts("cut", 2)
+        hosts("wipe", 2)
+        hosts("up", 2)
+        assert "./replace.sh 2" in reader.type(start_command, fails=True)
+        reader.type("./replace.sh 3")  # The wrong host is ready, so it stays as it is.
+        replace, _ = reader.follow("replace.sh")
+        reader.type(replace)
+    assert on(2, "as-service totora members list --timeout 60").count("voter") == 3
+    assert on(2, "ls /srv/releases; readlink /srv/shop").split() == ["1", "2", "/srv/releases/1"]
+    on(2, "bash -l -c 'totora compare'")
+
+    say("the new host makes the majority")
+    with load.during("another power cut"):
+        hosts("cut", 1)
+    on(2, "bash -l -c 'totora export --sqlite plain.db'")
+    load.compare(on(2, "sqlite3 plain.db 'SELECT guest FROM bookings'").split())
+    hosts("up", 1)
+
+
+def lose_all_data(reader, start_command):
+    """Neither the command of the first start nor a start of the units gives a cluster."""
+    for id in IDS:
+        on(id, "systemctl stop web; rm -r /var/lib/totora/data")
+    assert "restore a backup" in reader.type(start_command, fails=True)
+    assert "restore a backup" in reader.type("./start.sh --empty", fails=True)
+    for id in IDS:
+        on(id, "journalctl --rotate; journalctl --vacuum-time=1us; systemctl start web")
+    eventually_in_thread(
+        "the empty nodes wait",
+        lambda: all("it is no member yet" in on(id, "journalctl -u web") for id in IDS),
+        WAIT_S,
+        every_s=1,
+    )
+    assert not any(map(is_ready, IDS))
+
+
+def start_again_without_data(reader, load):
+    """The way to discard a trial. The first start fails, because a variable is wrong on all hosts."""
+    for id in IDS:
+        on(id, "systemctl stop web; rm -r /var/lib/totora/data")
+    reader.append("environment", "SERVER=false\n" + FAILING)
+    assert "stopped at host 1" in reader.type("rm started; ./start.sh --empty", fails=True)
+    reader.replace("environment", "SERVER=false\n" + FAILING, "")
+    reader.type("./switch.sh 1")
+    reader.type("./start.sh --empty")
+    eventually_in_thread("the site is empty", lambda: load.request("GET", "/guests") == [], WAIT_S, every_s=1)
+    for id in IDS:
+        assert "--join" in on(id, "ps -o args= $(systemctl show web --value -p MainPID)")
+
+
+def follow_page(kind):
+    say(f"{kind}: booting the hosts")
+    hosts("up")
+    reader = Reader()
+    project = PROJECTS[kind](reader)
+    load, start_command = start(reader, project)
+    back_up(reader)
+    cut_power(load)
+    deploy_and_go_back(reader, project, load)
+    replace_host(reader, load, start_command)
+    assert reader.remaining == [], "the test types every command of the page"
+    lose_all_data(reader, start_command)
+    start_again_without_data(reader, load)
+    for id in *IDS, DESK:
+        hosts("wipe", id)
+    say(f"{kind}: passed, with {len(load.acknowledged)} acknowledged writes")
+
+
+if __name__ == "__main__":
+    kinds = sys.argv[1:] or list(PROJECTS)
+    if not set(kinds) <= PROJECTS.keys():
+        sys.exit(f"the kinds of projects are {' and '.join(PROJECTS)}")
+    for kind in kinds:
+        follow_page(kind)

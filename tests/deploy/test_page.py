@@ -1,0 +1,83 @@
+"""What can be checked of the page on deployment and its scripts without hosts. `make test-hosts` follows the page."""
+
+import os
+import re
+import shutil
+import subprocess
+
+import pytest
+
+from tests.deploy.hosts.projects import REQUIREMENT
+from tests.deploy.page import COMMANDS, DEPLOY, FOR_DJANGO, FOR_SQLALCHEMY, PAGE
+from tests.machinery.pages import ROOT
+from totora import __version__
+
+SCRIPTS = sorted(
+    path
+    for path in (*DEPLOY.rglob("*"), ROOT / "tools/hosts.sh")
+    if path.is_file() and (path.suffix == ".sh" or path.read_text().startswith("#!"))
+)
+EDITS = ("requirements.txt", "/healthz", "the settings of Django", "environment")
+
+
+def test_page_has_at_most_twenty_commands():
+    assert not [command for command in COMMANDS if re.search(r"[;&|]|\bfor\b", command)], "each line is one"
+    assert 10 < len(COMMANDS) + len(EDITS) <= 20
+
+
+def test_page_and_scripts_name_files_that_exist():
+    typed = {name for command in COMMANDS for name in re.findall(r"^\./(\S+)", command)}
+    assert typed == {"upload.sh", "start.sh", "balance.sh", "deploy.sh", "switch.sh", "replace.sh"}
+    assert all(os.access(DEPLOY / name, os.X_OK) for name in typed)
+    text = PAGE + "".join(path.read_text() for path in SCRIPTS if DEPLOY in path.parents)
+    named = re.findall(r"(?:`|\./)(\w+\.(?:sh|service))\b|\b(host/[\w.-]+)", text)
+    assert [name for name in map("".join, named) if not (DEPLOY / name).exists()] == []
+    assert REQUIREMENT.startswith(f"./totora-{__version__}-")
+
+
+@pytest.mark.parametrize("script", SCRIPTS, ids=lambda path: path.name)
+def test_script_has_a_valid_syntax(script):
+    shell = "sh" if script.read_text().startswith("#!/bin/sh") else "bash"
+    subprocess.run([shell, "-n", script], check=True)
+
+
+@pytest.mark.parametrize(
+    "unit", [*DEPLOY.rglob("*.service"), *DEPLOY.rglob("*.timer")], ids=lambda path: path.name
+)
+def test_unit_has_a_valid_syntax_and_refers_to_installed_files(unit):
+    text = unit.read_text().replace("\\\n", "")
+    assert re.fullmatch(r"(?:(?:#.*|\[(?:Unit|Service|Timer|Install)\]|[A-Z]\w+=.+|)\n)+", text)
+    for name in re.findall(r"^(?:OnFailure=|ExecStart=/usr/local/sbin/)(\S+)", text, re.MULTILINE):
+        assert (DEPLOY / "host" / name).exists()
+
+
+@pytest.mark.parametrize(
+    ("environment", "command", "words"),
+    [
+        (None, "./upload.sh 1 .", "create the file environment"),
+        (FOR_DJANGO.replace("MIGRATE", "MIGRATION"), "./deploy.sh 1", "MIGRATE"),
+        (FOR_SQLALCHEMY.replace("ALERT", "#"), "./upload.sh 1 .", "ALERT"),
+        (FOR_SQLALCHEMY, "./upload.sh 1 missing", "requirements.txt"),
+        (FOR_SQLALCHEMY, "./upload.sh '1 /' .", "name a release"),
+        (FOR_SQLALCHEMY, "./switch.sh ..", "name a release"),
+        (FOR_SQLALCHEMY, "./deploy.sh", "name a release"),
+        (FOR_SQLALCHEMY, "./start.sh", "name a SQLite file"),
+        (FOR_SQLALCHEMY, "./start.sh missing.db", "name a SQLite file"),
+        (FOR_SQLALCHEMY, "./start.sh certs", "name a SQLite file"),
+        (FOR_SQLALCHEMY, "touch empty.db; ./start.sh empty.db", "name a SQLite file"),
+        (FOR_SQLALCHEMY, "./replace.sh", "name a node"),
+        (FOR_SQLALCHEMY, "./replace.sh 4", "name a node"),
+        (FOR_SQLALCHEMY, "./balance.sh 10.0.0.10 missing.pem missing.key", "certificate"),
+    ],
+    ids=lambda value: value if value and "\n" not in value else "",
+)
+def test_slip_is_refused_before_any_host_is_contacted(environment, command, words, tmp_path):
+    folder = shutil.copytree(DEPLOY, tmp_path / "cluster")
+    (folder / "certs").mkdir()
+    if environment is not None:
+        (folder / "environment").write_text(environment)
+    script = f"ssh() {{ touch contacted; return 255; }}; export -f ssh; {command}"
+    ended = subprocess.run(["bash", "-c", script], cwd=folder, capture_output=True, text=True, check=False)
+    assert ended.returncode == 1
+    assert words in ended.stderr
+    assert not (folder / "contacted").exists()

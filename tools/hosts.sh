@@ -1,0 +1,257 @@
+#!/bin/bash
+# Boots containers with Debian and a real systemd, for docs/guide/deployment.md. It needs root on Debian.
+#
+#   tools/hosts.sh up [N...]       boot the hosts 10.0.0.N; default: 1, 2, 3 and 10
+#   tools/hosts.sh on N [COMMAND]  run a command or a shell on host N, as root
+#   tools/hosts.sh cut N           cut its power: the link goes first, and unsynced data is lost
+#   tools/hosts.sh wipe N          end it, and remove its disk
+#   tools/hosts.sh beside CMD...   run a program of this machine in their network, at 10.0.0.100
+#   tools/hosts.sh down            remove all hosts, with their disks, namespaces and cgroups
+#   tools/hosts.sh test [KIND...]  what `make test-hosts` runs
+#
+# Host 10 is your computer and the balancer: it has this checkout as ~/totora, and reaches all hosts by ssh.
+# HOSTS_CACHE (default: build/hosts) keeps the base system and the wheels. The network has no way out, so pip
+# finds only the wheels in its folder share/wheels, and apt only HAProxy. The hosts see share as /share.
+set -euo pipefail
+
+SELF=$(realpath "$0")
+ROOT=${SELF%/tools/*}
+CACHE=$(realpath -m "${HOSTS_CACHE:-$ROOT/build/hosts}")
+export HOSTS_CACHE=$CACHE
+BASE=$CACHE/base TOOLS=$CACHE/tools DISKS=$CACHE/disks
+NAME=totora-hosts-$(cksum <<<"$CACHE" | cut -d' ' -f1)
+CGROUPS=$(awk '$3 == "cgroup2" || ($3 == "cgroup" && $4 ~ /name=systemd/) {print $2}' /proc/mounts)
+PACKAGES=systemd,systemd-sysv,dbus,python3,python3-venv,curl,iproute2,procps,sqlite3,openssh-server,openssh-client,ca-certificates
+WHEELS="hatchling msgspec click rich h11 hpack bcrypt PyYAML cryptography uvloop django regex whitenoise sqlalchemy alembic
+    fastapi flask gunicorn uvicorn"
+
+fail() {
+    echo "hosts.sh: $*" >&2
+    exit 1
+}
+
+# -- the cache -------------------------------------------------------------------------------------
+
+# The tools are only unpacked, so that nothing is installed on this machine.
+fetch_debian() {
+    local suite mirror deb
+    suite=$(. /etc/os-release && echo "$VERSION_CODENAME")
+    mirror=$(apt-get indextargets --format '$(REPO_URI)' "Release: $suite" | sed -n 1p)
+    [ -n "$mirror" ] || fail "apt knows no mirror of $suite: run apt-get update"
+    rm -rf --one-file-system "$CACHE/debs" "$CACHE/debian.new"
+    mkdir -p "$CACHE/debs" "$TOOLS"
+    (cd "$CACHE/debs" && apt-get download debootstrap systemd-container libsystemd-shared)
+    for deb in "$CACHE"/debs/*.deb; do dpkg -x "$deb" "$TOOLS"; done
+    DEBOOTSTRAP_DIR=$TOOLS/usr/share/debootstrap unshare --mount "$TOOLS/usr/sbin/debootstrap" \
+        --variant=minbase --include="$PACKAGES" "$suite" "$CACHE/debian.new" "$mirror"
+    mv "$CACHE/debian.new" "$CACHE/debian"
+}
+
+adapt_debian() {
+    local new=$CACHE/debian unit
+    cp /etc/hosts /etc/resolv.conf "$new/etc"
+    chroot "$new" sh -c 'apt-get -qq update && apt-get clean && apt-get -qq install --download-only haproxy'
+    echo 'Acquire::Retries "0";' >"$new/etc/apt/apt.conf.d/offline"
+    printf '[global]\nno-index = true\nfind-links = /share/wheels\ndisable-pip-version-check = true\n' >"$new/etc/pip.conf"
+    echo '127.0.0.1 localhost' >"$new/etc/hosts"
+    : >"$new/etc/resolv.conf"
+    : >"$new/etc/machine-id"
+    rm -rf "$new/etc/hostname" "$new/root/.ssh"
+    for unit in apt-daily.timer apt-daily-upgrade.timer fstrim.timer e2scrub_all.timer e2scrub_reap.service console-getty.service; do
+        ln -sf /dev/null "$new/etc/systemd/system/$unit"
+    done
+    mkdir -m 700 "$new/root/.ssh"
+    chroot "$new" ssh-keygen -q -t ed25519 -N '' -C hosts -f /root/.ssh/id_ed25519
+    cp "$new/root/.ssh/id_ed25519.pub" "$new/root/.ssh/authorized_keys"
+    echo "10.0.0.* $(cat "$new/etc/ssh/ssh_host_ed25519_key.pub")" >"$new/root/.ssh/known_hosts"
+    # The default exchange of keys needs much more processor time.
+    echo 'KexAlgorithms curve25519-sha256' >"$new/root/.ssh/config"
+    mv "$new" "$BASE"
+}
+
+prepare() {
+    local pins
+    if [ ! -d "$BASE" ]; then
+        [ -d "$CACHE/debian" ] || fetch_debian
+        adapt_debian
+    fi
+    pins=$(grep -oE '^[A-Za-z0-9_.-]+==[^ ;]+( ; [^\\]*)?' "$ROOT/requirements/dev.txt"; echo "#" $WHEELS)
+    if [ "$pins" != "$(cat "$CACHE/pins" 2>/dev/null)" ]; then
+        echo "$pins" >"$CACHE/pins.new"
+        rm -rf "$CACHE/share/wheels"
+        python3 -m pip download --quiet --only-binary :all: --dest "$CACHE/share/wheels" --constraint "$CACHE/pins.new" \
+            --python-version "$(chroot "$BASE" python3 -V | cut -d' ' -f2)" $WHEELS
+        mv "$CACHE/pins.new" "$CACHE/pins"
+    fi
+}
+
+# -- the hosts -------------------------------------------------------------------------------------
+
+add_switch() {
+    [ ! -e "/run/netns/$NAME" ] || return 0
+    ip netns add "$NAME"
+    ip -n "$NAME" link add switch address 02:00:00:00:01:00 type bridge
+    ip -n "$NAME" address add 10.0.0.100/24 dev switch
+    ip -n "$NAME" link set switch up
+}
+
+# A host keeps its hardware address, so the others reach it at once after a boot.
+connect() {
+    ip netns add "$NAME-$1"
+    ip -n "$NAME" link add "port$1" type veth peer name eth0 netns "$NAME-$1"
+    ip -n "$NAME" link set "port$1" master switch up
+    ip -n "$NAME-$1" address add "10.0.0.$1/24" dev eth0
+    ip -n "$NAME-$1" link set eth0 address "$(printf '02:00:00:00:00:%02x' "$1")" up
+    ip -n "$NAME-$1" link set lo up
+}
+
+# The cgroups of a host have only the processes that this script has started for it.
+processes_of() {
+    local group
+    for group in $CGROUPS; do
+        find "$group/$NAME-$1" -name cgroup.procs -exec cat {} + 2>/dev/null || true
+    done | sort -u
+}
+
+init_of() {
+    local pid
+    for pid in $(processes_of "$1"); do
+        if grep -qsP '^NSpid:(\t\d+)+\t1$' "/proc/$pid/status"; then echo "$pid"; return; fi
+    done
+    fail "host $1 does not run"
+}
+
+# The mounts are in a namespace of their own, so they end with the last process of the host.
+boot() {
+    local host=$DISKS/$1 group binds=(--bind-ro="$CACHE/share:/share")
+    [ "$1" != 10 ] || binds+=(--bind-ro="$ROOT:/root/totora")
+    mkdir -p "$host/disk" "$host/root"
+    if [ ! -e "$host/disk.img" ]; then
+        truncate -s 8G "$host/disk.img"
+        mkfs.ext4 -q -E lazy_journal_init=1 "$host/disk.img"
+    fi
+    (
+        for group in $CGROUPS; do
+            mkdir -p "$group/$NAME-$1"
+            echo $BASHPID >"$group/$NAME-$1/cgroup.procs"
+        done
+        cd "$host"
+        # The private /run keeps the files of systemd-nspawn off this machine.
+        exec setsid nsenter --net="/run/netns/$NAME-$1" unshare --mount sh -ec '
+            mount -o loop,noinit_itable disk.img disk
+            mkdir -p disk/upper disk/work
+            mount -t overlay overlay -o "lowerdir=$0,upperdir=disk/upper,workdir=disk/work" root
+            mount -t tmpfs tmpfs /run
+            exec "$@"' "$BASE" \
+            env -i LD_LIBRARY_PATH="$(echo "$TOOLS"/usr/lib/*/systemd)" "$TOOLS/usr/bin/systemd-nspawn" \
+            --register=no --keep-unit --boot --console=pipe --resolv-conf=off --timezone=off --link-journal=no \
+            --machine="$NAME-$1" --hostname="host$1" --directory="$host/root" "${binds[@]}"
+    ) </dev/null >"$host/console.log" 2>&1 &
+}
+
+wait_for_boot() {
+    for _ in $(seq 240); do
+        sleep 0.5
+        case $("$SELF" on "$1" systemctl is-system-running --wait 2>/dev/null) in running | degraded) return ;; esac
+    done
+    cat "$DISKS/$1/console.log" >&2
+    fail "host $1 has not booted"
+}
+
+kill_all() {
+    local pids
+    while pids=$(processes_of "$1") && [ -n "$pids" ]; do
+        kill -KILL $pids 2>/dev/null || true
+        sleep 0.1
+    done
+}
+
+end() {
+    local group
+    kill_all "$1"
+    for group in $CGROUPS; do
+        [ ! -d "$group/$NAME-$1" ] || find "$group/$NAME-$1" -depth -type d -exec rmdir {} +
+    done
+    ip -n "$NAME" link delete "port$1" 2>/dev/null || true
+    [ ! -e "/run/netns/$NAME-$1" ] || ip netns delete "$NAME-$1"
+}
+
+up() {
+    local n
+    add_switch
+    for n; do
+        [ -z "$(processes_of "$n")" ] || continue
+        end "$n"
+        mkdir -p "$DISKS/$n"
+        connect "$n"
+        boot "$n"
+    done
+    for n; do wait_for_boot "$n"; done
+}
+
+cut_power() {
+    local image=$DISKS/$1/disk.img init changed=
+    init=$(init_of "$1")
+    ip -n "$NAME" link set "port$1" nomaster
+    # While this descriptor is open, the file system stays mounted, so the end of the host does not sync it.
+    exec 9<"/proc/$init/root"
+    kill_all "$1"
+    # The kernel may write meanwhile, and a copy must show the disk at one moment.
+    until [ "$changed" = "$(stat -c %y "$image")" ]; do
+        changed=$(stat -c %y "$image")
+        cp --sparse=always "$image" "$image.cut"
+    done
+    mv "$image.cut" "$image"
+    exec 9<&-
+    end "$1"
+}
+
+wipe() {
+    end "$1"
+    rm -rf --one-file-system "${DISKS:?}/$1"
+}
+
+down() {
+    local host
+    for host in "$DISKS"/*; do [ ! -d "$host" ] || wipe "${host##*/}"; done
+    [ ! -e "/run/netns/$NAME" ] || ip netns delete "$NAME"
+}
+
+check_numbers() {
+    local n
+    for n; do [[ $n =~ ^[1-9][0-9]?$ ]] || fail "a host has a number from 1 to 99"; done
+}
+
+[ "$(id -u)" = 0 ] || fail "this needs root"
+action=${1-}
+shift || true
+case $action in
+up)
+    [ $# != 0 ] || set -- 1 2 3 10
+    check_numbers "$@"
+    prepare
+    up "$@"
+    ;;
+on)
+    check_numbers "${1-}"
+    init=$(init_of "$1")
+    shift
+    exec nsenter --target "$init" --mount --uts --ipc --net --pid --cgroup --root --wd env -i HOME=/root LANG=C.UTF-8 \
+        TERM="${TERM-dumb}" PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin bash -c "cd; ${*:-exec bash -l}"
+    ;;
+cut) check_numbers "${1-}"; cut_power "$1" ;;
+wipe) check_numbers "${1-}"; wipe "$1" ;;
+beside) exec nsenter --net="/run/netns/$NAME" "$@" ;;
+down) down ;;
+test)
+    [ ! -e "/run/netns/$NAME" ] || fail "hosts are running, whose disks this would remove: run tools/hosts.sh down"
+    prepare
+    trap 'kill $(jobs -p) 2>/dev/null || true; wait; down' EXIT
+    add_switch
+    cd "$ROOT"
+    # In the background, because the shell would otherwise notice a signal only after the test.
+    "$SELF" beside .venv/bin/python -u -m tests.deploy.hosts "$@" &
+    wait $!
+    ;;
+*) sed -n '2,14s/^# \?//p' "$SELF"; exit 2 ;;
+esac
