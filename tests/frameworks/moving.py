@@ -61,7 +61,8 @@ class Host:
 
     def start(self):
         (self.folder / "http").unlink(missing_ok=True)
-        server = "uvicorn web:app --workers 2 --uds http --no-access-log"
+        # On a busy machine, uvicorn would replace a worker, which would load the files of the next release.
+        server = "uvicorn web:app --workers 2 --uds http --no-access-log --timeout-worker-healthcheck 300"
         command = f"totora run {self.service} --id $TOTORA_ID --data data --join -- {server}"
         self.process = subprocess.Popen(
             [*self.bash, f"{self.variables}exec {command}"],
