@@ -198,7 +198,7 @@ def test_record_is_undone_if_only_the_leader_has_chosen_a_rowid(insert):
     run(scenario)
 
 
-def test_operator_is_told_of_a_record_that_uses_the_rowid_of_an_undone_one():
+def test_repair_names_a_record_that_uses_the_rowid_of_an_undone_one():
     """It has its recorded outcome, so it is kept, although it deletes another row."""
 
     async def scenario(world):
