@@ -123,8 +123,8 @@ init_of() {
 
 # The mounts are in a namespace of their own, so they end with the last process of the host.
 boot() {
-    local host=$DISKS/$1 group binds=(--bind-ro="$CACHE/share:/share")
-    [ "$1" != 10 ] || binds+=(--bind-ro="$ROOT:/root/totora")
+    local host=$DISKS/$1 home=~root group binds=(--bind-ro="$CACHE/share:/share")
+    [ "$1" != 10 ] || binds+=(--bind-ro="$ROOT:$home/totora")
     mkdir -p "$host/disk" "$host/root"
     if [ ! -e "$host/disk.img" ]; then
         truncate -s 8G "$host/disk.img"

@@ -9,7 +9,7 @@ from tests.deploy.hosts.projects import PROJECTS
 
 BACKUPS = "/var/backups/totora"
 FOR_TEST = """
-ALERT='cat >/root/alert'
+ALERT='cat >~root/alert'
 WAIT_S=300
 UVICORN_TIMEOUT_WORKER_HEALTHCHECK=300
 GUNICORN_CMD_ARGS=--timeout=300
