@@ -19,6 +19,7 @@ from tests.cli.shell import totora
 from tests.released.release import HERE, RULES_OF, data, since
 from tests.released.writers import definitions
 from totora import Node, Settings
+from totora.cli.support.built_in import is_default_database
 from totora.sqlite import SqlDatabase
 from totora.types import format_address
 
@@ -146,6 +147,7 @@ def test_default_sql_service_has_its_rows_and_continues(release, released, tmp_p
     program = definitions(released / "write_connection.py", "connection")["PROGRAM"]
     site = Site(tmp_path, release, "connection")
     shutil.copytree(tmp_path / "stopped", tmp_path / "rebuilt", ignore=shutil.ignore_patterns("machine"))
+    assert is_default_database(tmp_path / "stopped"), "commands need no --objects for it"
     listed = f"1={format_address(site.nodes[1])}"
     for directory in (*DIRECTORIES, "rebuilt"):
         with Node(1, site.nodes, machine=SqlDatabase(), data_dir=tmp_path / directory) as node:

@@ -13,6 +13,7 @@ from ...errors import RaftError, Unavailable
 from ...raft.api.machine_api import codec_of
 from ...raft.api.plugin import together
 from ...raft.client.client_stream import ClientIdentity, NodeConnection
+from ...raft.core.version_numbers import library_of
 from ...raft.machine.signature import signature_of
 from ...raft.offline.past import open_past
 from ...raft.schema.catalog import Catalog
@@ -76,7 +77,12 @@ def _catalog_in(source: Path) -> Catalog:
 
 def _is_of(name: str, stored: Catalog) -> bool:
     own = _types_of(name).catalog
-    return stored.commands.keys() == own.commands.keys() and stored.version == own.version
+    return _calls_of(stored) == _calls_of(own) and stored.version == own.version
+
+
+def _calls_of(catalog: Catalog) -> set[str]:
+    """Without those that later releases of totora have added, which earlier data lacks."""
+    return {name for name, each in catalog.commands.items() if not library_of(each.since)}
 
 
 def _types_of(name: str) -> EntryTypes:
