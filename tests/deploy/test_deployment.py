@@ -261,7 +261,7 @@ def test_documented_restore_and_recovery(hosts: dict[int, Host]) -> None:
             hosts[first].run(add.replace("2", str(id)))
         assert hosts[first].voters() == list(IDS)
 
-    hosts[1].run(block(BACKUP, "sh", "totora backup"))
+    hosts[1].run(block(BACKUP, "sh", "totora backup monday"))
     assert hosts[1].visit() == 2
     for host in hosts.values():
         host.run(block(BACKUP, "sh", "before-restore"))

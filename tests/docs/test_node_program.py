@@ -51,7 +51,7 @@ def test_machine_is_deployed_with_tls_gets_a_new_member_and_is_restored(tmp_path
         start(4)
         terminal.run(block(guide("members"), "sh", "members replace").replace("10.0.0.4:7000", nodes[4]))
 
-        terminal.run(block(guide("backup"), "sh", "totora backup"))
+        terminal.run(block(guide("backup"), "sh", "totora backup monday"))
         assert terminal.run("python client.py") == "2\n"
         for id in 1, 3, 4:
             stop(id)

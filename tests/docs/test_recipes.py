@@ -157,7 +157,7 @@ def test_data_is_called_corrected_and_inspected(terminal, tmp_path):
     check_output(data, "state")
     check_output(data, "log")
     entry = terminal.run("totora log --objects bank:service --command open --key ann").split()[0]
-    terminal.run(block(guide("backup"), "sh", "totora backup"))
+    terminal.run(block(guide("backup"), "sh", "totora backup monday"))
     (tmp_path / "past.py").write_text(block(data, "py", "state_at").replace("1203", entry))
     assert terminal.run("python past.py") == "1000\n"
 
