@@ -1,0 +1,89 @@
+"""Applies converters and the text factory to the rows of an answer, with an empty database in memory.
+
+`sqlite3` does not reveal the declared type of a column. So it gets the rows from a compound statement, whose types are
+those of its first part: the same columns, of empty tables with the same definitions.
+
+That part must never run, because it lacks its parameters. SQLite may compute the subqueries of a FROM clause before it
+tests `WHERE 0`, but not those within one that has an OFFSET (https://sqlite.org/optoverview.html#flattening).
+"""
+
+from __future__ import annotations
+
+import sqlite3
+from collections import deque
+from collections.abc import Iterable, Iterator
+from functools import lru_cache
+from operator import length_hint
+from typing import Any, Final
+
+from ...db.python_functions import Declaration
+from ...schema.layouts import SEQUENCES
+from ...schema.sql_text import CHECKED_CHARACTERS_MAX, quoted, select_of_columns, statement_of
+from ..statements import Answer
+
+KEPT_MAX: Final = 64
+"""So many statements keep their database, because making it takes longer than the rest of a read."""
+
+
+class _Local(sqlite3.Connection):
+    """The database for one statement. insert, select: take its rows, and return them with their types."""
+
+    insert: str
+    select: str
+
+    def __del__(self) -> None:
+        self.close()
+
+
+@lru_cache(KEPT_MAX)
+def _place_for(*_key: object) -> deque[_Local]:
+    """A database is taken from here while it is used, so threads never share one."""
+    return deque(maxlen=1)
+
+
+def select_named(names: tuple[str, ...], columns: Iterable[str]) -> str:
+    return "SELECT " + ", ".join(
+        f"{each} AS {quoted(name)}" for each, name in zip(columns, names, strict=True)
+    )
+
+
+def converted(
+    sql: str, answer: Answer, detect_types: int, text_factory: Any, functions: Declaration
+) -> Iterator[Any]:
+    """Its rows. As in `sqlite3`, an error of a converter is raised by the fetch."""
+    place = deque[_Local]()
+    # A kept database holds the text, and the last row as parameters.
+    if len(sql) + sum(map(length_hint, answer.rows[-1])) <= CHECKED_CHARACTERS_MAX:
+        place = _place_for(sql, answer.names, detect_types, *answer.definitions)
+    try:
+        local = place.pop()
+    except IndexError:
+        local = _new_local(sql, answer, detect_types, functions)
+    local.text_factory = text_factory
+    local.executemany(local.insert, answer.rows)
+    rows = local.execute(local.select).fetchall()
+    local.rollback()
+    place.append(local)
+    yield from rows
+
+
+def _new_local(sql: str, answer: Answer, detect_types: int, functions: Declaration) -> _Local:
+    assert answer.names is not None, "it has rows"
+    columns = [f"c{number}" for number in range(len(answer.names))]
+    listed = ", ".join(columns)
+    has_types = answer.definitions and statement_of(sql).first_word != "explain"
+    typed = select_of_columns(sql) if has_types else f"SELECT {', '.join('0' * len(columns))}"
+    local = sqlite3.connect(":memory:", detect_types=detect_types, check_same_thread=False, factory=_Local)
+    functions.add_names_to(local)
+    for definition in answer.definitions:
+        local.execute(definition)
+    if any(SEQUENCES in text.lower() for text in (typed, *answer.definitions)):  # Only SQLite creates it.
+        local.execute('CREATE TABLE "totora (counted)" (id INTEGER PRIMARY KEY AUTOINCREMENT)')
+    local.execute(f'CREATE TABLE "totora (rows)" ({listed})')
+    local.insert = f'INSERT INTO "totora (rows)" VALUES ({", ".join("?" * len(columns))})'
+    local.select = (
+        f'WITH "totora (types)" ({listed}) AS ({typed}) {select_named(answer.names, columns)} '
+        'FROM (SELECT * FROM "totora (types)" LIMIT 0 OFFSET 0) WHERE 0 '
+        'UNION ALL SELECT * FROM "totora (rows)"'
+    )
+    return local
