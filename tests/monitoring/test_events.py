@@ -5,12 +5,13 @@
 
 import logging
 import re
-import time
 
 import yaml
 
+from support.waiting import eventually_in_thread
 from tests.machinery.pages import ROOT
-from totora.raft.system.log_messages import EVENTS, log_event, warnings_since
+from totora.raft.system.log_messages import EVENTS, WarningAges, log_event
+from totora.sim import Cluster
 
 RULES = yaml.safe_load((ROOT / "deploy/alerts.yaml").read_text())["groups"][0]["rules"]
 EXPRESSIONS = {rule["alert"].removeprefix("Totora"): rule["expr"] for rule in RULES}
@@ -83,8 +84,18 @@ def test_each_event_that_needs_an_action_has_an_alert_and_a_remedy():
 def test_warning_is_measured_even_if_the_logger_is_silent(caplog):
     caplog.set_level(logging.CRITICAL, "totora")
     log_event(logging.WARNING, "not_closed", {"cause": "before the start"})
-    while "not_closed" in warnings_since(since_s := time.monotonic()):  # The clock may have coarse steps.
-        pass
+    ages = WarningAges()
     log_event(logging.INFO, "stopped", {})
     log_event(logging.WARNING, "snapshot_damaged", {"cause": "a bit"})
-    assert list(warnings_since(since_s)) == ["snapshot_damaged"]
+    assert ages() == {"snapshot_damaged": 0}
+    eventually_in_thread("it gets older", lambda: ages()["snapshot_damaged"] > 0)
+    log_event(logging.ERROR, "snapshot_damaged", {"cause": "another bit"})
+    assert ages() == {"snapshot_damaged": 0}
+
+
+def test_warning_in_a_simulation_reads_no_clock():
+    async def warn(_):
+        log_event(logging.WARNING, "not_closed", {"cause": "a test"})
+
+    with Cluster(1, entry_type=str) as cluster:
+        cluster.start().settle().call(warn)

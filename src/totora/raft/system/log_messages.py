@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import logging
 import time
+from collections import Counter
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from typing import Any, Final
@@ -154,13 +155,26 @@ def _escape_traceback(record: logging.LogRecord) -> bool:
 _LOGGER: Final = logging.getLogger("totora")
 _LOGGER.addFilter(_escape_traceback)
 
-_warned_s: Final[dict[str, float]] = {}
-"""By event, the monotonic time of its last warning or error in this process."""
+_warnings: Final = Counter[str]()
+"""How often this process has logged each event as a warning or an error."""
 
 
-def warnings_since(since_s: float) -> dict[str, float]:
-    """`Ports.warnings`."""
-    return {event: time.monotonic() - at_s for event, at_s in _warned_s.copy().items() if at_s >= since_s}
+class WarningAges:
+    """`Ports.warnings`. `log_event` may read no clock, because it also runs in simulations and within commands.
+
+    So a warning counts from the first call after it.
+    """
+
+    def __init__(self) -> None:
+        self._seen = dict(_warnings)
+        self._seen_s: Final[dict[str, float]] = {}
+
+    def __call__(self) -> dict[str, float]:
+        former, self._seen, now_s = self._seen, dict(_warnings), time.monotonic()
+        self._seen_s.update(
+            {event: now_s for event, count in self._seen.items() if count != former.get(event)}
+        )
+        return {event: now_s - seen_s for event, seen_s in self._seen_s.copy().items()}
 
 
 def message_of(event: str, fields: Mapping[str, Any]) -> str:
@@ -187,7 +201,7 @@ def log_event(
 ) -> None:
     """Log an event with the logger `totora`. error: the traceback, and the default of the field `cause`."""
     if level >= logging.WARNING:
-        _warned_s[event] = time.monotonic()
+        _warnings[event] += 1
     if _LOGGER.isEnabledFor(level):
         if error is not None and "cause" not in fields:
             fields = {"cause": repr(error), **fields}

@@ -7,7 +7,6 @@ import logging
 import os
 import random
 import ssl
-import time
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from functools import partial
@@ -21,7 +20,7 @@ from .clock import LoopClock
 from .descriptors import has_spare, is_half_free
 from .disk import RealDisk
 from .expiry import certificates_in_use
-from .log_messages import log_event, warnings_since
+from .log_messages import WarningAges, log_event
 from .machine_directory import disk_usage, machine_directory
 from .network import AsyncioNetwork
 from .platforms import IS_POSIX
@@ -110,7 +109,7 @@ def node_ports(
         stopwatch=stopwatch,
         disk_usage=None if ports.disk is None else partial(disk_usage, Path(ports.disk.path)),
         certificates=certificates_in_use,
-        warnings=partial(warnings_since, time.monotonic()),
+        warnings=WarningAges(),
     )
     _held.append(_Held(loop, ports))
     return ports

@@ -138,6 +138,7 @@ class Faults:
         self._sources.sample_machine()
         self._stalls.sample()
         self._space.measure()
+        self._ports.warnings()  # It notes the time of new ones.
 
     def count_refusal(self, reason: PortRefusal) -> None:
         self._port_refusals[reason] += 1
