@@ -16,6 +16,7 @@ from typing import Final, TypeVar
 
 from msgspec.structs import replace
 
+from ...class_names import encoded_as
 from ...errors import (
     Compacted,
     ConfigurationError,
@@ -60,6 +61,7 @@ RESTARTS_MAX: Final = 8
 """At one node: a cluster that replaces snapshots faster than they are copied is not to be followed for ever."""
 
 
+@encoded_as("totora.raft.client.backup:Unconfirmed")
 class Unconfirmed(Unavailable):
     """The data of a node has a lower `agreement` than the backup needs."""
 
