@@ -21,6 +21,7 @@ from support.waiting import HANG_S, eventually, eventually_in_thread, run
 from tests.classes.upgrades.edits import objects_of
 from tests.cli.shell import started, totora
 from tests.machinery import probe
+from tests.machinery.expiring import Files
 from tests.machinery.nodes import QUICK
 from tests.monitoring.alerting import (
     DASHBOARD,
@@ -31,7 +32,6 @@ from tests.monitoring.alerting import (
     samples_of,
     stretched,
 )
-from tests.raft.system.test_tls_expiry import Files
 from tests.sqlite.shop import Ledger
 from totora import Client, Node, Overloaded, RaftError, SnapshotFailed, TransferFailed, Unavailable
 from totora.monitoring import Monitor

@@ -14,12 +14,11 @@ from tests.machinery.levels import by_level
 from tests.machinery.nodes import QUICK
 from tests.sqlite import existing
 from tests.sqlite.connections.play import begin, play
+from tests.sqlite.connections.scenarios import former_release
 from tests.sqlite.files import damage_rows
 from totora import ConfigurationError, Node, command
-from totora.raft.core import versions
 from totora.raft.core.rules import Rule
 from totora.raft.core.version_numbers import library_of
-from totora.raft.session import engine
 from totora.sim import Cluster
 from totora.sim.sqlite_connections import PAUSES_S, ConnectedCluster, Journal, execute, read
 from totora.sqlite import SqlDatabase
@@ -229,14 +228,6 @@ def test_repair_undoes_a_record_whose_key_held_only_at_a_damaged_leader():
 
 
 # -- earlier releases, and other builds
-
-
-@contextmanager
-def former_release():
-    with pytest.MonkeyPatch.context() as patch:
-        for module in engine, versions:
-            patch.setattr(module, "known_rules", lambda: Rule.SQL_CONNECTIONS)
-        yield
 
 
 def test_first_deferred_key_waits_for_all_members_and_lets_the_log_require_rules_12():

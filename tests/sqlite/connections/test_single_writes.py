@@ -2,22 +2,18 @@
 
 import asyncio
 import sqlite3
-from contextlib import closing
 from contextvars import copy_context
 from random import Random
 
 import pytest
-from sqlalchemy.util import greenlet_spawn
 
 from tests.machinery.levels import by_level
 from tests.sqlite.connections.play import appending, numbers, play
-from tests.sqlite.connections.test_deferred_keys import former_release
-from tests.sqlite.connections.test_failovers import MS, end_soon, is_locked
+from tests.sqlite.connections.scenarios import KEYS_ON, MS, end_soon, former_release, is_locked, write
 from totora import OutcomeUnknown, command
 from totora.sim import Cluster
 from totora.sim.sqlite_connections import APPEND, Journal
 from totora.sqlite import SqlDatabase
-from totora.sqlite.connections.dialect import AsyncConnection
 from totora.sqlite.connections.leader import single_writes
 from totora.sqlite.connections.leader.execution import Execution
 from totora.sqlite.connections.leader.turns import Turns
@@ -25,7 +21,6 @@ from totora.sqlite.connections.statements import SMALL_BYTES, Sql
 from totora.sqlite.methods.data import RecordedData
 from totora.sqlite.methods.proposer import Proposer
 
-KEYS_ON = "PRAGMA foreign_keys = ON"
 URI = "file:single_writes?mode=memory&cache=shared"
 SCHEMA = """
     CREATE TABLE parents (id INTEGER PRIMARY KEY, name UNIQUE);
@@ -62,15 +57,6 @@ def turns(monkeypatch):
 
     monkeypatch.setattr(Turns, "open", open_turn)
     return opened
-
-
-def write(database, text=APPEND, parameters=(1, None), *, many=False, keys=KEYS_ON, **options):
-    def run():
-        with closing(database.connect(isolation_level=None, factory=AsyncConnection, **options)) as db:
-            db.execute(keys)
-            return (db.executemany if many else db.execute)(text, parameters).fetchall()
-
-    return greenlet_spawn(run)
 
 
 async def informed(database):

@@ -10,7 +10,7 @@ from functools import partial
 import pytest
 
 from tests.sqlite.connections.play import append, appending, numbers, play
-from tests.sqlite.connections.test_failovers import MARKED_WRITE, SCRIPTS, run_script, watch
+from tests.sqlite.connections.scenarios import MARKED_WRITE, SCRIPTS, run_script, watch
 from totora.sim.sqlite_connections import LAST, execute
 from totora.sqlite.connections.leader import turns
 
