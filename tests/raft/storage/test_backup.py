@@ -9,15 +9,19 @@ from pathlib import Path
 
 import pytest
 
+from tests.raft.storage.compacted import Compacted, take
 from tests.raft.storage.crashing import Crash, crashes_before, end
-from tests.raft.storage.directory import WatchedDisk, disk_of, files_of
+from tests.raft.storage.directory import TYPES, WatchedDisk, disk_of, files_of
+from tests.raft.storage.model import CONFIGURATION
 from totora.errors import ConfigurationError, RaftError, StorageError
 from totora.raft.core.batch import Batch, Kind, join_payloads
 from totora.raft.core.configuration import Configuration, Member
+from totora.raft.core.effects import HardState, Persist
 from totora.raft.core.skipping import resume_index, skips_to
 from totora.raft.core.summary import LogSummary, Snapshot
 from totora.raft.storage.backup import BackupContents, BackupWriter, Details, open_backup
 from totora.raft.storage.frozen import frozen
+from totora.raft.storage.identity import open_directory
 from totora.raft.storage.restoring import plan, restore
 from totora.raft.storage.snapshots import SnapshotFiles
 from totora.raft.system.disk import RealDisk
@@ -466,3 +470,21 @@ def test_restore_with_new_id_needs_address() -> None:
         pytest.raises(ConfigurationError, match="knows the members 1, 2, 3, and not node 5"),
     ):
         plan(backup, 5)
+
+
+def test_backup_of_a_directory_begins_with_the_last_snapshot_up_to_its_entry() -> None:
+    disk, target, rng = MemoryDisk(), MemoryDisk(), random.Random(1)
+    directory = open_directory(disk, rng, 1, CONFIGURATION, TYPES)
+    directory.begin()
+    node = Compacted(disk, rng, store_id=directory.store_id)
+    node.log.write([Persist(1, None, HardState(3, None), tuple(log()), LENGTH)])
+    for index in 4, 8:
+        take(node.files, [each for each in log() if each.last_index <= index])
+    node.log.close()
+    directory.release()
+    with frozen(disk, rng) as found:
+        for index, base in (3, 0), (4, 4), (7, 4), (8, 8), (LENGTH, 8):
+            found.back_up(target, name := f"{index}.backup", index)
+            with open_backup(target, name) as backup:
+                assert backup.verify().details.first_index == base + 1
+                assert list(backup.batches()) == [each for each in log() if each.first_index > base]
