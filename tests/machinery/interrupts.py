@@ -4,10 +4,19 @@ import asyncio
 import gc
 import inspect
 import sys
+import traceback
 
 
 class AlarmError(Exception):
     """What a handler of SIGALRM raises."""
+
+
+def is_in_finalizer(frame):
+    """No caller gets the errors of a finalizer, and other threads or the garbage collector decide where it runs."""
+    return any(
+        each.f_code.co_name == "__del__" or "weakref" in each.f_code.co_filename
+        for each, _ in traceback.walk_stack(frame)
+    )
 
 
 class Injector:
@@ -39,7 +48,7 @@ class Injector:
             return None
         if event == "line" and self._current_task() is self._task:
             self._left -= 1
-            if self._left < 0:
+            if self._left < 0 and not is_in_finalizer(frame):
                 self.error, self.place = self._kind(), f"{frame.f_code.co_filename}:{frame.f_lineno}"
                 raise self.error
         return self._trace
@@ -57,7 +66,7 @@ class ReturnInjector(Injector):
         self._left += after
         self._former, self._task = sys.getprofile(), self._current_task()
         self._hook = self._profile  # Python 3.11 may free it during its own call, and then use it.
-        gc.disable()  # The finalizers of earlier calls would get the error.
+        gc.disable()  # The finalizers of earlier calls would be counted.
         sys.setprofile(self._hook)
 
     def stop(self):
@@ -68,10 +77,6 @@ class ReturnInjector(Injector):
 
     def _profile(self, frame, event, result):
         del result  # The traceback of a signal handler would not keep it.
-        if (
-            frame.f_code.co_name == "__del__" or "weakref" in frame.f_code.co_filename
-        ):  # No caller gets its errors.
-            return
         if event == "c_return":
             caller = frame
         elif event == "return" and not frame.f_code.co_flags & (inspect.CO_COROUTINE | inspect.CO_GENERATOR):
@@ -82,7 +87,7 @@ class ReturnInjector(Injector):
             return
         if self._current_task() is self._task:
             self._left -= 1
-            if self._left < 0:
+            if self._left < 0 and not is_in_finalizer(frame):
                 self.error, self.place = self._kind(), f"{caller.f_code.co_filename}:{caller.f_lineno}"
                 self._returned = None if frame is caller else frame
                 raise self.error

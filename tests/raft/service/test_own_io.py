@@ -407,7 +407,15 @@ def test_node_with_few_descriptors_invites_nobody(tmp_path):
 
 
 def test_interrupt_of_an_event_loop_leaves_no_call_without_an_outcome(app, monkeypatch):
-    async def main(injector):
+    """The client takes a call over only after the interrupt, however slow the machine is.
+
+    Otherwise the interrupt could end the callback that delivers the outcome, and asyncio repeats no callback.
+    """
+
+    def due_ns(request):
+        return request.sent_ns if injector.error else app.journal.caller._link.clock.now_ns() + 10_000_000
+
+    async def main():
         asyncio.get_running_loop().set_exception_handler(lambda *_: None)
         future = app.journal.write("a")
         asyncio.get_running_loop().call_soon(injector.start)
@@ -416,10 +424,12 @@ def test_interrupt_of_an_event_loop_leaves_no_call_without_an_outcome(app, monke
         finally:
             injector.stop()
 
-    monkeypatch.setattr(own_io, "OWN_WAIT_NS", 50_000_000)
     for number in range(50):
         app.lend()
-        assert asyncio.run(main(Injector(number, AlarmError, TRACED))) == number + 1
+        injector = Injector(number, AlarmError, TRACED)
+        with monkeypatch.context() as patch:
+            patch.setattr(own_io, "_due_ns", due_ns)
+            assert asyncio.run(main()) == number + 1
 
 
 @pytest.mark.parametrize("is_closed", [False, True])
