@@ -159,7 +159,7 @@ def node_options(command: Callable[..., None]) -> Callable[..., None]:
                 metavar="SECONDS",
                 envvar=variable_of("--command-timeout"),
                 show_envvar=True,
-                help="Time for one command of a transactional class or one SQLite method, "
+                help="Time for one transaction of a connection, SQLite method or command of a transactional class, "
                 "after which it fails without an effect. Default: 50.",
             ),
             click.option(
@@ -168,8 +168,8 @@ def node_options(command: Callable[..., None]) -> Callable[..., None]:
                 metavar="SECONDS",
                 envvar=variable_of("--migration-timeout"),
                 show_envvar=True,
-                help="Time for the migrations of a version, after which the previous one stays in force. "
-                "Default: 50. A SqliteMachine with apply() has no limit.",
+                help="Time for the migrations of a version, after which the previous one stays in force, "
+                "and for a transaction that changes the schema. Default: 50. A SqliteMachine with apply() has no limit.",
             ),
             click.option(
                 "--join",
