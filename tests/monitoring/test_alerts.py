@@ -538,6 +538,17 @@ def test_fault_raises_its_alert_and_fails_the_check(name, tmp_path, monkeypatch)
     evaluate(tmp_path, run(scenario()), 60, present=[has_fired(f"Totora{alert}") for alert in alerts])
 
 
+@pytest.mark.parametrize(("fault", "is_hidden"), [("certificate", False), ("disk_space", True)])
+def test_only_a_critical_alert_hides_other_problems(tmp_path, fault, is_hidden):
+    """A warning may last for months."""
+    running = "totora_up 1\ntotora_term 1\n"
+    scrape = samples_of(
+        {1: f'{running}totora_fault{{fault="{fault}"}} 1\n', 2: f"{running}totora_problem 1\n"}
+    )
+    expected = {"absent" if is_hidden else "present": [has_fired("TotoraOtherProblem")]}
+    evaluate(tmp_path, stretched(scrape, scrape), 60, **expected)
+
+
 PROGRAM_ALERTS = "ProgramDown", "ProgramRestarts", "LeaderTaskFails"
 
 
