@@ -7,8 +7,12 @@ from pathlib import Path
 
 import pytest
 
+from support.ports import free_addresses
+from support.waiting import HANG_S, eventually_in_thread
 from tests.cli.shell import Cluster, Ended, running_cluster, totora
 from tests.machinery.certificates import Authority
+from tests.machinery.expiring import Files
+from totora import Node
 
 NODES = "1=127.0.0.1:1"
 
@@ -52,6 +56,18 @@ def test_append_log_and_status_with_certificates(cluster: Cluster, authority: Au
     assert [entry["value"] for entry in log.objects] == ["a", "b"]
     roles = [node["role"] for node in cluster("status", "--json", *client).objects]
     assert sorted(roles) == ["follower", "leader"]
+
+
+def test_check_fails_for_the_expiring_certificate_of_the_command(tmp_path: Path) -> None:
+    files = Files(tmp_path, old="client")
+    with Node(1, nodes := free_addresses(1), entry_type=str, tls=files.pair("node-1")):
+        tls = f"--tls-cert={tmp_path / 'client'}", f"--tls-key={files.key}", f"--tls-ca={files.ca}"
+        check = "status", "--check", "--nodes", "1={}:{}".format(*nodes[1]), f"--timeout={HANG_S}", *tls
+        ended = totora(*check)
+        assert ended.code == 1
+        assert "the certificate of client" in ended.err.splitlines()[-1]
+        files.write()
+        eventually_in_thread("it passes", lambda: totora(*check).code == 0)
 
 
 def test_environment_may_name_the_files(cluster: Cluster, authority: Authority) -> None:

@@ -30,6 +30,7 @@ from ...raft.client.diagnosis import (
     why_unreachable,
 )
 from ...raft.client.stopping import why_not_stop
+from ...raft.system.expiry import expiring_in
 from ...types import Address, NodeId, NodeStatus, format_address
 from ..support.cluster_options import ClusterOptions, cluster_options
 from ..support.exits import Failed
@@ -115,8 +116,14 @@ def status(options: ClusterOptions, explain: bool, check: bool, stopping: NodeId
             print(line)
     if all(isinstance(status, RaftError) for status in found.values()):
         raise Failed("no node answers")
-    if check and (problems := diagnose(found, nodes)):
+    if check and (problems := [*diagnose(found, nodes), *_own_problems(options)]):
         raise Failed(problems[0] if len(problems) == 1 else f"{len(problems)} problems, first: {problems[0]}")
+
+
+def _own_problems(options: ClusterOptions) -> list[str]:
+    """No node has a fault if the certificate of a client expires."""
+    contexts = options.security.contexts()
+    return [] if contexts is None else expiring_in(contexts[1])
 
 
 def _check_stop(options: ClusterOptions, id: NodeId) -> None:

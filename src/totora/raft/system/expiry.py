@@ -31,8 +31,10 @@ WARN_AT: Final = 5 / 6
 WARN_EVERY_S: Final = 24 * 3600.0
 
 CHECK_EVERY_S: Final = 60.0
-FAULT_S: Final = 2.0
-"""How often the files are examined without a new connection, and during a fault, which should end soon after a renewal."""
+"""How often the files are examined without a new connection."""
+
+CHECK_FAULT_EVERY_S: Final = 2.0
+"""A fault should end soon after a renewal."""
 
 CHECK_VALID_S: Final = 3 * CHECK_EVERY_S
 """An older result is of a watch that no longer runs: its event loop was closed, or it is in the parent of this process."""
@@ -53,6 +55,10 @@ class _Watched(NamedTuple):
     @property
     def fields(self) -> dict[str, str]:
         return {"names": self.names, "expires": f"{time.asctime(time.gmtime(self.ends_s))[4:]} GMT"}
+
+    @property
+    def sentence(self) -> str:
+        return message_of("certificate_expires", self.fields)
 
 
 _own_warnings: Final[WeakKeyDictionary[asyncio.AbstractEventLoop, RateLimiter]] = WeakKeyDictionary()
@@ -106,12 +112,19 @@ class CertificateWatch:
                 if (left_s := watched.due_s - time.time()) > 0:
                     delay_s = min(delay_s, left_s)
                 else:
-                    problems.append(f"warns that {message_of('certificate_expires', watched.fields)}")
+                    problems.append(f"warns that {watched.sentence}")
                 _warn_if_due(watched, warnings)
             if (why := why_not_renewed(context)) is not None:
                 problems.append(f"would not start again, because of its certificate files: {why}")
         _checked[self] = time.monotonic(), CertificateState(ends_s, tuple(problems))
-        self._timer = self._loop.call_later(min(delay_s, FAULT_S) if problems else delay_s, self._check)
+        self._timer = self._loop.call_later(
+            min(delay_s, CHECK_FAULT_EVERY_S) if problems else delay_s, self._check
+        )
+
+
+def expiring_in(context: ssl.SSLContext) -> list[str]:
+    """A sentence for each certificate of this context that should have been renewed."""
+    return [each.sentence for each in _in_use(context) if time.time() >= each.due_s]
 
 
 def _warn_if_due(watched: _Watched, warnings: RateLimiter) -> None:
