@@ -1,7 +1,8 @@
 """No command needs --objects for the data of a built-in service, and none guesses for other data."""
 
 import importlib
-import re
+import json
+import socket
 from contextlib import closing
 from pathlib import Path
 
@@ -85,7 +86,7 @@ def test_database_needs_no_option(module):
             db.executescript("DELETE FROM t")
         for name, output in outputs(nodes):
             assert COMMANDS[name][1] in output, name
-            assert name == "call" or "--objects" not in output, name
+            assert "--objects" not in output, name
         check("--nodes", "1={}:{}".format(*nodes[1]))
     check("--data", "backup")
     check("--data", "data")
@@ -98,6 +99,15 @@ def test_served_objects_need_no_option():
         for name, output in outputs(nodes):
             assert COMMANDS[name][2] in output, name
             assert "--objects" not in output, name
+
+
+def test_silent_node_does_not_delay_the_recognition():
+    with (
+        socket.create_server(("127.0.0.1", 0)) as silent,
+        Node(2, nodes := {2: free_addresses(1)[1]}, machine=SqlDatabase(), settings=QUICK),
+    ):
+        listed = "1={}:{},2={}:{}".format(*silent.getsockname(), *nodes[2])
+        assert SQL in totora("timers", "--nodes", listed, "--timeout", "86400").output
 
 
 @pytest.mark.parametrize(
@@ -116,25 +126,28 @@ def test_program_that_extends_a_built_in_service_is_not_taken_for_it(program):
             assert is_refused or name in ("export", "log"), name
 
 
-def test_guide_gets_deleted_rows_back_and_keeps_later_writes(tmp_path):
+@pytest.mark.parametrize("key", ["PRIMARY KEY", ""])
+def test_guide_gets_deleted_rows_back_and_keeps_later_writes(tmp_path, key):
+    """The mistake ends a long transaction, which also changes the other rows. Without a key, two lost rows are equal."""
     page, database, nodes = guide("backup"), SqlDatabase(), free_addresses(1)
     with (
         Node(1, nodes, machine=database, data_dir="data", settings=QUICK),
         closing(database.connect(timeout=HANG_S)) as db,
         Terminal(tmp_path, TOTORA_NODES="1={}:{}".format(*nodes[1])) as terminal,
     ):
-        db.executescript("""
-            CREATE TABLE bookings (id INTEGER PRIMARY KEY, guest);
-            INSERT INTO bookings VALUES (1, 'O''Hara'), (2, x'ff'), (3, 'Ann'), (4, 'Bob');
-            BEGIN; UPDATE bookings SET id = id; delete FROM bookings WHERE id < 3; COMMIT;
-            DROP TABLE IF EXISTS other; UPDATE bookings SET guest = 'Anna' WHERE id = 3;
-            INSERT INTO bookings VALUES (5, 'Eve');
+        db.executescript(f"""
+            CREATE TABLE bookings (id INTEGER {key}, guest);
+            INSERT INTO bookings VALUES (NULL, 'O''Hara'), (NULL, x'ff'), (NULL, x'ff'), (4, 'Ann'), (5, 'Bob');
+            BEGIN; {"UPDATE bookings SET id = id + 1 WHERE id > 4;" * 30}
+            UPDATE bookings SET id = 5, guest = 'Rob' WHERE id > 4;
+            delete FROM "bookings" WHERE rowid < 4; COMMIT;
+            DROP TABLE IF EXISTS other; UPDATE bookings SET guest = 'Anna' WHERE id = 4;
+            INSERT INTO bookings VALUES (6, 'Eve'); ALTER TABLE bookings ADD hall;
         """)
-        found = terminal.run(block(page, "sh", "totora log"))
-        index = int(re.search(r"^ *(\d+) .*\n.*delete", found, re.MULTILINE)[1])
+        index = json.loads(terminal.run(block(page, "sh", "totora log")).splitlines()[-1])["index"]
         terminal.run(
             block(page, "sh", "--at 1203").replace("1203", str(index - 1)).replace("1204", str(index))
         )
         terminal.run(block(page, "sh", "rows.sql"))
-        guests = [guest for (guest,) in db.execute("SELECT guest FROM bookings")]
-        assert guests == ["O'Hara", b"\xff", "Anna", "Bob", "Eve"]
+        guests = [guest for (guest,) in db.execute("SELECT guest FROM bookings ORDER BY guest")]
+        assert guests == ["Anna", "Eve", "O'Hara", "Rob", b"\xff", b"\xff"]

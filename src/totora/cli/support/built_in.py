@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
@@ -20,6 +21,7 @@ from ...raft.schema.catalog import Catalog
 from ...raft.schema.entry_types import EntryTypes
 from ...raft.system.real import real_ports
 from ...raft.wire.handshake import Welcome
+from ...types import Address
 from .cluster_options import ClusterOptions
 from .exits import Failed
 from .running import run, why_failed
@@ -38,22 +40,25 @@ def service_name(given: str | None, source: ClusterOptions | Path, *, accepts_ma
     objects = kind_of_objects(source)
     if objects == "served":
         return SERVED
-    if objects == "none" and not accepts_machine:
+    if objects == "database" or (objects == "none" and not accepts_machine):
         raise Failed(f"this data has no replicated objects. {_FOR_SQL}")
     if objects == "none" and isinstance(source, Path) and is_default_database(source):
         return DEFAULT_DATABASE
     raise click.UsageError(f"Missing option '--objects' with your service. {_FOR_SQL}")
 
 
-def kind_of_objects(source: ClusterOptions | Path) -> Literal["none", "served", "own"]:
-    """Data of a release that stored no types counts as the user's own."""
+def kind_of_objects(source: ClusterOptions | Path) -> Literal["none", "database", "served", "own"]:
+    """Data of a release that stored no types counts as the user's own.
+
+    none: a log or a state machine. database: a cluster whose machine has only the calls of connections.
+    """
     if isinstance(source, Path):
         if not (stored := _catalog_in(source)).objects:
             return "none" if stored.commands else "own"
         return "served" if _is_of(SERVED, stored) else "own"
     welcome = run(partial(_welcome, source), "at once", use_uvloop=False)
     if not welcome.stored_types:
-        return "none"
+        return "database" if _has_calls_of_default_database(welcome) else "none"
     types = _types_of(SERVED)
     is_same = (welcome.interface, welcome.stored_types) == (types.interface_digest, types.stored_digest)
     return "served" if is_same else "own"
@@ -68,6 +73,11 @@ def is_default_database(source: Path) -> bool:
         return False
     with saved_rows(source) as rows:  # A subclass with `tables` may have the same calls.
         return rows is None or Scripts("SqlDatabase", "", {}).have_built(rows.position)
+
+
+def _has_calls_of_default_database(welcome: Welcome) -> bool:
+    """Logs and most machines have no interface. For them it is not imported, because Python may lack the module sqlite3."""
+    return welcome.interface != 0 and welcome.interface == _types_of(DEFAULT_DATABASE).interface_digest
 
 
 def _catalog_in(source: Path) -> Catalog:
@@ -94,11 +104,22 @@ async def _welcome(options: ClusterOptions) -> Welcome:
     """The handshake of the first node that answers. It needs no leader."""
     options.require_nodes()
     ports = real_ports(None, options.security.contexts())
-    for address in options.nodes.values():
+
+    async def ask(address: Address) -> Welcome:
         connection = NodeConnection(ports, address, ClientIdentity(b""))
         try:
-            with suppress(RaftError):
-                return await connection.open(round(options.timeout_s * 1e9))
+            return await connection.open(round(options.timeout_s * 1e9))
         finally:
             await connection.close()
+
+    # All are asked at once, because a silent node would cost the whole timeout.
+    tasks = [asyncio.create_task(ask(address)) for address in options.nodes.values()]
+    try:
+        for answer in asyncio.as_completed(tasks):
+            with suppress(RaftError):
+                return await answer
+    finally:
+        for task in tasks:
+            task.cancel()
+        await asyncio.gather(*tasks, return_exceptions=True)
     raise Failed(await why_failed(options, Unavailable("no node has answered")))
