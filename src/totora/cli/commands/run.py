@@ -136,7 +136,8 @@ def run(
         raise click.UsageError("--probe needs a COMMAND after --, and does not work with --dev")
     if command and not dev:
         require_posix("supervising a COMMAND without --dev")
-    if options.data is not None and not (dev and service is not None):  # The first process of --dev does it.
+    is_reloaded = dev and service is not None  # Its parent has checked the directory.
+    if options.data is not None and not is_reloaded:
         _require_no_node_above(options.data / "dev" if dev else options.data)
     if service is None:
         _run_reloader(options, command, grace_s)
@@ -160,9 +161,11 @@ def _require_no_node_above(data: Path) -> None:
     problem = f"this node uses {data}, and not the data of the node in {above}"
     remedy = f"move {above} away, and restore with --data {data}"
     with suppress(OSError, ConfigurationError):
-        # Only a start records commands. In other cases the program may have always run like this.
         identity = read_identity(RealDisk(str(above), read_only=True))
-        if identity.schemas and identity.commands is None and not (data / IDENTITY).exists():
+        # A restore records the schemas, and only a start records the commands.
+        is_only_restored = identity.schemas and identity.commands is None
+        # In other cases the program may have always run like this, so it only gets a warning.
+        if is_only_restored and not (data / IDENTITY).exists():
             raise Failed(f"{problem}, so it would start empty: {remedy}")
     click.echo(f"totora run: warning: {problem}", err=True)
 

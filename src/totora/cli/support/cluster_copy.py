@@ -34,7 +34,9 @@ _SALVAGED: Final = (
     "if one of them still has its directory, use that"
 )
 _CUT_OFF: Final = "warning: node {} reaches no majority, so the backup may lack acknowledged writes"
-_NOT_REPLACED: Final = "Such a backup may lack writes: name a new FILE for it, or give --id"
+_NOT_REPLACED: Final = (
+    "Such a copy may lack writes, so only `totora backup` makes it: name a new FILE for it, or give --id"
+)
 
 
 @contextmanager

@@ -57,10 +57,12 @@ def _report_no_rows(file: Path, report: Report) -> None:
     """A new project may begin with such a file. But one in WAL mode without any table has lost its WAL."""
     words = f"{file} has no rows: check that it is the right file, and that any {file.name}-wal was copied with it"
     with file.open("rb") as source:
-        if source.read(_WAL_MODE_AT + 1).endswith(b"\2") and not report.rows:
-            report.problems.append(words)
-        else:
-            print(f"warning: {escape(words)}", file=sys.stderr)
+        source.seek(_WAL_MODE_AT)
+        is_in_wal_mode = source.read(1) == b"\2"
+    if is_in_wal_mode and not report.rows:
+        report.problems.append(words)
+    else:
+        print(f"warning: {escape(words)}", file=sys.stderr)
 
 
 def lines_of(file: Path, report: Report) -> list[str]:

@@ -279,8 +279,12 @@ class Faults:
 
     def _metrics_of_host(self) -> Iterator[Metric]:
         if (space := self._space.sample) is not None:
-            yield gauge("totora_disk_free_bytes", "Free space on the disk of the data directory.", space[0])
-            yield gauge("totora_disk_needed_bytes", "Less free space is the fault `disk_low`.", space[1])
+            yield gauge(
+                "totora_disk_free_bytes", "Free space on the disk of the data directory.", space.free_bytes
+            )
+            yield gauge(
+                "totora_disk_needed_bytes", "Less free space is the fault `disk_low`.", space.needed_bytes
+            )
         if (ends_s := min((each.ends_s for each in self._ports.certificates()), default=math.inf)) < math.inf:
             yield gauge(
                 "totora_certificate_expiry_timestamp_seconds",

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Final
+from typing import Final, NamedTuple
 
 from ....ports import DiskUsage
 from ...state.replica.node_context import NodeContext
@@ -14,18 +14,23 @@ SPARE_SEGMENTS_MIN: Final = 2
 """The spare space gives an operator time. It is a share of the disk, within these limits."""
 
 
+class SpaceSample(NamedTuple):
+    free_bytes: int
+    needed_bytes: int
+
+
 class Space:
-    """sample: the free and the needed bytes; None: they are unknown, or the node has no real disk."""
+    """sample: None: it is unknown, or the node has no real disk."""
 
     def __init__(self, node: NodeContext, replica: Replica | None) -> None:
         self._node, self._replica = node, replica
         self._is_measuring = False
-        self.sample: tuple[int, int] | None = None
+        self.sample: SpaceSample | None = None
 
     @property
     def lack(self) -> str | None:
         """The end of a sentence that begins with the node; None: there is enough space."""
-        if (sample := self.sample) is None or sample[0] >= sample[1]:
+        if (sample := self.sample) is None or sample.free_bytes >= sample.needed_bytes:
             return None
         free, needed = (f"{each / (1 << 20):,.0f} MiB" for each in sample)
         return f"has only {free} free on its disk, and needs {needed} for its next snapshot and its log: free disk space"
@@ -46,7 +51,7 @@ class Space:
         spare_bytes = max(share_bytes, SPARE_SEGMENTS_MIN * node.settings.segment_bytes)
         unsaved_bytes = max(0, self._state_bytes(usage) - usage.unfinished_bytes)
         had_enough = self.lack is None
-        self.sample = usage.free_bytes, unsaved_bytes + spare_bytes
+        self.sample = SpaceSample(usage.free_bytes, unsaved_bytes + spare_bytes)
         if had_enough and (lack := self.lack) is not None:
             node.log("warning", "disk_low", why=lack)
 
