@@ -60,7 +60,9 @@ def test_append_log_and_status_with_certificates(cluster: Cluster, authority: Au
 
 def test_check_fails_for_the_expiring_certificate_of_the_command(tmp_path: Path) -> None:
     files = Files(tmp_path, old="client")
-    with Node(1, nodes := free_addresses(1), entry_type=str, tls=files.pair("node-1")):
+    with Node(
+        1, nodes := free_addresses(1), entry_type=str, data_dir=tmp_path / "data", tls=files.pair("node-1")
+    ):
         tls = f"--tls-cert={tmp_path / 'client'}", f"--tls-key={files.key}", f"--tls-ca={files.ca}"
         check = "status", "--check", "--nodes", "1={}:{}".format(*nodes[1]), f"--timeout={HANG_S}", *tls
         ended = totora(*check)
