@@ -22,11 +22,14 @@ SETTLES_S: Final = 60.0
 
 ENDLESS: Final = "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n) SELECT max(i) FROM n"
 FAILING: Final = (
-    ENDLESS,
+    f"{ENDLESS} WHERE EXISTS (SELECT 1 FROM boxes WHERE id = i)",
     f"INSERT INTO done {ENDLESS}",
     "INSERT INTO texts (rowid, body) SELECT 0 - rowid, term FROM words",
 )
-"""The last one changes a table while it reads that, which SQLite reports like a failure of the storage."""
+"""The first one leaves a handle of a virtual table open, so SQLite keeps its interruption.
+
+The last one changes a table while it reads that, which SQLite reports like a failure of the storage.
+"""
 
 VIRTUAL_WRITES: Final = (
     "INSERT INTO texts VALUES ('one two three four')",
