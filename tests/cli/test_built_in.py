@@ -2,6 +2,7 @@
 
 import importlib
 import json
+import re
 import socket
 from contextlib import closing
 from pathlib import Path
@@ -128,7 +129,7 @@ def test_program_that_extends_a_built_in_service_is_not_taken_for_it(program):
 
 @pytest.mark.parametrize("key", ["PRIMARY KEY", ""])
 def test_guide_gets_deleted_rows_back_and_keeps_later_writes(tmp_path, key):
-    """The mistake ends a long transaction, which also changes the other rows. Without a key, two lost rows are equal."""
+    """The mistake ends a long transaction, which also changes a row. Without a key, two lost rows are equal."""
     page, database, nodes = guide("backup"), SqlDatabase(), free_addresses(1)
     with (
         Node(1, nodes, machine=database, data_dir="data", settings=QUICK),
@@ -138,8 +139,7 @@ def test_guide_gets_deleted_rows_back_and_keeps_later_writes(tmp_path, key):
         db.executescript(f"""
             CREATE TABLE bookings (id INTEGER {key}, guest);
             INSERT INTO bookings VALUES (NULL, 'O''Hara'), (NULL, x'ff'), (NULL, x'ff'), (4, 'Ann'), (5, 'Bob');
-            BEGIN; {"UPDATE bookings SET id = id + 1 WHERE id > 4;" * 30}
-            UPDATE bookings SET id = 5, guest = 'Rob' WHERE id > 4;
+            BEGIN; {"UPDATE bookings SET guest = NULL WHERE id = 5;" * 30}
             delete FROM "bookings" WHERE rowid < 4; COMMIT;
             DROP TABLE IF EXISTS other; UPDATE bookings SET guest = 'Anna' WHERE id = 4;
             INSERT INTO bookings VALUES (6, 'Eve'); ALTER TABLE bookings ADD hall;
@@ -148,6 +148,11 @@ def test_guide_gets_deleted_rows_back_and_keeps_later_writes(tmp_path, key):
         terminal.run(
             block(page, "sh", "--at 1203").replace("1203", str(index - 1)).replace("1204", str(index))
         )
-        terminal.run(block(page, "sh", "rows.sql"))
+        commands = block(page, "sh", "rows.sql").replace("*", "*" if key else "rowid, *")
+        assert "UNIQUE" in terminal.run(f"{commands.rstrip()} 2>&1 || true")
+        edited = "UPDATE bookings SET guest = 'Bob' WHERE id = 5;"
+        Path("rows.sql").write_text(re.sub(r".*'Bob'.*", edited, Path("rows.sql").read_text()))
+        terminal.run(commands.splitlines()[-1])
+        terminal.run(re.search(r"`(totora sql .*foreign_key_check.*?)`", page)[1])
         guests = [guest for (guest,) in db.execute("SELECT guest FROM bookings ORDER BY guest")]
-        assert guests == ["Anna", "Eve", "O'Hara", "Rob", b"\xff", b"\xff"]
+        assert guests == ["Anna", "Bob", "Eve", "O'Hara", b"\xff", b"\xff"]
