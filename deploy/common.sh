@@ -9,6 +9,11 @@ fail() {
 exec </dev/null
 
 [ -f environment ] || fail "create the file environment first"
+# Both the shell and systemd load this file, and they read other lines differently, such as those with export.
+value="[[:alnum:]_.,:/@%+=*-]*|'[^']*'"
+if line=$(grep -nvE -m1 "^(#.*|[A-Za-z_][A-Za-z0-9_]*=($value))?\$" environment); then
+    fail "line ${line%%:*} of environment must be NAME=value or NAME='any value'"
+fi
 unset TOTORA_NODES SERVICE SERVER MIGRATE ALERT WAIT_S
 . ./environment
 : "${TOTORA_NODES:?}" "${SERVICE:?}" "${SERVER?}" "${MIGRATE?}" "${ALERT:?}"
@@ -36,7 +41,11 @@ wait_until_ready() {
 # The name of a release becomes part of commands, so it has no special characters.
 check_name() { [[ $1 =~ ^[A-Za-z0-9][A-Za-z0-9._-]*$ ]] || fail "name a release, such as 1"; }
 
-has_release() { on "$1" "test -e /srv/releases/$2/.complete"; }
+has_release() {
+    local answer
+    answer=$(on "$1" "[ ! -e /srv/releases/$2/.complete ] || echo yes") || fail "host $1 is unreachable"
+    [ "$answer" = yes ]
+}
 
 require_release() {
     local id

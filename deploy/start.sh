@@ -3,13 +3,19 @@
 # Starts a new cluster with the rows of a SQLite file, or without data.
 set -euo pipefail
 . ./common.sh
-file=${1-} earlier=
+file=${1-} earlier= counts=
 new=/var/lib/totora/new
 [ "$file" = --empty ] || [[ -f $file && -s $file ]] || fail "name a SQLite file that has your rows, or give --empty"
 
-restore() {
-    local suffix path
+if [ "$file" = --empty ]; then
+    source=$file
+else
     path=$(realpath "$file")
+    source=$({ cat "$path"; [ ! -e "$path-wal" ] || cat "$path-wal"; } | cksum)
+fi
+
+restore() {
+    local suffix
     on "$1" "as-service rm -rf $new; as-service mkdir $new"
     for suffix in "" -wal -journal; do
         [ ! -e "$path$suffix" ] || on "$1" "as-service tee $new/file$suffix >/dev/null" <"$path$suffix"
@@ -18,7 +24,16 @@ restore() {
         --id $1 --nodes $TOTORA_NODES --write" | tee restore.log
 }
 
-# A second cluster would lack the writes of the first. This file remembers it if all disks are lost.
+# A development database has rows too, such as its list of migrations. Only you can tell it from the right one.
+count_rows() {
+    on "$FIRST" "as-service sqlite3 -bail -separator ': ' $new/file" <<END
+.once $new/count.sql
+SELECT printf('SELECT %Q, count(*) FROM "%w";', name, name) FROM sqlite_master WHERE type = 'table' ORDER BY name;
+.read $new/count.sql
+END
+}
+
+# A second cluster would lack the writes of the first. So the file started remembers the source of the first.
 for id in $IDS; do
     state=$(on "$id" "if [ -e /var/lib/totora/data ]; then echo started; elif [ -e /srv/shop ]; then echo new; fi")
     [ "$state" != started ] || touch started
@@ -26,14 +41,17 @@ for id in $IDS; do
 done
 
 if [ -e started ]; then
-    echo "This cluster was started before, so it keeps its data and ignores $file."
     for id in $IDS; do
         on "$id" "[ -e /var/lib/totora/data ] || [ -e $new/data ]" ||
             fail "host $id has no data: run ./replace.sh $id, or restore a backup if most hosts have none"
     done
+    [ "$(cat started)" = "$source" ] ||
+        fail "the cluster was started with other data, so it would ignore $file. To discard all its data, run" \
+            "'systemctl stop web; rm -r /var/lib/totora/data' on each host, and 'rm started' here"
+    echo "This cluster was started before, so it keeps its data."
 elif [ "$file" = --empty ]; then
     configure $IDS
-    touch started
+    echo "$source" >started
     for id in $IDS; do
         # Only this one start lacks --join.
         on "$id" "as-service rm -rf $new; trap 'rm /run/totora-first-start' EXIT
@@ -47,7 +65,8 @@ else
         [[ $rows != *" has 0 rows "* ]] || fail "$file has no rows: is it the right file?"
         [ "$rows" = "${earlier:=$rows}" ] || fail "$file has changed meanwhile: stop the old service"
     done
-    touch started
+    counts=$(count_rows)
+    echo "$source" >started
 fi
 
 for id in $IDS; do
@@ -57,3 +76,4 @@ done
 for id in $IDS; do wait_until_ready "$id"; done
 migrate /srv/shop
 on "$FIRST" "totora-backup; as-service totora status"
+[ -z "$counts" ] || printf '\nCheck that these are the numbers of rows in production:\n%s\n' "$counts"

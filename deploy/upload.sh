@@ -8,6 +8,13 @@ folder=/srv/releases/$release
 check_name "$release"
 [ -f "$project/requirements.txt" ] || fail "name the folder that has your requirements.txt"
 
+# Without its SQLite file, a project that is not set up for totora cannot serve old rows.
+pack() {
+    tar -cf - -C "$project" --exclude={.git,.venv,venv,__pycache__,.complete,.checksum,ca.key} \
+        --exclude='*.'{db,sqlite,sqlite3}{,-wal,-shm,-journal} .
+}
+checksum=$(pack | tar -xOf - | cksum)
+
 # A host that has a node changes its variables and its release only in ./switch.sh.
 fresh= origin=
 for id in $IDS; do
@@ -16,15 +23,11 @@ for id in $IDS; do
 done
 configure $fresh
 
-if [ -n "$origin" ]; then
-    echo "Release $release exists, and stays as it is. Changed code needs a new name."
-else
+if [ -z "$origin" ]; then
     origin=$FIRST
-    # Without its SQLite file, a project that is not set up for totora cannot serve old rows.
-    tar -cf - -C "$project" --exclude={.git,.venv,venv,__pycache__,.complete,ca.key} \
-        --exclude='*.'{db,sqlite,sqlite3}{,-wal,-shm,-journal} . |
-        on "$origin" "test ! -e $folder/.complete; rm -rf $folder; mkdir $folder; tar -x -C $folder"
+    pack | on "$origin" "test ! -e $folder/.complete; rm -rf $folder; mkdir $folder; tar -x -C $folder"
     on "$origin" "cd $folder
+        echo $checksum >.checksum
         chown -R root:totora .
         python3 -m venv .venv
         .venv/bin/pip install --quiet -r requirements.txt
@@ -37,3 +40,6 @@ fi
 for id in $IDS; do copy_release "$origin" "$id" "$release"; done
 for id in $fresh; do on "$id" "ln -sfT $folder /srv/shop"; done
 echo "All hosts have release $release."
+# This check comes last, because a new host needs the release as it is.
+[ "$(on "$origin" "cat $folder/.checksum")" = "$checksum" ] ||
+    fail "release $release has other files than $project, and stays as it is: changed code needs a new name"

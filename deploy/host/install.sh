@@ -11,7 +11,8 @@ for key in /etc/totora/node-*.key; do
     fi
 done
 
-python3 -c 'import ensurepip' 2>/dev/null || { apt-get -qq update && apt-get -qq install python3-venv; }
+packages="python3-venv curl sqlite3"
+dpkg -s $packages >/dev/null 2>&1 || { apt-get -qq update && apt-get -qq install $packages; }
 id totora >/dev/null 2>&1 || useradd --system --home-dir /var/lib/totora totora
 install -d -o totora -g totora -m 750 /var/lib/totora
 install -d /srv/releases

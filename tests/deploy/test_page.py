@@ -57,6 +57,10 @@ def test_unit_has_a_valid_syntax_and_refers_to_installed_files(unit):
         (None, "./upload.sh 1 .", "create the file environment"),
         (FOR_DJANGO.replace("MIGRATE", "MIGRATION"), "./deploy.sh 1", "MIGRATE"),
         (FOR_SQLALCHEMY.replace("ALERT", "#"), "./upload.sh 1 .", "ALERT"),
+        *(
+            (f"{line}\n{FOR_DJANGO}", "./switch.sh 1", "line 1 of environment")
+            for line in ("export A=1", "A=1 # one", "A=$HOME", 'A="$HOME"', "A=b c", "A='b", "A=1\r", "A = 1")
+        ),
         (FOR_SQLALCHEMY, "./upload.sh 1 missing", "requirements.txt"),
         (FOR_SQLALCHEMY, "./upload.sh '1 /' .", "name a release"),
         (FOR_SQLALCHEMY, "./switch.sh ..", "name a release"),
@@ -81,3 +85,12 @@ def test_slip_is_refused_before_any_host_is_contacted(environment, command, word
     assert ended.returncode == 1
     assert words in ended.stderr
     assert not (folder / "contacted").exists()
+
+
+@pytest.mark.parametrize("script", ["switch.sh", "deploy.sh"])
+def test_unreachable_host_is_named(script, tmp_path):
+    folder = shutil.copytree(DEPLOY, tmp_path / "cluster")
+    (folder / "environment").write_text(FOR_DJANGO)
+    commands = f"ssh() {{ return 255; }}; export -f ssh; ./{script} 1"
+    ended = subprocess.run(["bash", "-c", commands], cwd=folder, capture_output=True, text=True, check=False)
+    assert (ended.returncode, ended.stderr) == (1, f"{script}: host 1 is unreachable\n")

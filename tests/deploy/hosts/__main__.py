@@ -1,11 +1,13 @@
 """Follows the page for each kind of project that is named, or for all. `tools/hosts.sh test` runs this."""
 
+import re
 import sys
 
 from support.waiting import eventually_in_thread
 from tests.deploy.hosts.load import WAIT_S, Load
 from tests.deploy.hosts.machines import DESK, IDS, Reader, hosts, is_ready, leader, on, say
 from tests.deploy.hosts.projects import PROJECTS
+from tests.deploy.page import PAGE
 
 BACKUPS = "/var/backups/totora"
 FOR_TEST = """
@@ -27,30 +29,47 @@ def expect_release(load, edition, hall):
     assert [load.get("/about") for _ in range(6)] == [["https", edition, hall]] * 6
 
 
+def create_old_server(reader):
+    """It is the reader's computer under another name. Its file has a row in the WAL, which the project's file lacks."""
+    reader.append("~/.ssh/config", f"Host old.example.com\nHostName 10.0.0.{DESK}\n")
+    reader.run("mkdir -p /srv/shop; cp ~/shop/db.sqlite3 /srv/shop")
+    steps = (
+        "'.dbconfig no_ckpt_on_close on' 'PRAGMA journal_mode = wal' \"UPDATE bookings SET guest = 'Anna'\""
+    )
+    reader.run(f"sqlite3 /srv/shop/db.sqlite3 {steps}; test -s /srv/shop/db.sqlite3-wal")
+
+
 def start(reader, project):
     """From the file to the balancer. Returns the load, and the command that has started the cluster."""
     project.create()
+    create_old_server(reader)
+    reader.remaining[0] = project.with_extras(reader.remaining[0])
     reader.follow("pip wheel")
     project.prepare()
     reader.follow("totora certs")
     reader.write("environment", project.environment + FOR_TEST)
     assert "./upload.sh" in reader.type("./start.sh ~/shop/db.sqlite3", fails=True)
     upload, _ = reader.follow("upload.sh")
-    assert "stays as it is" in reader.type(upload)
+    reader.type(upload)
+    assert "needs a new name" in reader.type(f"echo new >~/shop/page.html; {upload}", fails=True)
+    on(1, "test ! -e /srv/shop/page.html; systemctl start totora-backup; test ! -e alert")
 
     reader.run("sqlite3 ~/other.db 'CREATE TABLE bookings (guest)'")
     assert "name a SQLite file" in reader.type("./start.sh ~/shop/wrong.sqlite3", fails=True)
     assert "has no rows" in reader.type("./start.sh ~/other.db", fails=True)
     assert "never started" in reader.type("./switch.sh 1", fails=True)
-    command, _ = reader.follow("start.sh")
+    command, printed = reader.follow("start.sh")
+    assert "\nbookings: 1\n" in printed
     for id in IDS:
         folders = "/etc/totora /srv /usr/local/sbin"
         assert on(id, f"as-service find {folders} -writable") == "", "root runs or loads these files"
 
     reader.run(f"totora certs --dir ~/site site=10.0.0.{DESK}; cp ~/site/site.* .")
     balance, _ = reader.follow("balance.sh")
-    load = Load(reader.run("cat ~/site/ca.pem"), ["Ann"])
-    with load.during("running the first commands again"):
+    load = Load(reader.run("cat ~/site/ca.pem"), ["Anna"])
+    with load.during("running the first commands again", restarts=0):
+        for other in "~/shop/db.sqlite3", "--empty":
+            assert "started with other data" in reader.type(f"./start.sh {other}", fails=True)
         assert "keeps its data" in reader.type(command)
         reader.type(balance)
         reader.type(balance.replace("site.key", "certs/node-1.key"), fails=True)
@@ -99,7 +118,7 @@ def cut_power(load):
 
 def deploy_and_go_back(reader, project, load):
     project.add_column()
-    with load.during("the deploy"):
+    with load.during("the deploy", restarts=3):
         reader.follow("deploy.sh")
     expect_release(load, 2, "main")
 
@@ -115,7 +134,7 @@ def deploy_and_go_back(reader, project, load):
     expect_release(load, 2, "main")
 
     reader.write("environment", project.environment + FOR_TEST)
-    with load.during("going back"):
+    with load.during("going back", restarts=3):
         reader.follow("switch.sh")
     expect_release(load, 1, None)
 
@@ -138,6 +157,15 @@ def replace_host(reader, load, start_command):
         hosts("cut", 1)
     on(2, "bash -l -c 'totora export --sqlite plain.db'")
     load.compare(on(2, "sqlite3 plain.db 'SELECT guest FROM bookings'").split())
+
+    say("another release while a host is down")
+    assert "host 1 is unreachable" in reader.type("./switch.sh 2", fails=True)
+    by_hand = re.search(r"`(ln -sfT .*?)`", PAGE)[1].replace("releases/1", "releases/2")
+    for id in 2, 3:
+        on(id, by_hand)
+    for id in 2, 3:
+        wait_until_ready(id)
+    expect_release(load, 2, "main")
     hosts("up", 1)
 
 

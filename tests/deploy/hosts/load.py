@@ -39,8 +39,11 @@ class Load:
         return eventually_in_thread(path, lambda: self.request("GET", path), WAIT_S, every_s=PAUSE_S)
 
     @contextmanager
-    def during(self, event):
-        """Write before, during and after the block. Then the cluster must have each acknowledged guest once."""
+    def during(self, event, *, restarts=None):
+        """Write before, during and after the block. Then the cluster must have each acknowledged guest once.
+
+        restarts: how many hosts stop in order, each of which may fail one request of each browser. None: any may fail.
+        """
         ended = threading.Event()
         acknowledged, unanswered = len(self.acknowledged), len(self.unanswered)
         with ThreadPoolExecutor(BROWSERS) as pool:
@@ -56,6 +59,7 @@ class Load:
         self.compare(self.get("/guests"))
         acknowledged, unanswered = len(self.acknowledged) - acknowledged, len(self.unanswered) - unanswered
         say(f"{event}: {acknowledged} writes acknowledged, none of them lost; {unanswered} requests failed")
+        assert restarts is None or unanswered <= restarts * BROWSERS, "the site was down"
 
     def compare(self, stored):
         assert len(set(stored)) == len(stored), "a write has taken effect twice"

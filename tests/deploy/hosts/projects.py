@@ -76,6 +76,9 @@ class Project:
     def __init__(self, reader):
         self.reader = reader
 
+    def with_extras(self, text):
+        return text
+
     def _require(self, packages):
         self.reader.run("mkdir -p ~/shop")
         self.reader.write("~/shop/requirements.txt", "\n".join([*packages, "./edition-1-py3-none-any.whl\n"]))
@@ -118,6 +121,9 @@ class Django(Project):
     environment = FOR_DJANGO
     with_another_database = FOR_DJANGO + "DJANGO_SETTINGS_MODULE=shop.with_file\n"
 
+    def with_extras(self, text):
+        return text.replace("]", ",django]")
+
     def create(self):
         self._require(["django", "gunicorn"])
         self._run("django-admin startproject shop .")
@@ -130,8 +136,7 @@ class Django(Project):
 
     def prepare(self):
         page = guide("django")
-        self._run("pip install regex")
-        self.reader.append("~/shop/requirements.txt", REQUIREMENT.replace("speed]", "speed,django]"))
+        self.reader.append("~/shop/requirements.txt", self.with_extras(REQUIREMENT))
         settings = patched(self.reader.run("cat ~/shop/shop/settings.py"), block(page, "diff", "ENGINE"))
         self.reader.write(
             "~/shop/shop/settings.py", settings + "ALLOWED_HOSTS = ['10.0.0.10', '127.0.0.1']\n"
