@@ -3,15 +3,17 @@
 # Starts a new cluster with the rows of a SQLite file, or without data.
 set -euo pipefail
 . ./common.sh
-file=${1-} earlier= counts=
+file=${1-} earlier=
 new=/var/lib/totora/new
+discard="Only if it was a trial, run 'systemctl stop web; rm -r /var/lib/totora/data' on each host, and 'rm started' here."
 [ "$file" = --empty ] || [[ -f $file && -s $file ]] || fail "name a SQLite file that has your rows, or give --empty"
 
 if [ "$file" = --empty ]; then
     source=$file
 else
     path=$(realpath "$file")
-    source=$({ cat "$path"; [ ! -e "$path-wal" ] || cat "$path-wal"; } | cksum)
+    # The header has 100 bytes, and counters in it differ between copies of the same rows.
+    source=$({ tail -c +101 "$path"; [ ! -e "$path-wal" ] || cat "$path-wal"; } | cksum)
 fi
 
 restore() {
@@ -35,7 +37,8 @@ END
 
 # A second cluster would lack the writes of the first. So the file started remembers the source of the first.
 for id in $IDS; do
-    state=$(on "$id" "if [ -e /var/lib/totora/data ]; then echo started; elif [ -e /srv/shop ]; then echo new; fi")
+    state=$(on "$id" "if [ -e /var/lib/totora/data ] || systemctl is-active --quiet web; then echo started
+        elif [ -e /srv/shop ]; then echo new; fi")
     [ "$state" != started ] || touch started
     [ -n "$state" ] || [ -e started ] || fail "host $id has no release: run ./upload.sh first"
 done
@@ -43,14 +46,14 @@ done
 if [ -e started ]; then
     for id in $IDS; do
         on "$id" "[ -e /var/lib/totora/data ] || [ -e $new/data ]" ||
-            fail "host $id has no data: run ./replace.sh $id, or restore a backup if most hosts have none"
+            fail "host $id has no data: run ./replace.sh $id, or restore a backup if most hosts have none. $discard"
     done
     [ "$(cat started)" = "$source" ] ||
-        fail "the cluster was started with other data, so it would ignore $file. To discard all its data, run" \
-            "'systemctl stop web; rm -r /var/lib/totora/data' on each host, and 'rm started' here"
+        fail "the cluster was started with other or unknown data, so it would ignore $file. $discard"
     echo "This cluster was started before, so it keeps its data."
 elif [ "$file" = --empty ]; then
     configure $IDS
+    rm -f rows
     echo "$source" >started
     for id in $IDS; do
         # Only this one start lacks --join.
@@ -65,7 +68,7 @@ else
         [[ $rows != *" has 0 rows "* ]] || fail "$file has no rows: is it the right file?"
         [ "$rows" = "${earlier:=$rows}" ] || fail "$file has changed meanwhile: stop the old service"
     done
-    counts=$(count_rows)
+    count_rows >rows
     echo "$source" >started
 fi
 
@@ -76,4 +79,4 @@ done
 for id in $IDS; do wait_until_ready "$id"; done
 migrate /srv/shop
 on "$FIRST" "totora-backup; as-service totora status"
-[ -z "$counts" ] || printf '\nCheck that these are the numbers of rows in production:\n%s\n' "$counts"
+[ ! -e rows ] || printf '\nCheck that production had these numbers of rows:\n%s\n' "$(cat rows)"

@@ -13,7 +13,8 @@ pack() {
     tar -cf - -C "$project" --exclude={.git,.venv,venv,__pycache__,.complete,.checksum,ca.key} \
         --exclude='*.'{db,sqlite,sqlite3}{,-wal,-shm,-journal} .
 }
-checksum=$(pack | tar -xOf - | cksum)
+# Of the names and the contents, because times and owners may differ.
+checksum=$({ pack | tar -tf -; pack | tar -xOf -; } | cksum)
 
 # A host that has a node changes its variables and its release only in ./switch.sh.
 fresh= origin=

@@ -12,7 +12,7 @@ for key in /etc/totora/node-*.key; do
 done
 
 packages="python3-venv curl sqlite3"
-dpkg -s $packages >/dev/null 2>&1 || { apt-get -qq update && apt-get -qq install $packages; }
+dpkg -s $packages >/dev/null 2>&1 || { apt-get -qq update; apt-get -qq install $packages; }
 id totora >/dev/null 2>&1 || useradd --system --home-dir /var/lib/totora totora
 install -d -o totora -g totora -m 750 /var/lib/totora
 install -d /srv/releases

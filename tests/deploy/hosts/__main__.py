@@ -7,7 +7,7 @@ from support.waiting import eventually_in_thread
 from tests.deploy.hosts.load import WAIT_S, Load
 from tests.deploy.hosts.machines import DESK, IDS, Reader, hosts, is_ready, leader, on, say
 from tests.deploy.hosts.projects import PROJECTS
-from tests.deploy.page import PAGE
+from tests.deploy.page import COMMANDS, PAGE
 
 BACKUPS = "/var/backups/totora"
 FOR_TEST = """
@@ -51,7 +51,7 @@ def start(reader, project):
     assert "./upload.sh" in reader.type("./start.sh ~/shop/db.sqlite3", fails=True)
     upload, _ = reader.follow("upload.sh")
     reader.type(upload)
-    assert "needs a new name" in reader.type(f"echo new >~/shop/page.html; {upload}", fails=True)
+    assert "needs a new name" in reader.type(f"touch ~/shop/page.html; {upload}", fails=True)
     on(1, "test ! -e /srv/shop/page.html; systemctl start totora-backup; test ! -e alert")
 
     reader.run("sqlite3 ~/other.db 'CREATE TABLE bookings (guest)'")
@@ -67,10 +67,13 @@ def start(reader, project):
     reader.run(f"totora certs --dir ~/site site=10.0.0.{DESK}; cp ~/site/site.* .")
     balance, _ = reader.follow("balance.sh")
     load = Load(reader.run("cat ~/site/ca.pem"), ["Anna"])
-    with load.during("running the first commands again", restarts=0):
+    with load.during("running the first commands again", restarts=1):
         for other in "~/shop/db.sqlite3", "--empty":
-            assert "started with other data" in reader.type(f"./start.sh {other}", fails=True)
-        assert "keeps its data" in reader.type(command)
+            assert "other or unknown data" in reader.type(f"./start.sh {other}", fails=True)
+        for each in COMMANDS[COMMANDS.index(command) - 2 :][:3]:  # They fetch the file again.
+            printed = reader.type(each)
+        assert "keeps its data" in printed
+        assert "\nbookings: 1\n" in printed
         reader.type(balance)
         reader.type(balance.replace("site.key", "certs/node-1.key"), fails=True)
         on(DESK, "haproxy -c -f /etc/haproxy/haproxy.cfg")
