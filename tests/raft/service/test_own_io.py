@@ -11,6 +11,7 @@ import threading
 from contextlib import closing, suppress
 from dataclasses import dataclass
 from itertools import count
+from traceback import walk_stack
 
 import pytest
 import trustme
@@ -406,30 +407,39 @@ def test_node_with_few_descriptors_invites_nobody(tmp_path):
                 os.close(descriptor)
 
 
-def test_interrupt_of_an_event_loop_leaves_no_call_without_an_outcome(app, monkeypatch):
-    """The client takes a call over only after the interrupt, however slow the machine is.
+class ReaderInjector(Injector):
+    """Counts only the lines with which an event loop reads an answer itself.
 
-    Otherwise the interrupt could end the callback that delivers the outcome, and asyncio repeats no callback.
+    After a delay or an unusual message, a plain callback delivers the outcome instead. asyncio does not repeat a callback
+    that was interrupted, so no library could keep that promise there.
     """
 
-    def due_ns(request):
-        return request.sent_ns if injector.error else app.journal.caller._link.clock.now_ns() + 10_000_000
+    def _trace(self, frame, event, argument):
+        if all(each.f_code is not own_io._Reader._read.__code__ for each, _ in walk_stack(frame)):
+            return None
+        return super()._trace(frame, event, argument)
 
-    async def main():
+
+def test_interrupt_of_an_event_loop_leaves_no_call_without_an_outcome(app, monkeypatch):
+    async def main(injector):
         asyncio.get_running_loop().set_exception_handler(lambda *_: None)
         future = app.journal.write("a")
         asyncio.get_running_loop().call_soon(injector.start)
         try:
-            return await asyncio.wait_for(future, HANG_S)
+            await asyncio.wait([future], timeout=HANG_S)
         finally:
             injector.stop()
+        assert future.done(), injector.place
+        return future.result()
 
+    monkeypatch.setattr(own_io, "OWN_WAIT_NS", 50_000_000)
+    places = set()
     for number in range(50):
         app.lend()
-        injector = Injector(number, AlarmError, TRACED)
-        with monkeypatch.context() as patch:
-            patch.setattr(own_io, "_due_ns", due_ns)
-            assert asyncio.run(main()) == number + 1
+        injector = ReaderInjector(number, AlarmError, TRACED)
+        assert asyncio.run(main(injector)) == number + 1
+        places.add(injector.place)
+    assert len(places) > 1, "calls were interrupted"
 
 
 @pytest.mark.parametrize("is_closed", [False, True])
