@@ -7,7 +7,7 @@ would a replay of an old log. So each batch has a number, its rules, and code ch
 
 Several names have the same number, because a release changes several things. Rules 0 are those of release 0.1.0, 1 to 3 came with
 0.2.0, 4 and 5 with 0.3.0, 6 with 0.4.0, 7 with 0.5.0, 8 with 0.6.0, 9 with 0.7.0, 10 with 0.8.0, 11 with
-0.9.0, and 12 with 0.10.0. The meaning of a released number never changes.
+0.9.0, 12 with 0.10.0, and 13 with 0.11.0. The meaning of a released number never changes.
 
 A correction needs a rule even if it only changes an error, like `FINISHED_CALLS`, because the state keeps the outcomes of
 timers and idempotency keys. A change to `restore` needs none, because that is no entry.
@@ -187,6 +187,9 @@ class Rule(IntEnum):
     """A connection can define a deferred foreign key, and no SQLite command can leave one violated."""
     SINGLE_WRITES = 12
     """A connection sends a small write in autocommit mode as one command."""
+
+    LARGE_RECORDS = 13
+    """The record of a connection's transaction can exceed a batch, and is then appended in pieces."""
 
 
 RULES: Final[int] = max(Rule).value
