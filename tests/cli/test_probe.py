@@ -8,9 +8,9 @@ import pytest
 
 from support.ports import free_addresses
 from support.waiting import eventually, run
-from totora.cli.support import server_probe, server_watch
-from totora.cli.support.server_probe import Failure, ServerProbe
-from totora.cli.support.server_watch import ServerWatch
+from totora.cli.supervision import server_probe, server_watch
+from totora.cli.supervision.server_probe import Failure, ServerProbe
+from totora.cli.supervision.server_watch import ServerWatch
 
 
 @pytest.mark.parametrize(

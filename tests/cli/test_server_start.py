@@ -3,7 +3,7 @@
 import pytest
 
 from totora import Membership, MemberStatus
-from totora.cli.support.server_start import addresses_for_clients
+from totora.cli.supervision.server_start import addresses_for_clients
 
 
 @pytest.mark.parametrize(

@@ -8,9 +8,9 @@ from random import Random
 
 import pytest
 
+from totora.cli.sql.input import text_of
+from totora.cli.sql.script import parts_of, transaction_of
 from totora.cli.support.exits import Unusable
-from totora.cli.support.sql_input import text_of
-from totora.cli.support.sql_script import parts_of, transaction_of
 
 TABLES = """
     CREATE TABLE t (a PRIMARY KEY); CREATE TABLE children (a REFERENCES t ON DELETE CASCADE ON UPDATE SET NULL);

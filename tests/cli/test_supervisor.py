@@ -15,12 +15,12 @@ import pytest
 from support.waiting import HANG_S, eventually_in_thread
 from tests.cli.shell import environment, running_cluster, totora
 from tests.machinery.programs import Program
-from totora.cli.support import supervisor
+from totora.cli.supervision import supervisor
 
 WRAPPER = """
 import asyncio, os, signal, sys
 import click
-from totora.cli.support import children, supervisor
+from totora.cli.supervision import children, supervisor
 from totora.cli.support.exits import Failed, Interrupted
 
 kind, grace, last_grace, change, *command = sys.argv[1:]
@@ -358,7 +358,7 @@ def test_lock_is_renewed_until_the_cleanup_has_ended(tmp_path):
 
 
 WITHOUT_PROC = """
-from totora.cli.support import supervisor
+from totora.cli.supervision import supervisor
 
 def missing(*_):
     raise FileNotFoundError

@@ -9,5 +9,7 @@
 - `main`: the entry point of the command `totora`.
 - `records`: what `totora call`, `totora export` and `totora import` are built from.
 - `simulate`: `totora simulate`.
+- `sql`: what `totora sql` is built from, and the import and export of SQLite files.
+- `supervision`: starts, watches and stops the user's child processes and leader task.
 - `support`: what the commands are built from: options, input, output and exit codes.
 """

@@ -269,7 +269,7 @@ def _restore_sqlite(
     as_json: bool,
 ) -> None:
     # Python may lack the module sqlite3, which other restores do not need.
-    from ..support.sqlite_import import import_file, lines_of
+    from ..sql.file_import import import_file, lines_of
 
     _require_new(data)
     report = import_file(file, service, data if write else None, id, members)
@@ -345,7 +345,7 @@ def _is_from_sqlite(file: Path) -> bool:
 
 def _refuse_other_sql(file: Path, service: str | None) -> None:
     """The file is no SQLite database."""
-    from ..support.sql_input import is_script  # Other commands of this module need nothing of SQLite.
+    from ..sql.input import is_script  # Other commands of this module need nothing of SQLite.
 
     if is_script(file):
         raise Failed(

@@ -18,10 +18,10 @@ from ...objects.once import PERIOD_MAX_S, Once, Run, format_period
 from ...raft.client.client import Client
 from ...raft.client.diagnosis import why_unavailable
 from ...raft.system.platforms import require_posix
-from ..support.children import run_job
+from ..supervision.children import run_job
+from ..supervision.inherited import inherited
 from ..support.cluster_options import ClusterOptions, cluster_options
 from ..support.exits import Failed
-from ..support.inherited import inherited
 from ..support.options import Period, Seconds
 from ..support.running import new_client, run, why_failed
 from ..support.text import escape

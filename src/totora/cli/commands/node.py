@@ -19,8 +19,8 @@ from ...raft.node.node import Node
 from ...raft.service.machine import ServiceMachine
 from ...raft.system.descriptors import raise_limit
 from .. import extensions
+from ..supervision.children import first_of
 from ..support import blocked_exit
-from ..support.children import first_of
 from ..support.exits import Failed
 from ..support.listeners import ListenerOptions, require_separate_ports
 from ..support.log_printer import LogPrinter
@@ -31,7 +31,7 @@ from ..support.running import run
 from ..support.supervised import NodeCommand, note_start
 
 if TYPE_CHECKING:
-    from ..support.leader_task import LeaderTask
+    from ..supervision.leader_task import LeaderTask
 
 _Server: TypeAlias = AbstractAsyncContextManager[object]
 """Opens an additional port of a node."""

@@ -29,18 +29,18 @@ from ...raft.system.platforms import IS_POSIX, require_posix
 from ...raft.system.processes import stop_when_asked
 from ...raft.system.real import node_ports
 from ...types import Address, Membership, NodeId, format_address
+from ..supervision.children import run_server
+from ..supervision.inherited import inherited
+from ..supervision.leader_task import LeaderTask
+from ..supervision.reloader import DevDirectory, run_with_reloads
+from ..supervision.server_probe import ServerProbe
+from ..supervision.server_start import addresses_for_clients
+from ..supervision.server_watch import ServerWatch
 from ..support import running
-from ..support.children import run_server
 from ..support.exits import Failed
-from ..support.inherited import inherited
-from ..support.leader_task import LeaderTask
 from ..support.node_options import NodeOptions, etcd_options, node_options
 from ..support.node_running import exiting_on_signal
 from ..support.options import Seconds
-from ..support.reloader import DevDirectory, run_with_reloads
-from ..support.server_probe import ServerProbe
-from ..support.server_start import addresses_for_clients
-from ..support.server_watch import ServerWatch
 from ..support.supervised import NodeCommand
 from ..support.user_code import import_service
 from .node import DISCOVERY_AND_JSON_HELP, run_node

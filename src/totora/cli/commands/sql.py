@@ -17,14 +17,14 @@ from ...sqlite import SqlDatabase
 from ...sqlite.connections.client.connection import Connection
 from ...sqlite.connections.client.scripts import answers_to
 from ...sqlite.connections.client.transaction import statements_before
+from ..sql.counts import INDIRECT_TABLES, counted
+from ..sql.input import text_of
+from ..sql.output import Result
+from ..sql.script import Part, parts_of, require_reads, transaction_of
 from ..support import ctrl_c
 from ..support.cluster_options import ClusterOptions, cluster_options
 from ..support.exits import Failed, Interrupted, Undecided, discard
 from ..support.running import is_of_another_type, new_client, run, why_failed
-from ..support.sql_counts import INDIRECT_TABLES, counted
-from ..support.sql_input import text_of
-from ..support.sql_output import Result
-from ..support.sql_script import Part, parts_of, require_reads, transaction_of
 from ..support.text import count, why
 from ..support.user_code import DEFAULT_DATABASE, import_named, machine_in
 

@@ -6,7 +6,6 @@
 - `built_in`: recognizes the data of the services that come with totora, so that no command needs --objects for it.
 - `callee`: a command or query that `totora call` can run, and its arguments from the command line.
 - `certificates`: creates and renews the certificates in a directory.
-- `children`: runs the commands of the user as child processes, under `supervisor.py`.
 - `cluster_copy`: copies a running cluster to a backup, which may be a temporary file.
 - `cluster_options`: the options of every command that talks to a running cluster.
 - `ctrl_c`: how the commands that wrap another one treat SIGINT.
@@ -15,8 +14,6 @@
 - `etcd_import`: the part of `totora restore` that makes a member of a new cluster from a snapshot of etcd.
 - `etcd_server`: the extension for --etcd: it serves etcd's API from the store among the objects of a node.
 - `exits`: how a command ends.
-- `inherited`: what this process has inherited from its caller.
-- `leader_task`: runs the `leader_task` of a service while its node leads, and again after a failure.
 - `lines`: splits text into lines.
 - `listeners`: the options for the additional ports of a node: `--http` and `--etcd`, each with its own certificate.
 - `log_printer`: prints the log of a node from a thread, so that a reader that stalls does not block the node.
@@ -27,22 +24,10 @@
 - `output_file`: a file that gets its name when it is complete.
 - `points`: the options --at and --data, which choose a state of the past.
 - `progress`: shows on stderr how far a long command is.
-- `reloader`: `totora run --dev`: runs the node in a child process, and restarts it when its code changes.
 - `running`: runs the coroutine of a command, handles signals meanwhile, and connects to the cluster.
 - `served_objects`: the objects of the nodes that the command line runs without a program of the user.
-- `server_probe`: asks the web server of `totora run` whether it serves requests.
-- `server_start`: when the command of `totora run` may start, and which nodes it gets.
-- `server_watch`: runs the command of `totora run`, and tells its node whether the command works.
-- `sql_counts`: the number of rows that `totora sql` has changed, if it is known exactly.
-- `sql_input`: reads the text of a script of SQL, in the encodings in which editors and shells save it.
-- `sql_output`: what a statement of `totora sql` has returned, as a table or as JSON.
-- `sql_script`: checks the statements of `totora sql`, and makes one transaction of them.
-- `sqlite_export`: the part of `totora export` that writes the tables of a `SqliteMachine` as a plain SQLite file.
-- `sqlite_import`: the part of `totora restore` that makes a member of a new cluster from a SQLite file.
 - `supervised`: `--supervised`: tells a service manager by the exit code whether another start can help.
-- `supervisor`: runs a command, and stops its processes when totora asks for it or dies.
 - `systemd`: tells systemd that a service of `Type=notify` is ready, see sd_notify(3).
 - `text`: text for terminals and JSON: escapes control characters, formats counts and errors.
 - `user_code`: imports the objects of the user, which the command line names as MODULE:NAME.
-- `windows_children`: the part of `children` that `totora run --dev` needs, for Windows.
 """

@@ -7,7 +7,7 @@ from typing import Any, Final, NamedTuple, Self
 
 from ...raft.schema.json_scalars import write_bytes, write_float
 from ...sqlite.connections.statements import Answer
-from .text import escape, is_colorful, table, to_json
+from ..support.text import escape, is_colorful, table, to_json
 
 COLUMN_WIDTH_MAX: Final = 60
 """A longer value is printed completely, but the other rows are not padded to its width."""

@@ -12,10 +12,10 @@ from contextlib import asynccontextmanager, closing, suppress
 from typing import Final, Literal
 
 from ...raft.system.windows_processes import ProcessTree, ctrl_c_left_to_child
-from . import ctrl_c
+from ..support import ctrl_c
+from ..support.exits import Failed
+from ..support.text import why
 from .children import Outcome
-from .exits import Failed
-from .text import why
 
 POLL_S: Final = 0.05
 

@@ -12,8 +12,8 @@ from typing import Any, Final
 from ...sqlite.methods.recording import only_reads
 from ...sqlite.schema.layouts import SEQUENCES
 from ...sqlite.schema.sql_text import statement_of, tokens_of
-from .sql_output import Result
-from .sql_script import Part
+from .output import Result
+from .script import Part
 
 INDIRECT_TABLES: Final = """
     SELECT tbl_name, type FROM sqlite_master WHERE NOT rootpage OR lower(sql) GLOB '*conflict*replace*'

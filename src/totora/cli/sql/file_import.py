@@ -15,11 +15,11 @@ from ...sqlite import SqliteMachine
 from ...sqlite.adoption.adopting import FIRST_INDEX, adopted
 from ...sqlite.adoption.report import Report
 from ...types import Address, NodeId
-from .cluster_copy import exiting_on_sigterm
-from .exits import Failed
-from .progress import Progress
-from .text import count, escape
-from .user_code import import_named, machine_in
+from ..support.cluster_copy import exiting_on_sigterm
+from ..support.exits import Failed
+from ..support.progress import Progress
+from ..support.text import count, escape
+from ..support.user_code import import_named, machine_in
 
 _WAL_MODE_AT: Final = 18
 """The offset of the write version in the header of a SQLite file, which is 2 in WAL mode."""

@@ -11,14 +11,14 @@ from ...raft.offline.upgrade_check import replayed_copy
 from ...raft.service.machine import ServiceMachine
 from ...sqlite import SqliteMachine
 from ...sqlite.saving.plain_file import SavedRows, saved_rows, write_plain_file
-from .built_in import is_default_database
-from .cluster_copy import exiting_on_sigterm
-from .cluster_options import ClusterOptions
-from .exits import Failed
-from .output_file import output_file
-from .points import source_with
-from .progress import Progress
-from .user_code import DEFAULT_DATABASE, import_named, machine_in
+from ..support.built_in import is_default_database
+from ..support.cluster_copy import exiting_on_sigterm
+from ..support.cluster_options import ClusterOptions
+from ..support.exits import Failed
+from ..support.output_file import output_file
+from ..support.points import source_with
+from ..support.progress import Progress
+from ..support.user_code import DEFAULT_DATABASE, import_named, machine_in
 
 
 def export_tables(

@@ -27,8 +27,8 @@ from ...sqlite.schema.sql_text import (
     tokens_of,
     unquoted,
 )
-from .exits import Unusable
-from .sql_input import FIRST_WORDS, THROUGH_FILE
+from ..support.exits import Unusable
+from .input import FIRST_WORDS, THROUGH_FILE
 
 _WITHOUT_EFFECT: Final = frozenset(("defer_foreign_keys", "synchronous", "temp_store"))
 """The transaction could not set these PRAGMAs. They change no result of a script that succeeds without them."""

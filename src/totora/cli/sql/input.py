@@ -11,8 +11,8 @@ import click
 
 from ...config import BATCH_BYTES_MAX
 from ...sqlite.schema.sql_text import COUNTS_ROWS, first_word_of, without_quoted
-from .exits import Failed, Unusable
-from .lines import to_utf8
+from ..support.exits import Failed, Unusable
+from ..support.lines import to_utf8
 
 INPUT_BYTES_MAX: Final = BATCH_BYTES_MAX
 """As UTF-8. A record holds no more."""

@@ -18,9 +18,10 @@ from typing import Any, Final, Literal, TypeVar
 import click
 
 from ...raft.system.native_threads import new_queue, start_thread, unpatched
-from . import ctrl_c, supervisor
-from .blocked_loop import count_signal
-from .exits import Failed, Interrupted
+from ..support import ctrl_c
+from ..support.blocked_loop import count_signal
+from ..support.exits import Failed, Interrupted
+from . import supervisor
 from .inherited import inherited
 
 T = TypeVar("T")

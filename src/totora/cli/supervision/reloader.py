@@ -25,9 +25,9 @@ from ...raft.state.fingerprint.program import LIBRARIES
 from ...raft.system.breakpoints import SHARED_BYTES
 from ...raft.system.files import file_calls, remove_tree, temporary_directory
 from ...raft.system.platforms import command_that_sets
+from ..support.exits import Failed
+from ..support.text import escape
 from .children import first_of
-from .exits import Failed
-from .text import escape
 
 if sys.platform == "win32":
     from .windows_children import Child, run_server, supervised

@@ -10,11 +10,11 @@ from typing import Any, Final
 from ...raft.node.health.program import ProgramState
 from ...raft.node.node import Node
 from ...raft.system.log_messages import log_event
-from . import ctrl_c
-from .exits import Failed
+from ..support import ctrl_c
+from ..support.exits import Failed
+from ..support.text import why
 from .server_probe import ServerProbe
 from .server_start import ignoring_server_signals, until_ready
-from .text import why
 
 PAUSE_S_MIN: Final = 1.0
 PAUSE_S_MAX: Final = 30.0
