@@ -22,7 +22,7 @@ from totora.raft.core.version_numbers import library_of
 from totora.sim import Cluster
 from totora.sim.sqlite_connections import PAUSES_S, ConnectedCluster, Journal, execute, read
 from totora.sqlite import SqlDatabase
-from totora.sqlite.connections.client.transaction import _Attempt
+from totora.sqlite.connections.client.attempt import Attempt
 from totora.sqlite.connections.statements import Sql
 from totora.sqlite.guards.rowids import INSERTS_WITH_TRIGGER
 from totora.sqlite.methods.deferred_keys import DeferredKeys, refusal_of_build
@@ -202,7 +202,7 @@ def test_transaction_that_is_repeated_on_other_rows_stays_open_for_a_correction(
 
 def test_client_that_ignores_a_violation_cannot_commit_it(monkeypatch):
     ignored = property(lambda _: False, lambda *_: None)
-    monkeypatch.setattr(_Attempt, "may_violate_keys", ignored, raising=False)
+    monkeypatch.setattr(Attempt, "may_violate_keys", ignored, raising=False)
 
     @play(Family)
     async def _(world, client, leader, follower):

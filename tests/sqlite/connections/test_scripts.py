@@ -14,8 +14,8 @@ from totora.sim import Cluster
 from totora.sim.sqlite_connections import read
 from totora.sim.workloads.sqlite_overload import ENDLESS
 from totora.sqlite import SqlDatabase
+from totora.sqlite.connections.client.errors import statements_before
 from totora.sqlite.connections.client.scripts import texts_of
-from totora.sqlite.connections.client.transaction import statements_before
 from totora.sqlite.connections.leader.execution import Execution
 from totora.sqlite.connections.statements import Sql
 

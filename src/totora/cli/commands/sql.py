@@ -15,8 +15,8 @@ import click
 from ...errors import ConfigurationError, OutcomeUnknown, RaftError
 from ...sqlite import SqlDatabase
 from ...sqlite.connections.client.connection import Connection
+from ...sqlite.connections.client.errors import statements_before
 from ...sqlite.connections.client.scripts import answers_to
-from ...sqlite.connections.client.transaction import statements_before
 from ..sql.counts import INDIRECT_TABLES, counted
 from ..sql.input import text_of
 from ..sql.output import Result

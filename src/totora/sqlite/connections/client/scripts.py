@@ -17,7 +17,7 @@ from ...schema.sql_text import COUNTS_ROWS, first_word_of, statement_of, stateme
 from ..statements import Answer, operational_error
 from ..steps import STATEMENTS_MAX
 from .controls import CONTROL_WORDS
-from .transaction import statements_before
+from .errors import statements_before
 
 if TYPE_CHECKING:
     from .connection import Connection

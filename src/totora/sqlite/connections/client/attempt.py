@@ -1,0 +1,237 @@
+"""`Attempt`: one turn of a transaction at the leader. It never repeats a statement; `transaction` does that."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Sequence
+from contextlib import suppress
+from functools import partial
+from itertools import accumulate, takewhile
+from typing import Any, Final, Protocol, TypeAlias
+
+from ....errors import InvalidRequest, NotAppended, OutcomeUnknown, RaftError
+from ....raft.api.backend import Backend
+from ....raft.api.futures import asked
+from ....raft.methods.binding import NOT_SENT, own_io_of
+from ....raft.methods.call import Call, MethodOwner
+from ....raft.wire.recorded import Stamp
+from ...db.database import Database
+from ..statements import Sql, Written
+from ..steps import (
+    MORE_BYTES_MAX,
+    POLL_NS,
+    Reply,
+    Step,
+    Token,
+    decode_reply,
+    encode,
+)
+from .errors import Lost, locked, without_effect
+
+ANSWER_S: Final = 5.0
+"""How long a step or a commit waits for a cluster that does not answer. A longer `timeout_s` replaces it."""
+
+CHECK_NS: Final = 1_000_000_000
+"""At this interval, a commit without an outcome checks that the cluster still answers."""
+
+APPLY_NS_MAX: Final = 3_600_000_000_000
+"""How long a commit waits while it does. Its node may have to repeat a long migration first, also that of another client."""
+
+COMMAND_S: Final = 86_400.0
+"""The timeout of a transaction's command. It never counts, because the leader limits the turn, and `timeout_s` the wait."""
+
+WAIT_NS_MIN: Final = 100_000_000
+"""Even without a timeout, a step waits so long for its turn, because the previous entry may not be applied yet."""
+
+_Stamped: TypeAlias = tuple[Sql, Stamp | None]
+"""A statement. It has a stamp if it is repeated."""
+
+
+class SqlCalls(MethodOwner, Protocol):
+    """What the client's side needs of a `SqlDatabase`. Without `Any`, pyright would compare the descriptors themselves."""
+
+    _term: int
+    _uses_udp: bool
+
+    @property
+    def db(self) -> Database: ...
+    @property
+    def owns_schema(self) -> bool: ...
+    @property
+    def read_sql(self) -> Call[[Sql], bytes] | Any: ...
+    @property
+    def transact_sql(self) -> Call[[bytes, bool], bool] | Any: ...
+    @property
+    def _write_sql(self) -> Call[[Sql, int], Written] | Any: ...
+
+
+def _fitting(statements: Sequence[_Stamped]) -> list[_Stamped]:
+    """Those that can share a step. A large first one travels alone."""
+    sizes = takewhile(MORE_BYTES_MAX.__ge__, accumulate(len(encode(each)) for each in statements))
+    return list(statements[: max(1, len(list(sizes)))])
+
+
+def backend_of(database: SqlCalls) -> Backend:
+    """That of its node or client. Raises NodeStopped and ConfigurationError."""
+    caller: Any = database.transact_sql._caller()
+    backend: Backend = caller._backend()
+    return backend
+
+
+class Attempt:
+    """One command, with its steps. It has no effect unless `commit` is called. Raises RaftError."""
+
+    def __init__(self, database: SqlCalls, has_foreign_keys: bool) -> None:
+        self.backend: Final = backend_of(database)
+        self._own_io: Final = own_io_of(database.transact_sql._caller())
+        self._id: Final = self.backend.random.getrandbits(128).to_bytes(16)
+        self._token: Token | None = None
+        self._number = 0
+        self._unusual: object = NOT_SENT
+        """What `execute_directly` has got for the next step, in place of an answer."""
+        self.may_violate_keys = False
+        command = database.transact_sql.using(timeout_s=COMMAND_S)
+        self._outcome: Final = asyncio.ensure_future(command(self._id, has_foreign_keys))
+        _ignore_error(self._outcome)
+
+    def _send(self, step: Step, timeout_s: float) -> asyncio.Future[bytes]:
+        return asked(partial(self.backend.run_statement, encode(step), timeout_s))
+
+    async def execute(self, statements: list[_Stamped], until_ns: int, answer_s: float) -> Reply:
+        """until_ns: the end of its wait for the turn. Raises Lost and sqlite3.Error."""
+        now_ns = self.backend.clock.now_ns
+        step = self._next_step(statements, self._wait_ns(until_ns))
+        self._number, is_repetition = step.number, step.stamp is not None
+        while not (reply := await self._reply_to(step, answer_s)).answer:
+            if reply.failure is not None:
+                error = reply.failure.exception()
+                if reply.position and not is_repetition:
+                    vars(error).update(totora_position=reply.position)
+                raise error
+            if reply.loss:
+                raise Lost(reply.loss, reply.has_vanished)
+            self._require_command()
+            self._token = reply.token
+            if reply.token is None and reply.is_behind and now_ns() >= until_ns:
+                raise locked()
+            if reply.token is None and now_ns() >= until_ns + ANSWER_S * 1e9:
+                raise without_effect(Lost("the leader has not begun it in time"))
+            step = Step(self._id, self._token, self._number, "ask", wait_ns=self._wait_ns(until_ns))
+        self._token, self.may_violate_keys = reply.token, reply.may_violate_keys
+        return reply
+
+    def _next_step(self, statements: list[_Stamped], wait_ns: int) -> Step:
+        (sql, stamp), *more = _fitting(statements) if len(statements) > 1 else statements
+        return Step(self._id, self._token, self._number + 1, "execute", sql, stamp, wait_ns, more)
+
+    async def _reply_to(self, step: Step, answer_s: float) -> Reply:
+        outcome, self._unusual = self._unusual, NOT_SENT
+        if isinstance(outcome, RaftError):
+            raise outcome
+        return decode_reply(outcome if isinstance(outcome, bytes) else await self._send(step, answer_s))
+
+    def execute_directly(self, statements: list[_Stamped], answer_s: float) -> Reply | None:
+        """In the caller's thread, during the turn. None: call `execute`, which continues with this step."""
+        if self._own_io is None or not self._is_open():
+            return None
+        outcome = self._own_io.run_statement(encode(self._next_step(statements, POLL_NS)), answer_s)
+        if not isinstance(outcome, bytes) or not (reply := decode_reply(outcome)).answer:
+            self._unusual = outcome
+            return None
+        self._number += 1
+        self.may_violate_keys = reply.may_violate_keys
+        return reply
+
+    def lend(self) -> None:
+        if self._own_io is not None:
+            self._own_io.lend_for_statements(self._is_open)
+
+    def _is_open(self) -> bool:
+        return self.had_turn and not self._outcome.done()
+
+    @property
+    def had_turn(self) -> bool:
+        return self._token is not None
+
+    def _wait_ns(self, until_ns: int) -> int:
+        return POLL_NS if self._token else max(WAIT_NS_MIN, until_ns - self.backend.clock.now_ns())
+
+    def _require_command(self) -> None:
+        if not self._outcome.done():
+            return
+        if isinstance(error := self._outcome.exception(), InvalidRequest):
+            raise error
+        raise Lost(error or "it was idle for too long, or the leader has changed")
+
+    async def commit(self, answer_s: float) -> None:
+        """Only the committed entry tells the outcome. Raises Lost, and OutcomeUnknown."""
+        self._require_command()
+        request = self._send(Step(self._id, self._token, self._number + 1, "commit"), answer_s)
+        _ignore_error(request)
+        await self._wait_for_outcome(answer_s)
+        if not self._outcome.done():
+            raise OutcomeUnknown("the commit has got no answer in time, and may still take effect")
+        error = self._outcome.exception()
+        if error is not None and not isinstance(error, NotAppended | InvalidRequest):
+            raise error if isinstance(error, OutcomeUnknown) else OutcomeUnknown(str(error))
+        if error is not None or not self._outcome.result():
+            has_vanished = not _was_refused(request) and await self._has_leader_vanished(answer_s)
+            raise Lost(error or "it has lost its turn before the commit", has_vanished)
+
+    async def _has_leader_vanished(self, answer_s: float) -> bool:
+        """Only the next leader knows whether there was a handover."""
+        step = Step(self._id, self._token, self._number + 1, "ask")
+        return decode_reply(await self._send(step, answer_s)).has_vanished
+
+    async def _wait_for_outcome(self, answer_s: float) -> None:
+        """Wait while the cluster answers, because only its entry can be missing then. Its node may be applying that."""
+        now_ns = self.backend.clock.now_ns
+        until_ns = now_ns() + APPLY_NS_MAX
+        await self._wait(CHECK_NS)
+        while not self._outcome.done() and now_ns() < until_ns:
+            try:
+                check = asked(partial(self.backend.ask_version, answer_s - CHECK_NS / 1e9))
+            except RaftError:
+                return
+            _ignore_error(check)
+            await asyncio.wait((check, self._outcome), return_when=asyncio.FIRST_COMPLETED)
+            if not check.done() or check.exception() is not None:
+                return
+            await self._wait(CHECK_NS)
+
+    async def _wait(self, duration_ns: int) -> None:
+        """Wait for the outcome, at most this long."""
+        clock, woken = self.backend.clock, asyncio.Event()
+
+        def wake(_: object = None) -> None:
+            woken.set()
+
+        self._outcome.add_done_callback(wake)
+        timer = clock.call_at(clock.now_ns() + duration_ns, wake)
+        try:
+            await woken.wait()
+        finally:
+            timer.cancel()
+            self._outcome.remove_done_callback(wake)
+
+    def end(self) -> None:
+        """Free the turn, from any thread. If this message is lost, the leader's limits do so."""
+
+        def send() -> None:
+            _ignore_error(self._send(Step(self._id, self._token, 0, "rollback"), ANSWER_S))
+
+        if not self._outcome.done():
+            with suppress(RuntimeError):  # The client was closed.
+                self._outcome.get_loop().call_soon_threadsafe(send)
+
+
+def _was_refused(request: asyncio.Future[bytes]) -> bool:
+    """Whether the turn had ended before this request for its commit, which therefore has harmed no node."""
+    if not request.done() or request.cancelled() or request.exception() is not None:
+        return False
+    reply = decode_reply(request.result())
+    return bool(reply.loss or reply.failure) and not reply.has_vanished
+
+
+def _ignore_error(future: asyncio.Future[Any]) -> None:
+    future.add_done_callback(lambda _: future.cancelled() or future.exception())

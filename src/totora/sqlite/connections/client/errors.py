@@ -1,0 +1,43 @@
+"""Why an attempt has ended, and the errors of `sqlite3` that the program then gets."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from ....class_names import encoded_as
+from ....errors import NotAppended
+from ..statements import operational_error
+
+
+@encoded_as("totora.sqlite.connections.transaction:_Lost")
+class Lost(Exception):
+    """An attempt has ended without an effect. The text says why. has_vanished: see `Reply`."""
+
+    def __init__(self, why: object = "", has_vanished: bool = False) -> None:
+        super().__init__(why)
+        self.has_vanished: Final = has_vanished
+
+
+@encoded_as("totora.sqlite.connections.transaction:_Differs")
+class Differs(Lost):
+    """A repeated statement has got another answer."""
+
+
+def locked(detail: str = "") -> Exception:
+    return operational_error(f"database is locked{detail}", "SQLITE_BUSY")
+
+
+def error_for(what: str, cause: object) -> Exception:
+    """The error of a request without an effect. Programs repeat only a locked database, so that is each cause that may pass."""
+    if isinstance(cause, NotAppended | Lost):
+        return locked(f": {what}: {cause}")
+    return operational_error(f"{what}: {cause}")
+
+
+def without_effect(cause: object) -> Exception:
+    return error_for("the transaction has had no effect", cause)
+
+
+def statements_before(error: BaseException) -> int:
+    """How many statements of `execute_some` had succeeded before this error undid them."""
+    return int(vars(error).get("totora_position", 0))
