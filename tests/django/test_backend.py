@@ -45,7 +45,7 @@ def test_options_can_ask_for_lease_reads():
     program = """
     from totora import Leased
     assert connection.cursor().execute("SELECT 1").fetchall() == [(1,)]
-    assert connection.connection._link._read == Leased()
+    assert connection.connection._router._link._read == Leased()
 """
     run(CLUSTER + program, default=ENGINE | {"OPTIONS": {"read": "leased"}})
 

@@ -89,7 +89,7 @@ def _oldest_sqlite(database: SqlDatabase, timeout_s: float) -> tuple[int, ...]:
     """A process asks once, because Django opens a connection for each request."""
     connection: Any = database.connect(timeout=timeout_s)
     try:
-        return tuple(connection._sqlite_version())
+        return tuple(connection._router.sqlite_version())
     except ConfigurationError as error:  # `makemigrations` needs no database, but tolerates no other error.
         reason = str(error).replace("MODULE:service", "totora.django:service")
         raise sqlite3.OperationalError(reason) from error

@@ -49,7 +49,7 @@ def answers_to(connection: Connection, texts: Sequence[str]) -> Iterator[Answer]
             continue
         group = _group_of(texts[done : done + count], words[done : done + count], is_open)
         try:
-            answers = connection._execute_some(group)
+            answers = connection._execute_group(group)
         except sqlite3.Error as error:
             if not is_open:  # It has also undone the statements before it.
                 yield from answers_to(connection, group[: statements_before(error)])

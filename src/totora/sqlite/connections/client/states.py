@@ -1,9 +1,15 @@
 """The states of a connection: idle, in a transaction, or closed."""
 
-from dataclasses import dataclass
-from typing import Literal, TypeAlias
+import sqlite3
+from collections.abc import Callable
+from dataclasses import dataclass, field
+from typing import Literal, TypeAlias, TypeVar
 
+from ....errors import ConfigurationError, OutcomeUnknown
+from ....raft.system.process_identity import this_process
 from .transaction import Transaction
+
+T = TypeVar("T")
 
 
 @dataclass(slots=True)
@@ -17,6 +23,36 @@ class InTransaction:
     savepoints: list[bytes | None]
     transaction: Transaction | None = None
     doubt: Exception | None = None
+    _process: int = field(default_factory=this_process)
+
+    def wait(self, step: Callable[[], T], doubt: Exception) -> T:
+        """Run a step. doubt: for later uses, if a signal or a cancellation keeps its outcome from the program.
+
+        A signal can also come just after the step. So the doubt is set first, and after a success the caller removes it.
+        """
+        self.doubt = doubt
+        try:
+            return step()
+        except (sqlite3.Error, OutcomeUnknown, ConfigurationError):
+            self.doubt = None
+            raise
+        except BaseException:
+            self.end_turn()
+            raise
+
+    def end_turn(self) -> None:
+        """Roll back what is not committed, without waiting. A forked process must not end the turn of its parent."""
+        if self.transaction is not None and self._process == this_process():
+            self.transaction.rollback()
+
+    def note_fork(self) -> None:
+        """Continue in a forked process, which is possible only before the first statement."""
+        if self.transaction is not None:
+            self.transaction = None
+            self.doubt = sqlite3.ProgrammingError(
+                "this transaction belongs to the parent process: call rollback(), or open another connection"
+            )
+        self._process = this_process()
 
 
 State: TypeAlias = Literal["idle", "closed"] | InTransaction

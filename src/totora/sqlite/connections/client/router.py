@@ -1,0 +1,105 @@
+"""`Router`: chooses where the statements of a connection are executed. It neither begins nor ends a transaction."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from functools import partial
+from typing import Any, Final
+
+from ....errors import OutcomeUnknown
+from ...methods.recording import only_reads
+from ...schema import user_version
+from ...schema.own_tables import OWN_TABLES
+from ...schema.sql_text import statement_of, without_tables
+from ..statements import Answer, Sql, decode_answer, operational_error
+from .attempt import ANSWER_S, SqlCalls
+from .functions import Functions
+from .link import DECLINED, Link
+from .pragmas import Pragmas
+from .states import InTransaction
+from .transaction import Transaction
+
+_HIDDEN_TABLES: Final = (*sorted(OWN_TABLES), user_version.TABLE)
+
+
+class Router:
+    """The routes of one connection, whose lock its callers hold. It raises the errors of `Link`.
+
+    last_rowid: `last_insert_rowid()` of the connection. Each statement carries it, because the nodes do not keep it.
+    """
+
+    def __init__(self, database: SqlCalls, link: Link, pragmas: Pragmas, functions: Functions) -> None:
+        self._database: Final = database
+        self._link: Final = link
+        self._pragmas: Final = pragmas
+        self._functions: Final = functions
+        self.last_rowid = 0
+
+    def execute(
+        self, state: InTransaction | None, texts: Sequence[str], sets: list[Any], *, wants_types: bool = False
+    ) -> list[Answer]:
+        """Execute the first statement, and perhaps further ones. An error of a statement alone is in its answer.
+
+        state: the open transaction of the connection, if any. sets: the parameters for each execution.
+        """
+        if self._pragmas.is_query_only:
+            texts = texts[:1]  # A further one may be a write.
+            if not only_reads(statement_of(texts[0])):
+                raise operational_error("attempt to write a readonly database", "SQLITE_READONLY")
+        guarded = (self._functions.guarded(without_tables(text, _HIDDEN_TABLES)) for text in texts)
+        answers = self._route(state, [Sql(text, sets, self.last_rowid, wants_types) for text in guarded])
+        self.last_rowid = answers[-1].last_rowid
+        return list(map(self._functions.explained, texts, answers))
+
+    def _route(self, state: InTransaction | None, statements: list[Sql]) -> list[Answer]:
+        """Take the first route that fits: the open transaction, a read, one command, or a transaction of their own."""
+        first, timeout_s = statements[0], self._pragmas.timeout_s
+        if state is not None:
+            return self._execute_within(state, statements)
+        if not first.needs_turn:
+            return [self._link.read(first, timeout_s=timeout_s)]
+        written = self._link.write(first, timeout_s=timeout_s) if self._fit_command(statements) else DECLINED
+        if written.answer:
+            return [decode_answer(written.answer)]
+        transaction = self._new_transaction(follows_loss=written.has_vanished)
+        return self._link.run(partial(transaction.execute_alone, *statements))
+
+    def _fit_command(self, statements: list[Sql]) -> bool:
+        # The timeout of a command includes its commit, for which a shorter one would leave too little time.
+        if self._pragmas.timeout_s < ANSWER_S:
+            return False
+        # UDP may deliver a refused command once more, so a write that has only waited would have an unknown outcome.
+        if self._database._uses_udp:
+            return False
+        return self._pragmas.has_foreign_keys and len(statements) == 1 and statements[0].is_single_write
+
+    def _new_transaction(self, *, follows_loss: bool = False) -> Transaction:
+        return Transaction(
+            self._database,
+            has_foreign_keys=self._pragmas.has_foreign_keys,
+            timeout_s=self._pragmas.timeout_s,
+            follows_loss=follows_loss,
+        )
+
+    def _execute_within(self, state: InTransaction, statements: list[Sql]) -> list[Answer]:
+        if state.transaction is None:
+            state.transaction = self._new_transaction()
+        state.transaction.timeout_s = self._pragmas.timeout_s
+        interrupted = operational_error(
+            "the transaction has had no effect: it was interrupted", "SQLITE_INTERRUPT"
+        )
+        answers = state.wait(partial(self._link.execute, state.transaction, *statements), interrupted)
+        state.doubt = None
+        return answers
+
+    def commit(self, state: InTransaction) -> None:
+        """Commit its statements, if it has any. Its `doubt` stays, because the connection drops this state next."""
+        if state.transaction is not None:
+            commit = partial(self._link.run, state.transaction.commit)
+            state.wait(commit, OutcomeUnknown("the commit was interrupted"))
+
+    def sqlite_version(self) -> tuple[int, ...]:
+        """The oldest of the members. It is read outside of any transaction, because the leader refuses the function."""
+        sql = Sql("SELECT sqlite_version()", [[]])
+        ((version,),) = self._link.read(sql, timeout_s=self._pragmas.timeout_s).checked().rows
+        return tuple(map(int, version.split(".")))
