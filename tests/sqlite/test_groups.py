@@ -7,7 +7,7 @@ import pytest
 
 from support.ports import free_addresses
 from support.waiting import HANG_S
-from totora import Node, SqliteMachine, command, query
+from totora import Node, Settings, SqliteMachine, command, query
 from totora.sqlite.methods.data import GROUP_BYTES, RecordedData
 from totora.sqlite.methods.proposer import Proposer
 
@@ -40,11 +40,14 @@ def test_call_joins_the_running_group(tmp_path, monkeypatch, case, group_count):
         return run_group(data, group, conditions)
 
     monkeypatch.setattr(RecordedData, "run_group", counted)
+    # Otherwise the second call would wait for a group of its own whenever the first one has been slow.
+    monkeypatch.setattr("totora.sqlite.methods.data.RUN_NS", 1 << 62)
     monkeypatch.setattr("totora.sqlite.methods.proposer.RUN_NS", 0 if case == "no time" else 1 << 62)
 
     async def main():
         rows = Rows()
-        async with Node(1, free_addresses(1), machine=rows, data_dir=tmp_path):
+        settings = Settings(command_timeout_s=HANG_S)
+        async with Node(1, free_addresses(1), machine=rows, data_dir=tmp_path, settings=settings):
             call = rows.add.using(timeout_s=HANG_S)
             first = asyncio.ensure_future(call(GROUP_BYTES if case == "no room" else 1))
             assert await asyncio.to_thread(begun.wait, HANG_S)

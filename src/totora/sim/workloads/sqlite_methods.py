@@ -13,11 +13,11 @@ from functools import partial
 from typing import Any, Final, NamedTuple, cast
 
 from ...class_names import encoded_as
-from ...errors import TransferFailed
+from ...errors import TransferFailed, Unavailable
 from ...raft.methods.method import command, query
 from ..env.clock import MS, S
 from ..env.sampling import pick
-from ..world import Host
+from ..world import Host, World
 from .load import run_inside
 from .sqlite_reports import FAILURES, POLL_S, SETTLES_S, Lines, ReportedCluster, release_of
 
@@ -33,6 +33,7 @@ SLOW_NS: Final = 800 * MS
 CHAINED: Final = "a method runs on the state that precedes its entry"
 EQUAL: Final = "all nodes have the rows of the committed records"
 ANSWERED: Final = "the outcome of a method is that of its committed entry"
+REPEATED: Final = "every node can repeat each committed record"
 ONCE: Final = "a method takes effect at most once"
 
 
@@ -107,6 +108,15 @@ class RecordedCluster(ReportedCluster):
         machine.edition = self._edition
         machine.rng = self.world.fork()
         return machine
+
+    async def _play(self, world: World) -> None:
+        try:
+            await super()._play(world)
+        except Unavailable:  # A halted node refuses calls, so the run ends before its rows are checked.
+            for host in world.hosts.values():
+                if host.up and (local := host.running._local_machine) is not None:
+                    assert local.halt_reason is None, f"{REPEATED}: node {host.id}: {local.halt_reason}"
+            raise
 
     # -- events
 
