@@ -7,8 +7,9 @@ import pytest
 from support.ports import free_addresses
 from tests.classes.effects.ledger import RUNS, Ledger, Ledgers, Overdrawn, kinds
 from totora import CommandInterrupted, ConfigurationError, EntryTooLarge, KeyReused, Node, Replicated, command
-from totora.classes.node.execution import appender, job, stages
+from totora.classes.node.execution import job, stages
 from totora.raft.core.batch import Kind
+from totora.raft.session import pacing
 
 SECOND_NS = 10**9
 
@@ -80,9 +81,9 @@ def test_idempotency_key_gives_the_first_outcome():
 
 @pytest.mark.parametrize("interrupts", [False, True])
 def test_large_effects_are_appended_in_pieces_and_applied_together(interrupts, monkeypatch):
-    monkeypatch.setattr(appender, "PIECE_BYTES", 500)
-    monkeypatch.setattr(appender, "STEP_BYTES", 1_000)
-    monkeypatch.setattr(appender, "UNCOMMITTED_BYTES", 1_000)
+    monkeypatch.setattr(pacing, "PIECE_BYTES", 500)
+    monkeypatch.setattr(pacing, "STEP_BYTES", 1_000)
+    monkeypatch.setattr(pacing, "UNCOMMITTED_BYTES", 1_000)
 
     async def scenario(cluster):
         leader = cluster.hosts[cluster.leader]

@@ -6,14 +6,14 @@ import pytest
 
 from tests.classes.effects.ledger import Ledgers, kinds
 from tests.machinery import probe
-from totora.classes.node.execution import appender
 from totora.raft.core.batch import Kind
+from totora.raft.session import pacing
 
 
 @pytest.fixture
 def small_pieces(monkeypatch):
     for name in "PIECE_BYTES", "STEP_BYTES", "UNCOMMITTED_BYTES":
-        monkeypatch.setattr(appender, name, 500)
+        monkeypatch.setattr(pacing, name, 500)
 
 
 def logged(cluster, name):

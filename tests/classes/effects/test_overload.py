@@ -9,11 +9,11 @@ from tests.classes.effects.mill import PLACES, client_at, run, work
 from tests.machinery import probe
 from tests.machinery.levels import by_level
 from totora import CommandInterrupted, OutcomeUnknown, Overloaded
-from totora.classes.node.execution import appender
 from totora.classes.node.execution.executor import Executor
 from totora.objects import Locks, Queue
 from totora.raft.client.connection import ClusterConnection
 from totora.raft.core.batch import Kind
+from totora.raft.session import pacing
 from totora.sim.simulation import Plan, simulate
 
 
@@ -167,7 +167,7 @@ def test_dead_holder_loses_its_lock_during_its_command():
 @pytest.mark.ci
 def test_leases_outlast_the_appending_and_the_applying_of_large_effects(monkeypatch):
     for name in "PIECE_BYTES", "STEP_BYTES", "UNCOMMITTED_BYTES":
-        monkeypatch.setattr(appender, name, 50)
+        monkeypatch.setattr(pacing, name, 50)
 
     async def scenario(cluster):
         world, locks, leader = cluster.world, Locks(), cluster.hosts[cluster.leader]

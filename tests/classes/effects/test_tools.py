@@ -29,6 +29,7 @@ from totora import (
 from totora.classes.node.execution import appender
 from totora.objects import Queue
 from totora.raft.core.batch import Kind
+from totora.raft.session import pacing
 from totora.raft.state.replica.checkpoints import Checkpoints
 
 SETTINGS = Settings(request_timeout_s=HANG_S)
@@ -108,7 +109,7 @@ def sources(tmp_path_factory):
 
     with ExitStack() as stack:
         with pytest.MonkeyPatch.context() as patch:
-            patch.setattr(appender, "PIECE_BYTES", 500)
+            patch.setattr(pacing, "PIECE_BYTES", 500)
             node = Node(1, nodes, objects=listed, data_dir=folder / "live", settings=SETTINGS)
             stack.enter_context(node)
         for _ in range(2):
@@ -215,8 +216,8 @@ def test_readers_of_the_log_get_only_the_calls(sources):
 @contextmanager
 def within_effects(data, monkeypatch):
     """A node whose log ends with the first pieces of a command. They continue after `monkeypatch.undo()`."""
-    monkeypatch.setattr(appender, "PIECE_BYTES", 500)
-    monkeypatch.setattr(appender, "STEP_BYTES", 1_000)
+    monkeypatch.setattr(pacing, "PIECE_BYTES", 500)
+    monkeypatch.setattr(pacing, "STEP_BYTES", 1_000)
     nodes, listed = free_addresses(1), objects()
 
     async def begin():

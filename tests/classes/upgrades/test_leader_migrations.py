@@ -19,14 +19,13 @@ from tests.machinery import probe
 from tests.machinery.levels import by_level
 from totora import ConfigurationError, Node, RaftError, check_upgrade
 from totora.classes.effects import leader_state, migrating
-from totora.classes.node.execution import appender
 from totora.classes.store.containers import rows as rows_module
 from totora.classes.store.containers.rows import Rows
 from totora.raft.core import versions
 from totora.raft.core.batch import Kind
 from totora.raft.core.rules import Rule
 from totora.raft.core.version_numbers import library_of, program_of
-from totora.raft.session import engine
+from totora.raft.session import engine, pacing
 
 RUNS = []
 """A number for each execution of a migration. So no two of them have the same effect."""
@@ -163,9 +162,9 @@ def run(scenario, seed=1, first=FIRST, **settings):
 
 @pytest.fixture
 def small_pieces(monkeypatch):
-    monkeypatch.setattr(appender, "PIECE_BYTES", 200)
-    monkeypatch.setattr(appender, "STEP_BYTES", 400)
-    monkeypatch.setattr(appender, "UNCOMMITTED_BYTES", 400)
+    monkeypatch.setattr(pacing, "PIECE_BYTES", 200)
+    monkeypatch.setattr(pacing, "STEP_BYTES", 400)
+    monkeypatch.setattr(pacing, "UNCOMMITTED_BYTES", 400)
 
 
 @pytest.mark.parametrize("hold", [False, True])

@@ -28,12 +28,9 @@ from ...raft.core.batch import Batch, Kind
 from ...raft.core.rules import Rule
 from ...raft.core.version_numbers import library_of
 from ...raft.wire.exceptions import Raised
-from ...raft.wire.object_entries import FIRST_PIECE, is_first_piece
+from ...raft.wire.pieces import FIRST_PIECE, LAST_PIECE, OF_RANGES, is_first_piece, split
 from ...raft.wire.results import listed
 from .changes import Change, TypeAgreed, UnchangedKeys
-
-_LAST: Final = 2
-_RANGES: Final = 4
 
 
 class Effects(msgspec.Struct, array_like=True, gc=False):
@@ -99,15 +96,7 @@ def checked_item(effects: Effects) -> bytes:
 
 def pieces_of(items: Sequence[bytes], piece_bytes: int, *, are_ranges: bool = False) -> Iterator[bytes]:
     """The entries of the `EFFECTS` batches for these encoded items. Each has at most `piece_bytes`."""
-    whole = memoryview(listed(items))
-    step = piece_bytes - 1
-    for start in range(0, len(whole), step):
-        flags = (0 if start else FIRST_PIECE) | (0 if start + step < len(whole) else _LAST)
-        yield bytes((flags | (_RANGES if are_ranges else 0),)) + whole[start : start + step]
-
-
-def is_last_piece(piece: bytes) -> bool:
-    return bool(piece[0] & _LAST)
+    return split(listed(items), piece_bytes, OF_RANGES if are_ranges else 0)
 
 
 def is_renewal(call: bytes | memoryview) -> bool:
@@ -193,7 +182,7 @@ class EffectsReader:
         if not piece:
             return
         is_first = piece[0] & FIRST_PIECE != 0
-        is_last = piece[0] & _LAST != 0
+        is_last = piece[0] & LAST_PIECE != 0
         data: bytes | bytearray = piece[1:]
         if not (is_first and is_last):  # A single piece needs no buffer.
             if is_first:
@@ -202,7 +191,7 @@ class EffectsReader:
                 raise ValueError("the first piece of these effects is missing")
             self._pieces += data
             data = self._pieces
-        if is_last and piece[0] & _RANGES:  # They wait for no call.
+        if is_last and piece[0] & OF_RANGES:  # They wait for no call.
             self.ranges = _DECODE_RANGES(data)
             self.clear()
             return

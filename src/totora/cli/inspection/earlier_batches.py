@@ -6,7 +6,8 @@ from ...errors import Compacted, OutOfRange
 from ...raft.api.backend import Backend
 from ...raft.core.batch import Batch, Kind
 from ...raft.core.rules import Rule
-from ...raft.wire.object_entries import GROUP_MAX, is_first_piece
+from ...raft.wire.object_entries import GROUP_MAX
+from ...raft.wire.pieces import is_first_piece
 from ...types import LogIndex
 
 

@@ -14,9 +14,6 @@ TIMERS: Final = "(timers)"
 GROUP_MAX: Final = 256
 """One list of effects is for at most so many proposals, and so for at most so many batches."""
 
-FIRST_PIECE: Final = 1
-"""The flag in the first byte of an entry that begins a list of effects."""
-
 
 class KeyedCall(msgspec.Struct, array_like=True, frozen=True, tag=f"{KEYS}.once"):
     """A call with an idempotency key."""
@@ -36,8 +33,3 @@ _DECODE_TAG: Final = msgspec.msgpack.Decoder(_Tagged).decode
 def name_of_call(call: bytes) -> str:
     """The name of the command in an encoded call. Raises ValueError."""
     return _DECODE_TAG(call).tag
-
-
-def is_first_piece(piece: bytes) -> bool:
-    """An empty piece counts too, because nothing before it matters."""
-    return not piece or bool(piece[0] & FIRST_PIECE)

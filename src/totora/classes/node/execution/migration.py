@@ -24,16 +24,17 @@ from ....raft.core.version_numbers import program_of
 from ....raft.core.versions import awaits_first_version
 from ....raft.machine.migration_failed import MigrationFailed
 from ....raft.machine.moment import Moment
+from ....raft.session.pacing import Pieces, piece_bytes_for
 from ....raft.state.apply.migration import MIGRATION_DRAWS
 from ....raft.state.replica.context import Context
 from ....raft.state.supervision.naming import Activity
 from ....raft.state.supervision.supervisor import SupervisedCall, Terms
+from ....raft.wire.pieces import is_last_piece
 from ...caller.execution import marked
 from ...declaring.migrations import timed_out
 from ...effects.migrating import MigrationRecorder
 from ...objects import Objects
-from ...store.effects import is_last_piece, pieces_of
-from .appender import Pieces, piece_bytes_for
+from ...store.effects import pieces_of
 
 FIRST_READS_NS: Final = 2_000_000_000
 """The first reads of a leader wait this long. So after a restart of all nodes, they see the result of a short migration."""

@@ -1,0 +1,30 @@
+"""The entries of `EFFECTS` batches: a byte of flags, and a part of what a leader appends before its calls."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Final
+
+FIRST_PIECE: Final = 1
+LAST_PIECE: Final = 2
+
+OF_RANGES: Final = 4
+"""The pieces hold row ranges of replicated objects, and not the effects of calls."""
+
+
+def split(data: bytes | bytearray, piece_bytes: int, flags: int = 0) -> Iterator[bytes]:
+    """Each piece has at most `piece_bytes`, and these further flags."""
+    whole = memoryview(data)
+    step = piece_bytes - 1
+    for start in range(0, len(whole), step):
+        place = (0 if start else FIRST_PIECE) | (0 if start + step < len(whole) else LAST_PIECE)
+        yield bytes((place | flags,)) + whole[start : start + step]
+
+
+def is_first_piece(piece: bytes) -> bool:
+    """An empty piece counts too, because nothing before it matters."""
+    return not piece or bool(piece[0] & FIRST_PIECE)
+
+
+def is_last_piece(piece: bytes) -> bool:
+    return bool(piece[0] & LAST_PIECE)
