@@ -48,6 +48,7 @@ NOT_COUNTED = {
         "raft/api/commits.py",
         "raft/api/delayed.py",
         "raft/client/client_link.py",
+        "raft/client/requests.py",
         "raft/session/channel.py",
         "raft/channels/node.py",
     ],

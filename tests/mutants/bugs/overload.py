@@ -36,7 +36,7 @@ BUGS: Final = (
     _bug(
         "renewal_waits_for_commands",
         "Renewals of leases have a session of their own.",
-        (ClientLink.renew, "self._renewals", "self._proposals"),
+        (ClientLink.renew, "self._requests.renewals", "self._requests.proposals"),
         "a live holder keeps its lease",
         "test_leases_outlast_slow_commands_of_their_process",
     ),

@@ -7,9 +7,9 @@ from typing import Final
 from tests.mutants.bug import Bug
 from totora.classes.declaring.timers import Timers
 from totora.classes.ready_made.endings import Endings
-from totora.raft.client.client_link import ClientLink
 from totora.raft.client.connection import ClusterConnection
 from totora.raft.client.progress import Progress
+from totora.raft.client.sender import Sender
 from totora.raft.core.transitions import follow_leader
 from totora.raft.links.tcp import Links
 from totora.raft.session.pending import LeaderRequests
@@ -23,10 +23,10 @@ BUGS: Final = (
         "design/network.md",
         [
             (
-                ClientLink._flush_soon,
+                Sender.flush_soon,
                 "self._connection.dial()",
                 (
-                    "for lane in () if self._outstanding else self._connection.progress._lanes.values():\n"
+                    "for lane in () if self._requests.are_outstanding else self._connection.progress._lanes.values():\n"
                     "        lane.owed.clear()\n"
                     "    self._connection.dial()"
                 ),

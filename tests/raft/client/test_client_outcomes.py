@@ -28,7 +28,7 @@ from totora import (
     Overloaded,
     Unavailable,
 )
-from totora.raft.client import client_link
+from totora.raft.client.requests import PENDING_READS_MAX
 from totora.raft.core.messages import Propose
 from totora.raft.wire import codec
 from totora.raft.wire.frames import FRAME_BYTES_MAX, FrameReader
@@ -300,7 +300,7 @@ def test_pending_reads_are_bounded() -> None:
 
     async def scenario() -> None:
         async with client_of(nodes) as client:
-            count = client_link.PENDING_READS_MAX
+            count = PENDING_READS_MAX
             async with waiting_for([client.read_index(timeout_s=HANG_S) for _ in range(count)]):
                 with pytest.raises(Overloaded, match="1,024 reads") as raised:
                     await client.index_range(1, 1)

@@ -11,7 +11,7 @@ from typing import Final, TypeVar
 from support.counts import Profiler
 from support.source import SOURCE, source_path
 from tests.machinery.simulated.clients import client_elsewhere
-from totora.raft.client.client_link import POLL_NS
+from totora.raft.client.commit_polls import POLL_NS
 from totora.raft.wire import codec
 from totora.raft.wire.client import AwaitCommit, CommitReached
 from totora.sim.world import Host, World

@@ -460,11 +460,11 @@ def test_call_continues_without_its_event_loop(app, is_closed, monkeypatch):
         if is_closed:
             loop.close()
         else:
-            eventually_in_thread("the client takes the call over", lambda: link._proposals.in_flight)
+            eventually_in_thread("the client takes the call over", lambda: link._requests.proposals.in_flight)
             app.journal.caller.wait(lambda: link._connection.give_up("a test"))
         eventually_in_thread("it is sent again", lambda: app.at_node.lines)
         eventually_in_thread(
-            "it has its outcome", lambda: not link._proposals.pending and not link.lender.loan
+            "it has its outcome", lambda: not link._requests.proposals.pending and not link.lender.loan
         )
     assert app.journal.all.wait() == ["a"]
 

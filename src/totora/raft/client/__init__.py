@@ -2,8 +2,9 @@
 
 - `backup`: copies everything that a running cluster has committed.
 - `client`: `Client`, for processes that use a cluster and are not members.
-- `client_link`: the requests of a client process.
+- `client_link`: turns the calls of a client process into requests.
 - `client_stream`: one connection of a client process to a node: Hello, Welcome, then requests and responses.
+- `commit_polls`: asks the node for new commits, while callers wait for one.
 - `connection`: keeps a client process connected to one node, and to another one if that fails.
 - `diagnosis`: sentences about the state of a cluster, for the command line and the live page.
 - `earlier_releases`: checks the entry type of a cluster of the first release by its entries.
@@ -15,7 +16,10 @@
 - `own_io`: a call sends its request and reads the answer in its own thread, or on its own event loop.
 - `pending`: requests of a client other than proposals.
 - `progress`: judges a node by the progress of its messages.
+- `requests`: all requests of a client that have no outcome yet, and their numbers.
+- `responses`: turns the messages of a node into the outcomes of a client's requests.
 - `routine`: the queries that a client makes again and again, which may be repeated when their node is lost.
+- `sender`: sends the pending requests of a client, and ends those whose deadline has passed.
 - `stages`: the stages of a `ClusterConnection`, one class each.
 - `stopping`: whether a member may be stopped, because the others can carry the cluster without it.
 

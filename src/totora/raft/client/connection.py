@@ -1,6 +1,6 @@
 """`ClusterConnection`: keeps a client process connected to one node, and to another one if that fails.
 
-`stages` has the stages and their order. `client_link` decides what is sent, and `progress` whether a node is too slow.
+`stages` has the stages and their order. `sender` decides what is sent, and `progress` whether a node is too slow.
 """
 
 from __future__ import annotations

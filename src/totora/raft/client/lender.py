@@ -8,13 +8,14 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from functools import partial
-from typing import Final, Protocol
+from typing import Final
 
 from ...ports import Clock, Timer
 from .connection import ClusterConnection
 from .leader_checks import CHECK_NS, REQUESTS_MIN
 from .loan import GiveBack, Lendable, Loan, OwnRequest, Turn
-from .routine import RoutineQueries
+from .requests import Requests
+from .sender import Sender
 
 LONE_CALLS_MIN: Final = REQUESTS_MIN
 """The connection is lent after this many calls in a row found nothing else pending. With overlapping calls, each loan would
@@ -27,26 +28,12 @@ RETURN_NS: Final = 250_000_000
 """A caller that is sending or reading when its loan ends has this time to give the socket back."""
 
 
-class Requests(Protocol):
-    """The owner of the numbers that are lent. See `ClientLink`."""
-
-    @property
-    def is_idle(self) -> bool: ...
-
-    @property
-    def has_only_command(self) -> bool: ...
-
-    def pause(self, now: int) -> Turn: ...
-
-    def calls_before(self, turn: Turn) -> int: ...
-
-    def resume(self, turn: Turn, routine: RoutineQueries) -> None: ...
-
-    def adopt(self, request: OwnRequest) -> None: ...
-
-
 class Lender:
-    """give_back: see `Loan`. is_idle: whether no command waits outside of `requests`.
+    """Lends the connection and the numbers of `requests`.
+
+    adopt: continues a request that a caller may have sent.
+    give_back: see `Loan`.
+    is_idle: whether no command waits outside of `requests`.
 
     loan: the connection, while it is lent. Call `end_loan` before any other use of the requests or the connection.
     lone_calls: counted by the callers, see `LONE_CALLS_MIN`. They may count wrongly, which only costs time.
@@ -55,14 +42,19 @@ class Lender:
     def __init__(
         self,
         requests: Requests,
+        sender: Sender,
         connection: ClusterConnection,
         clock: Clock,
+        *,
+        adopt: Callable[[OwnRequest], None],
         give_back: GiveBack,
         is_idle: Callable[[], bool],
     ) -> None:
         self._requests: Final = requests
+        self._sender: Final = sender
         self._connection: Final = connection
         self._clock: Final = clock
+        self._adopt: Final = adopt
         self._give_back: Final = give_back
         self._is_idle: Final = is_idle
         self.loan: Loan | None = None
@@ -84,9 +76,10 @@ class Lender:
             return
         connection = self._connection
         now = self._clock.now_ns()
+        self._sender.stop_timer()
         self.loan = Loan(
             socket,
-            self._requests.pause(now),
+            self._requests.next_turn(now),
             term=connection.checks.term,
             # The loan ends from time to time, so that the client finds a new leader and renews its session.
             until_ns=now + CHECK_NS,
@@ -96,7 +89,7 @@ class Lender:
         )
 
     def _may_lend(self, in_transaction: bool) -> bool:
-        if self.loan is not None or self._borrowers:
+        if self.loan is not None or self._borrowers or self._sender.is_flush_scheduled:
             return False
         is_free = self._requests.has_only_command if in_transaction else self._requests.is_idle
         if not (is_free and self._is_idle()):
@@ -121,8 +114,10 @@ class Lender:
         turn, request, has_socket = loan.end()
         self._count_calls(self._requests.calls_before(turn), is_interrupted=request is not None)
         self._requests.resume(turn, loan.routine)
+        if turn.position is None and self._requests.proposals.in_flight:
+            self._sender.flush_soon()  # The command of an open transaction needs the timer again.
         if request is not None:
-            self._requests.adopt(request)
+            self._adopt(request)
             loan.socket.wake()
         if has_socket:
             # A signal handler may have stopped the caller, and may itself wait for a call.

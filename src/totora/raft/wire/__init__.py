@@ -22,7 +22,7 @@ To add a request of a client:
 1. Add the request and its response in `raft/wire/client.py`, each with a free tag, and add both to the union of
    messages.
 2. Add a `case` in `raft/node/requests/serving.py` that calls a method of `raft/node/requests/requests.py`.
-3. Send it in `raft/client/client_link.py`, and pass the response on in `ClientLink._delivered`.
+3. Send it in `raft/client/client_link.py`, and pass the response on in `Responses.handle`.
 
 A message between nodes is defined in `raft/core/messages.py`. It is handled in `raft/core/raft.py`, or in
 `raft/session/engine.py` if it does not change the state of Raft. The tests of this package have samples of all

@@ -281,7 +281,7 @@ def test_abandoned_watch_is_cleaned_up() -> None:
         await world.start_all()
         host = await world.elected()
         async with client_elsewhere(world, host.id) as client:
-            waiting = client._find_backend()._watchers.waiting
+            waiting = client._find_backend()._requests.polls.watchers.waiting
             steps = [
                 asyncio.ensure_future(anext(api.watch())) for api in (host.running, client) for _ in range(5)
             ]
@@ -292,7 +292,7 @@ def test_abandoned_watch_is_cleaned_up() -> None:
             assert (waiting_at(host), len(waiting)) == (1, 0)
             await world.sleep(2)
             assert waiting_at(host) == 0
-            assert not client._find_backend()._outstanding
+            assert not client._find_backend()._requests.are_outstanding
         await world.stop_all()
 
     play(scenario)

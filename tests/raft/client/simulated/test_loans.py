@@ -235,6 +235,6 @@ def test_each_command_counts_once_and_in_order(seed):
             assert await callers.journal.all() == list(range(1, callers.count + 1))
             assert callers.own_answers > 20
             assert callers.reports
-            assert own._proposals._epoch == 1, "all commands are of one session"
+            assert own._requests.proposals._epoch == 1, "all commands are of one session"
 
     World(seed, size=3, machine=lambda: Objects([Journal()])).run(scenario)

@@ -1,0 +1,206 @@
+"""`Sender`: sends the pending requests of a client, and ends those whose deadline has passed."""
+
+from __future__ import annotations
+
+from typing import Any, Final
+
+from ...ports import Clock, Timer
+from ...types import FAR_NS, LogIndex
+from ..core.messages import Propose
+from ..wire import codec
+from ..wire.client import (
+    AskMachine,
+    AwaitCommit,
+    SubscribeResults,
+)
+from ..wire.entries import EntryCodec
+from .client_stream import ClientEnd
+from .commit_polls import POLL_NS
+from .connection import ClusterConnection
+from .pending import RequestQueue
+from .progress import ATTEMPT_NS, Kind
+from .requests import Requests
+from .stages import CatchingUp, Returning, Serving
+
+SMALL_BYTES: Final = 4_096
+UPLOAD_BYTE_NS: Final = 10_000
+"""A node of an earlier release does not report that a request is arriving. It gets this time for each byte of a larger
+request (100 kB/s), but at most half of the caller's time."""
+
+
+class Sender:
+    """Writes the requests to the current stream, once for each iteration of the event loop.
+
+    entries: describes the calls of this client.
+    has_calls: whether the client has a state machine, whose results it needs.
+    """
+
+    def __init__(
+        self,
+        requests: Requests,
+        connection: ClusterConnection,
+        clock: Clock,
+        entries: EntryCodec[Any],
+        *,
+        has_calls: bool,
+    ) -> None:
+        self._requests: Final = requests
+        self._connection: Final = connection
+        self._clock: Final = clock
+        self._interface: Final = entries.types.interface
+        self._has_calls: Final = has_calls
+        self._timer: Timer | None = None
+        self._timer_ns = 0
+        self.is_flush_scheduled = False
+        self.is_open = False
+
+    def attempt_ns(self, left_ns: int) -> int:
+        return min(left_ns, self._connection.progress.limit_ns)
+
+    def flush_soon(self) -> None:
+        """Send the requests of this iteration of the event loop together. Call it before adding one."""
+        self._connection.dial()
+        if not self.is_flush_scheduled:
+            self.is_flush_scheduled = True
+            self._clock.call_soon(self._flush)
+
+    def welcomed(self, commit_index: LogIndex) -> None:
+        """There is a new stream. Send every pending request again: proposals with the same session and numbers."""
+        self._requests.commit_index = max(self._requests.commit_index, commit_index)
+        for session in self._requests.sessions:
+            session.leader_changed()
+        end = self._connection.end
+        if end is not None and end.welcome is not None and end.welcome.join_limit_bytes:
+            for session in self._requests.sessions:
+                session.limit_joining(end.welcome.join_limit_bytes)
+        for pending in self._requests.queues:
+            pending.send_again(None if end is None else end.process, self._clock.now_ns())
+        if self._has_calls and end is not None:
+            end.write(codec.encode(SubscribeResults(self._requests.next_id(), self._interface_for(end))))
+        self._flush()
+
+    def _interface_for(self, end: ClientEnd) -> bytes:
+        """The description of this client's calls; b"": the node has the same calls, or does not compare them."""
+        node_digest = 0 if end.welcome is None else end.welcome.interface
+        if self._interface is None or node_digest in (0, self._interface.digest):
+            return b""
+        return self._interface.encoded
+
+    def _flush(self) -> None:
+        self.is_flush_scheduled = False
+        self._requests.proposals.close_group()
+        while self._requests.open_reads:
+            self._requests.open_reads.pop().room = 0
+        if not self.is_open:
+            return
+        stage = self._connection.stage
+        if isinstance(stage, Serving):
+            self._send_or_move(stage)
+        elif isinstance(stage, Returning):
+            self._continue_return(stage)
+        self._arm()
+
+    def _send_or_move(self, stage: Serving) -> None:
+        # A move to the leader waits for running queries, which would run again.
+        is_moving = (
+            stage.move is not None and self._connection.can_move and not self._requests.queries.running
+        )
+        if is_moving and not self._requests.awaits_outcome():
+            self._connection.move()  # `welcomed` sends everything.
+            return
+        end = stage.end
+        now = self._clock.now_ns()
+        if is_moving:  # Further commands would put the move off for ever.
+            calls = self._requests.proposals.outgoing_rest(now)
+        else:
+            calls = self._requests.proposals.outgoing(now, self._requests.commit_index)
+        if (
+            self._requests.renewals.waiting or self._requests.renewals.in_flight
+        ):  # A move may wait for a slow command.
+            calls += self._requests.renewals.outgoing(now, self._requests.commit_index)
+        for call in calls:
+            end.write(codec.encode(call))
+            self.command_sent(call, now)
+        if self._requests.polls.watchers.waiting:
+            self._requests.polls.poll()
+        for pending in self._requests.queues:
+            if pending.requests:
+                self._send_requests(end, pending, now)
+        end.flush()
+
+    def _send_requests(self, end: ClientEnd, pending: RequestQueue, now: int) -> None:
+        for message in pending.outgoing(now):
+            end.write(codec.encode(message))
+            self.request_sent(pending, message, now)
+
+    def _continue_return(self, stage: Returning) -> None:
+        """Nothing is sent on the way back to the own node. Take the next step when its wait is over."""
+        self._connection.hurry(min(self._requests.reads.deadline(), self._requests.queries.deadline()))
+        has_reason_to_wait = isinstance(stage, CatchingUp) or self._requests.awaits_outcome()
+        if not has_reason_to_wait or self._clock.now_ns() >= stage.until_ns:
+            self._connection.move()
+
+    def command_sent(self, call: Propose, now: int) -> None:
+        progress = self._connection.progress
+        allowed_ns = max(ATTEMPT_NS, self.attempt_ns(call.remaining_ns))
+        progress.sent("command", call.request_id, now, allowed_ns)
+        if call.is_renewal:  # It has a session of its own, so that it waits for no command.
+            progress.may_overtake(call.request_id)
+        else:
+            first = self._requests.proposals.in_flight[0]
+            # The rest of a proposal that was answered in part precedes proposals that were sent before it.
+            if first.is_rest and first.sequence == call.sequence:
+                progress.may_overtake(call.request_id)
+        if len(call.body) > SMALL_BYTES:
+            self._allow_upload(len(call.body), call.remaining_ns, now)
+
+    def request_sent(self, pending: RequestQueue, message: Any, now: int) -> None:
+        progress = self._connection.progress
+        allowed_ns = max(ATTEMPT_NS, message.remaining_ns)
+        kind: Kind | None = pending.kind_of(message.request_id)
+        if isinstance(message, AwaitCommit):  # The node asks the leader after its wait.
+            kind = "wait"
+            allowed_ns = POLL_NS + progress.limit_ns
+        elif isinstance(message, AskMachine) and len(message.query) > SMALL_BYTES:
+            self._allow_upload(len(message.query), message.timeout_ns, now)
+        if kind is not None:
+            progress.sent(kind, message.request_id, now, allowed_ns)
+
+    def _allow_upload(self, size_bytes: int, left_ns: int, now: int) -> None:
+        if not self._connection.reports_progress:
+            self._connection.progress.in_transit(now + min(size_bytes * UPLOAD_BYTE_NS, left_ns // 2))
+
+    # -- time
+
+    def _arm(self) -> None:
+        """Keep one timer, which is never late. If it is early, it is set again."""
+        when = self._due_ns()
+        if when < FAR_NS and (self._timer is None or when < self._timer_ns):
+            if self._timer is not None:
+                self._timer.cancel()
+            self._timer_ns = when
+            self._timer = self._clock.call_at(when, self._tick)
+
+    def _due_ns(self) -> int:
+        when = min(self._requests.proposals.deadline(), self._connection.deadline())
+        if self._requests.renewals.due_ns < when:
+            when = min(when, self._requests.renewals.deadline())
+        for pending in self._requests.reads, self._requests.queries:
+            if pending.requests:
+                when = min(when, pending.deadline())
+        return when
+
+    def _tick(self) -> None:
+        self._timer = None
+        if not self.is_open:
+            return
+        now = self._clock.now_ns()
+        self._requests.expire(now, self._connection.why_waiting)
+        self._connection.check_progress()
+        self._flush()
+
+    def stop_timer(self) -> None:
+        """The next flush starts it again."""
+        if self._timer is not None:
+            self._timer.cancel()
+            self._timer = None
