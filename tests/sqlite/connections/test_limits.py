@@ -15,7 +15,7 @@ from support.waiting import HANG_S, eventually_in_thread
 from totora import Client, Settings
 from totora.sqlite import SqlDatabase
 from totora.sqlite.connections.leader.turns import STEPS_BYTES_MAX
-from totora.sqlite.connections.statements import ENCODED_BYTES_MAX
+from totora.sqlite.connections.rows import ENCODED_BYTES_MAX, RESULT_BYTES_MAX
 from totora.sqlite.running.checked import ROW_BYTES_MAX
 
 pytestmark = [pytest.mark.ci] + [pytest.mark.lacks("the limit of memory of Linux")] * (
@@ -47,10 +47,9 @@ def in_transaction(use):
     return lambda db, size: (db.execute("BEGIN"), use(db, size))
 
 
-def select(width):
-    return lambda db, size: db.execute(
-        f"{UP_TO.format(size // (width + 3))} SELECT zeroblob({width}) FROM up"
-    )
+def select(db, size):
+    count = size // (PIECE + 6)  # The encoding of a row needs six more bytes.
+    assert sum(1 for _ in db.execute(f"{UP_TO.format(count)} SELECT zeroblob({PIECE}) FROM up")) == count
 
 
 def returning(db, size):
@@ -71,9 +70,15 @@ def listed(size):
 
 
 LIMITS = {
-    "result": Limit(ENCODED_BYTES_MAX, select(PIECE), "a result holds"),
-    "result of small rows": Limit(ENCODED_BYTES_MAX, select(30), "a result holds"),
-    "result in a transaction": Limit(ENCODED_BYTES_MAX, in_transaction(select(PIECE)), "a result holds"),
+    "result": Limit(RESULT_BYTES_MAX, select, "a result holds"),
+    "result in a transaction": Limit(RESULT_BYTES_MAX, in_transaction(select), "a result holds"),
+    "row of a large result": Limit(
+        ENCODED_BYTES_MAX,
+        lambda db, size: db.execute(
+            f"{UP_TO.format(3)} SELECT printf('%.*c', ?, 'é'), zeroblob(?) FROM up", [size // 4, size // 2]
+        ),
+        "a row of a result holds|too big",
+    ),
     "result of one value": Limit(
         ENCODED_BYTES_MAX, lambda db, size: db.execute("SELECT zeroblob(?)", [size]), "a result holds|too big"
     ),

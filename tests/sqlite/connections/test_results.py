@@ -11,7 +11,8 @@ import pytest
 from support.waiting import HANG_S
 from tests.sqlite.connections.play import begin, play
 from totora.sim.sqlite_connections import execute, read
-from totora.sqlite.connections import statements
+from totora.sqlite import SqlDatabase
+from totora.sqlite.connections import rows as encoding
 from totora.sqlite.connections.statements import Answer, Sql, answer_of
 from totora.sqlite.db import kept_rows
 from totora.sqlite.default import connect, service
@@ -42,17 +43,19 @@ def test_answer_has_the_bytes_that_earlier_releases_send(count):
 
 def test_limit_of_a_result_is_exact(monkeypatch):
     rows = [("é" * 100,), (None,)]
-    monkeypatch.setattr(statements, "ENCODED_BYTES_MAX", len(whole := answer_with(rows)))
+    monkeypatch.setattr(encoding, "_DEFAULT_SIZES", encoding.Sizes(len(whole := answer_with(rows))))
     assert answer_with(rows) == whole
-    monkeypatch.setattr(statements, "ENCODED_BYTES_MAX", len(whole) - 1)
+    monkeypatch.setattr(encoding, "_DEFAULT_SIZES", encoding.Sizes(len(whole) - 1))
     assert b"a result holds" in answer_with(rows)
 
 
 @pytest.mark.parametrize("value", ["zeroblob(100000)", "zeroblob(iif({} > 400, 500000, 0))"])
 @pytest.mark.parametrize("entrance", ["read", "transaction", "returning"])
 def test_refusal_needs_little_more_memory_than_the_limit(entrance, value, monkeypatch):
-    monkeypatch.setattr(statements, "ENCODED_BYTES_MAX", LIMIT_BYTES)
-    monkeypatch.setattr(kept_rows, "KEPT_BYTES_MAX", 0)  # The rows must not go to a file either.
+    monkeypatch.setattr(encoding, "_DEFAULT_SIZES", encoding.Sizes(LIMIT_BYTES))
+    monkeypatch.setattr(SqlDatabase, "_result_sizes", encoding.Sizes(LIMIT_BYTES))
+    monkeypatch.setattr(encoding, "RESULT_BYTES_MAX", 10 * LIMIT_BYTES)
+    monkeypatch.setattr(kept_rows, "KEPT_BYTES_MAX", 0)  # The rows of a write must not go to a file.
     text = f"{NUMBERS} SELECT {value.format('i')} FROM n"
     if entrance == "returning":
         text = f"{NUMBERS} INSERT INTO parents SELECT i FROM n RETURNING {value.format('rowid')}"
@@ -75,10 +78,10 @@ def test_refusal_needs_little_more_memory_than_the_limit(entrance, value, monkey
 @pytest.mark.ci
 def test_ended_statements_wait_for_no_collection_of_garbage(monkeypatch):
     """Python counts objects, not bytes, so a few large ones would fill the memory before a collection."""
-    monkeypatch.setattr(statements, "ENCODED_BYTES_MAX", 5_000)
+    monkeypatch.setattr(encoding, "ENCODED_BYTES_MAX", 5_000)
 
     def count():
-        return sum(type(each) in (Record, statements._Rows) for each in gc.get_objects())
+        return sum(type(each) in (Record, encoding.Rows) for each in gc.get_objects())
 
     with (
         service.testing(),

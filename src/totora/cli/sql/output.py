@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import sys
+from collections.abc import Callable, Iterator
 from typing import Any, Final, NamedTuple, Self
 
 from ...raft.schema.json_scalars import write_bytes, write_float
@@ -14,26 +15,53 @@ COLUMN_WIDTH_MAX: Final = 60
 
 
 class Result(NamedTuple):
-    """changes: the number of rows that the statement itself has changed; None: it is of another kind."""
+    """changes: the number of rows that the statement itself has changed; None: it is of another kind.
+
+    groups: see `Answer`. Only one of them is in memory while the rows are printed.
+    """
 
     columns: list[str]
-    rows: list[Any]
+    groups: Callable[[], Iterator[list[Any]]]
     changes: int | None
 
     @classmethod
     def of(cls, answer: Answer) -> Self:
-        return cls(list(answer.names or ()), answer.rows, None if answer.rowcount < 0 else answer.rowcount)
+        return cls(list(answer.names or ()), answer.groups, None if answer.rowcount < 0 else answer.rowcount)
+
+    @property
+    def rows(self) -> list[Any]:
+        return [row for group in self.groups() for row in group]
 
     def print(self, *, as_json: bool) -> None:
-        if as_json:  # The rows are lists, because two columns may have one name.
-            print(to_json(self._replace(rows=[list(map(_as_json, row)) for row in self.rows])._asdict()))
+        if as_json:
+            self._print_json()
         elif self.columns:
-            titles, rows = list(map(escape, self.columns)), [list(map(_as_literal, row)) for row in self.rows]
-            colorful = is_colorful(sys.stdout)
-            print(
-                *table(titles, rows, [""] * len(rows), width_max=COLUMN_WIDTH_MAX, colorful=colorful),
-                sep="\n",
-            )
+            self._print_table()
+
+    def _print_json(self) -> None:
+        """The rows are lists, because two columns may have one name."""
+        print(f'{{"columns":{to_json(self.columns)},"rows":[', end="")
+        for number, group in enumerate(self.groups()):
+            listed = to_json([list(map(_as_json, row)) for row in group])
+            print("," if number else "", listed[1:-1], sep="", end="")
+        print(f'],"changes":{to_json(self.changes)}}}')
+
+    def _print_table(self) -> None:
+        """The titles are padded to the width of all rows, so that the groups line up."""
+        titles = list(map(escape, self.columns))
+        for group in self.groups():
+            widths = (max(map(_width_of, column)) for column in zip(*group, strict=True))
+            titles = list(map(str.ljust, titles, widths))
+        print(*table(titles, [], [], width_max=COLUMN_WIDTH_MAX, colorful=is_colorful(sys.stdout)))
+        for group in self.groups():
+            rows = [list(map(_as_literal, row)) for row in group]
+            _, *lines = table(titles, rows, [""] * len(rows), width_max=COLUMN_WIDTH_MAX, colorful=False)
+            print(*lines, sep="\n")
+
+
+def _width_of(value: object) -> int:
+    shortened = value[:COLUMN_WIDTH_MAX] if isinstance(value, str | bytes) else value
+    return min(len(_as_literal(shortened)), COLUMN_WIDTH_MAX)
 
 
 def _as_json(value: object) -> object:

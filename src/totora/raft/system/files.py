@@ -28,6 +28,7 @@ __all__ = [
     "read_locked_file",
     "remove_if_present",
     "remove_tree",
+    "spare_bytes_of",
     "temporary_directory",
 ]
 
@@ -36,6 +37,9 @@ BINARY: Final[int] = getattr(os, "O_BINARY", 0)
 
 CLOSE_RELEASES_ALL_LOCKS: Final = IS_POSIX
 """Whether closing any descriptor of a file releases the locks that SQLite holds on it in this process."""
+
+SPARE_SHARE: Final = 0.1
+SPARE_BYTES_MAX: Final = 2 << 30
 
 if sys.platform == "win32":
     from . import windows_files as file_calls
@@ -59,6 +63,11 @@ else:
 
     def remove_tree(directory: Path) -> None:
         shutil.rmtree(directory)
+
+
+def spare_bytes_of(total_bytes: int) -> int:
+    """The space that should stay free on a disk of this size. It gives an operator time."""
+    return min(int(SPARE_SHARE * total_bytes), SPARE_BYTES_MAX)
 
 
 def remove_if_present(path: str | Path) -> None:

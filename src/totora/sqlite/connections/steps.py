@@ -1,8 +1,11 @@
-"""`Step` and `Reply`: the bodies of `RunStatement` and `StatementAnswered`. A step has the same effect if it arrives twice."""
+"""`Step`, `Reply` and `Fetch`: the bodies of `RunStatement` and `StatementAnswered`.
+
+A step has the same effect if it arrives twice.
+"""
 
 from __future__ import annotations
 
-from typing import Final, Literal, TypeAlias
+from typing import Annotated, Final, Literal, TypeAlias
 
 import msgspec
 
@@ -73,6 +76,28 @@ class Reply(msgspec.Struct, array_like=True, frozen=True):
         return [(self.answer, self.stamp), *self.more]
 
 
+class Fetch(msgspec.Struct, array_like=True, frozen=True, tag="fetch"):
+    """Asks for a piece of the file of a `LargeAnswer`. The reply is that piece, or empty if the node lacks the file.
+
+    offset: None: the client needs the file no longer.
+    transaction: the `id` of its steps, if any. Then the leader has the file, and otherwise the client's own node.
+    """
+
+    digest: bytes
+    offset: Annotated[int, msgspec.Meta(ge=0)] | None
+    transaction: bytes
+
+
+def fetch_in(body: bytes) -> Fetch | None:
+    """None: it is a step, or invalid."""
+    try:
+        return _DECODE_FETCH(body) if body.startswith(_FETCH_TAG, 1) else None
+    except (ValueError, RecursionError):
+        return None
+
+
 encode: Final = msgspec.msgpack.Encoder().encode
 decode_step: Final = msgspec.msgpack.Decoder(Step).decode
 decode_reply: Final = msgspec.msgpack.Decoder(Reply).decode
+_DECODE_FETCH: Final = msgspec.msgpack.Decoder(Fetch).decode
+_FETCH_TAG: Final = encode("fetch")

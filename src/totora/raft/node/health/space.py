@@ -7,11 +7,10 @@ from typing import Final, NamedTuple
 from ....ports import DiskUsage
 from ...state.replica.node_context import NodeContext
 from ...state.replica.replica import Replica
+from ...system.files import spare_bytes_of
 
-SPARE_SHARE: Final = 0.1
-SPARE_BYTES_MAX: Final = 2 << 30
 SPARE_SEGMENTS_MIN: Final = 2
-"""The spare space gives an operator time. It is a share of the disk, within these limits."""
+"""Even a small disk must have room for so many more files of the log."""
 
 
 class SpaceSample(NamedTuple):
@@ -46,17 +45,17 @@ class Space:
         self._is_measuring = False
         if usage is None or not usage.total_bytes:  # Some network file systems report no size.
             return
-        node = self._node
-        share_bytes = min(int(SPARE_SHARE * usage.total_bytes), SPARE_BYTES_MAX)
-        spare_bytes = max(share_bytes, SPARE_SEGMENTS_MIN * node.settings.segment_bytes)
-        unsaved_bytes = max(0, self._state_bytes(usage) - usage.unfinished_bytes)
         had_enough = self.lack is None
-        self.sample = SpaceSample(usage.free_bytes, unsaved_bytes + spare_bytes)
+        self.sample = SpaceSample(usage.free_bytes, needed_bytes_of(self._node, self._replica, usage))
         if had_enough and (lack := self.lack) is not None:
-            node.log("warning", "disk_low", why=lack)
+            self._node.log("warning", "disk_low", why=lack)
 
-    def _state_bytes(self, usage: DiskUsage) -> int:
-        """An estimate. Only files show a growth since the last save, and only the snapshot a size from before the start."""
-        snapshot = self._node.engine.raft.snapshot
-        saved_bytes = 0 if self._replica is None else self._replica.context.local.state.size_bytes
-        return max(usage.machine_bytes, saved_bytes, 0 if snapshot is None else snapshot.size_bytes)
+
+def needed_bytes_of(node: NodeContext, replica: Replica | None, usage: DiskUsage) -> int:
+    """The free space that a node needs for its next snapshot and its log. Any thread may call it."""
+    spare_bytes = max(spare_bytes_of(usage.total_bytes), SPARE_SEGMENTS_MIN * node.settings.segment_bytes)
+    # Only files show a growth since the last save, and only the snapshot a size from before the start.
+    snapshot = node.engine.raft.snapshot
+    saved_bytes = 0 if replica is None else replica.context.local.state.size_bytes
+    state_bytes = max(usage.machine_bytes, saved_bytes, 0 if snapshot is None else snapshot.size_bytes)
+    return max(0, state_bytes - usage.unfinished_bytes) + spare_bytes

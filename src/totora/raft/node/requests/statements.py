@@ -54,7 +54,10 @@ class _Step(Struct):
 
 
 class Statements:
-    """take: None: the state machine of this node has no transactions."""
+    """take: None: the state machine of this node has no transactions.
+
+    is_for_this_node: whether `take` gets this body here, whichever node leads.
+    """
 
     def __init__(self, node: NodeContext, send: Callable[[NodeId, StatementMessage], bool]) -> None:
         self._raft: Final = node.engine.raft
@@ -66,11 +69,15 @@ class Statements:
         self._last_id = self._clock.wall_ns()
         """An answer for an earlier process of this node must match no step."""
         self.take: TakeStep | None = None
+        self.is_for_this_node: Callable[[bytes], bool] = lambda _: False
 
     def send(
         self, body: bytes, deadline_ns: int, respond: Respond, is_gone: Callable[[], bool], is_repeated: bool
     ) -> None:
         """A step of this process, or of one of its clients. Raises Overloaded."""
+        if self.take is not None and self.is_for_this_node(body):
+            self.take(body, respond, is_gone, is_repeated)
+            return
         if self._size_bytes + len(body) > STEPS_BYTES_MAX:
             raise Overloaded(STEPS_BYTES_MAX, "bytes of statements")
         self._size_bytes += len(body)

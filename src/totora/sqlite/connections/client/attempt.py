@@ -16,7 +16,7 @@ from ....raft.methods.binding import NOT_SENT, own_io_of
 from ....raft.methods.call import Call, MethodOwner
 from ....raft.wire.recorded import Stamp
 from ...db.database import Database
-from ..statements import Sql, Written
+from ..statements import Answer, Sql, Written, is_large
 from ..steps import (
     MORE_BYTES_MAX,
     POLL_NS,
@@ -27,6 +27,7 @@ from ..steps import (
     encode,
 )
 from .errors import Lost, locked, without_effect
+from .fetching import fetched
 
 ANSWER_S: Final = 5.0
 """How long a step or a commit waits for a cluster that does not answer. A longer `timeout_s` replaces it."""
@@ -120,6 +121,10 @@ class Attempt:
         self._token, self.may_violate_keys = reply.token, reply.may_violate_keys
         return reply
 
+    async def answers_in(self, reply: Reply, answer_s: float) -> list[Answer]:
+        """Decode them, and fetch a large result. Raises Lost."""
+        return [await fetched(self.backend, each, answer_s, self._id) for each, _ in reply.answers]
+
     def _next_step(self, statements: list[_Stamped], wait_ns: int) -> Step:
         (sql, stamp), *more = _fitting(statements) if len(statements) > 1 else statements
         return Step(self._id, self._token, self._number + 1, "execute", sql, stamp, wait_ns, more)
@@ -135,7 +140,7 @@ class Attempt:
         if self._own_io is None or not self._is_open():
             return None
         outcome = self._own_io.run_statement(encode(self._next_step(statements, POLL_NS)), answer_s)
-        if not isinstance(outcome, bytes) or not (reply := decode_reply(outcome)).answer:
+        if not isinstance(outcome, bytes) or not _is_complete(reply := decode_reply(outcome)):
             self._unusual = outcome
             return None
         self._number += 1
@@ -223,6 +228,11 @@ class Attempt:
         if not self._outcome.done():
             with suppress(RuntimeError):  # The client was closed.
                 self._outcome.get_loop().call_soon_threadsafe(send)
+
+
+def _is_complete(reply: Reply) -> bool:
+    """Whether it has answers, with all their rows."""
+    return bool(reply.answer) and not is_large(reply.answers[-1][0])
 
 
 def _was_refused(request: asyncio.Future[bytes]) -> bool:

@@ -16,6 +16,7 @@ from functools import lru_cache
 from operator import length_hint
 from typing import Any, Final
 
+from ...db.kept_rows import Row
 from ...db.python_functions import Declaration
 from ...schema.layouts import SEQUENCES
 from ...schema.sql_text import CHECKED_CHARACTERS_MAX, quoted, select_of_columns, statement_of
@@ -51,20 +52,27 @@ def converted(
     sql: str, answer: Answer, detect_types: int, text_factory: Any, functions: Declaration
 ) -> Iterator[Any]:
     """Its rows. As in `sqlite3`, an error of a converter is raised by the fetch."""
+    for rows in answer.groups():
+        yield from _convert(sql, answer, detect_types, text_factory, functions, rows)
+
+
+def _convert(
+    sql: str, answer: Answer, detect_types: int, text_factory: Any, functions: Declaration, rows: list[Row]
+) -> list[Row]:
     place = deque[_Local]()
     # A kept database holds the text, and the last row as parameters.
-    if len(sql) + sum(map(length_hint, answer.rows[-1])) <= CHECKED_CHARACTERS_MAX:
+    if len(sql) + sum(map(length_hint, rows[-1])) <= CHECKED_CHARACTERS_MAX:
         place = _place_for(sql, answer.names, detect_types, *answer.definitions)
     try:
         local = place.pop()
     except IndexError:
         local = _new_local(sql, answer, detect_types, functions)
     local.text_factory = text_factory
-    local.executemany(local.insert, answer.rows)
+    local.executemany(local.insert, rows)
     rows = local.execute(local.select).fetchall()
     local.rollback()
     place.append(local)
-    yield from rows
+    return rows
 
 
 def _new_local(sql: str, answer: Answer, detect_types: int, functions: Declaration) -> _Local:

@@ -1,0 +1,102 @@
+"""Copies the file of a large result from its node, before the program sees a row. So a slow loop costs the node nothing."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import tempfile
+from collections.abc import Awaitable, Callable, Iterator
+from contextlib import closing, suppress
+from functools import partial
+from typing import Final, TypeVar
+
+from ....errors import InvalidRequest, RaftError
+from ....raft.api.backend import Backend
+from ....raft.api.futures import asked
+from ....raft.system.worker import ThreadWorker, on_worker
+from ...db.kept_rows import Row
+from ..result_files import NoRoomForResult, ResultFile
+from ..statements import Answer, decode_answer, decode_large, is_large, no_room
+from ..steps import Fetch, encode
+from .errors import Lost
+
+T = TypeVar("T")
+
+READS_MAX: Final = 3
+"""So often a read is executed if its file is lost each time."""
+
+_ON_DISK: Final = "/var/tmp"
+
+
+class FetchedAnswer(Answer, kw_only=True):
+    """Its rows are in this file, and not in `rows`."""
+
+    file: ResultFile
+
+    def groups(self) -> Iterator[list[Row]]:
+        return self.file.groups()
+
+
+async def fetched_read(
+    backend: Backend, encoded: bytes, repeat: Callable[[], Awaitable[bytes]], answer_s: float
+) -> Answer:
+    """`fetched` outside of a transaction. repeat: executes the read again."""
+    for _ in range(READS_MAX - 1):
+        with suppress(Lost):
+            return await fetched(backend, encoded, answer_s)
+        encoded = await repeat()
+    return await fetched(backend, encoded, answer_s)
+
+
+async def fetched(backend: Backend, encoded: bytes, answer_s: float, transaction: bytes = b"") -> Answer:
+    """Decode an answer, and fetch its file if it has one. Raises Lost if that is gone, and RaftError.
+
+    answer_s: the timeout for each piece. transaction: see `Fetch`.
+    """
+    if not is_large(encoded):
+        return decode_answer(encoded)
+    large = decode_large(encoded)
+
+    def ask(offset: int | None, respond: Callable[[bytes | RaftError], None]) -> None:
+        backend.run_statement(encode(Fetch(large.digest, offset, transaction)), answer_s, respond)
+
+    try:
+        file = await _copy(lambda offset: asked(partial(ask, offset)), large.size_bytes)
+    except NoRoomForResult as error:
+        return Answer(last_rowid=large.last_rowid, failure=no_room("the client", error))
+    except InvalidRequest as error:
+        raise Lost("a node of an earlier release has replaced the one with its rows") from error
+    finally:
+        with suppress(RaftError, RuntimeError):  # The client is closed, so the node's file must expire.
+            ask(None, lambda _: None)
+    return FetchedAnswer(large.names, last_rowid=large.last_rowid, definitions=large.definitions, file=file)
+
+
+async def _copy(piece_at: Callable[[int], Awaitable[bytes]], size_bytes: int) -> ResultFile:
+    loop = asyncio.get_running_loop()
+
+    async def on_disk(job: Callable[[], T]) -> T:
+        """The event loop may be that of a node, and must not wait. That of the simulator allows no threads."""
+        return job() if hasattr(loop, "sql_steps_max") else await on_worker(worker, job)
+
+    with closing(ThreadWorker(loop, "totora-result")) as worker:
+        file = await on_disk(lambda: ResultFile(temporary_place()))
+        try:
+            while file.size_bytes < size_bytes:
+                if not (piece := await piece_at(file.size_bytes)):
+                    raise Lost("its node no longer had the rows of a large result")
+                await on_disk(partial(file.append, piece))
+        except (Exception, asyncio.CancelledError):
+            await on_disk(file.close)  # The traceback would keep it.
+            raise
+    return file
+
+
+def temporary_place() -> str:
+    """The directory for the files of a client. Like SQLite, it avoids /tmp, which many systems keep in memory."""
+    for place in os.environ.get("TMPDIR", ""), _ON_DISK:
+        if os.access(place, os.W_OK):
+            return place
+    with suppress(FileNotFoundError):  # No directory can be written, which the file then reports.
+        return tempfile.gettempdir()
+    return _ON_DISK

@@ -1,0 +1,98 @@
+"""`ResultFile`: the rows of a result that exceeds a message, at its node and then at its client.
+
+It consists of *groups*: a size, and an encoded array of rows. So a reader needs memory only for one group.
+"""
+
+from __future__ import annotations
+
+import shutil
+import struct
+import tempfile
+import weakref
+from collections.abc import Iterator
+from typing import IO, Final
+
+import msgspec
+
+from ...raft.schema.depth import array_head
+from ...raft.system.files import file_calls, spare_bytes_of
+from ..db.kept_rows import Row
+
+FILES_BYTES_MAX: Final = 8 << 30
+"""Of all these files in one process. Each exceeds a message, so this also limits their descriptors."""
+
+_SIZE: Final = struct.Struct("<I")
+_DECODE: Final = msgspec.msgpack.Decoder(list[Row]).decode
+
+_sizes: Final[dict[IO[bytes], int]] = {}
+"""Of the open files. It has no lock, because the garbage collector may close a file in a thread that holds it."""
+
+
+class NoRoomForResult(Exception):
+    """It is no OSError or sqlite3.Error, because a node would take those for a failure of its database."""
+
+    def __init__(self, directory: str, why: object) -> None:
+        super().__init__(f"this large result needs a temporary file in {directory}, but {why}")
+
+
+def group_head(count: int, size_bytes: int) -> bytes:
+    """What precedes this many encoded rows of this total size."""
+    head = array_head(count)
+    return _SIZE.pack(len(head) + size_bytes) + head
+
+
+class ResultFile:
+    """It has no name, so it ends with this object or its process. All methods wait for the disk.
+
+    needed_bytes: the space that must stay free. The spare share of the disk always does, because a node may use that disk too.
+    Raises NoRoomForResult.
+    """
+
+    def __init__(self, directory: str, needed_bytes: int = 0) -> None:
+        try:
+            self._file: Final[IO[bytes]] = tempfile.TemporaryFile(buffering=0, dir=directory)  # noqa: SIM115
+        except OSError as error:
+            raise NoRoomForResult(directory, f"none can be created: {error.strerror}") from None
+        self.close: Final = weakref.finalize(self, _close, self._file)
+        self._directory: Final = directory
+        self._needed_bytes: Final = needed_bytes
+        self.size_bytes = 0
+
+    def append(self, data: bytes) -> None:
+        """Raises NoRoomForResult."""
+        _sizes[self._file] = self.size_bytes + len(data)
+        try:
+            self._require_room(len(data))
+            while data:
+                written_bytes = file_calls.pwrite(self._file.fileno(), data, self.size_bytes)
+                self.size_bytes += written_bytes
+                data = data[written_bytes:]
+        except OSError as error:
+            raise NoRoomForResult(self._directory, f"it cannot be written: {error.strerror}") from None
+
+    def _require_room(self, size_bytes: int) -> None:
+        if sum(_sizes.copy().values()) > FILES_BYTES_MAX:
+            why = f"all such files of a process hold {FILES_BYTES_MAX:,} bytes: read fewer large results at once"
+            raise NoRoomForResult(self._directory, why)
+        disk = shutil.disk_usage(self._directory)
+        needed_bytes = max(self._needed_bytes, spare_bytes_of(disk.total))
+        if disk.total and disk.free - size_bytes < needed_bytes:  # Some network file systems report no size.
+            why = f"{needed_bytes >> 20:,} MiB must stay free there: free disk space, or read fewer rows"
+            raise NoRoomForResult(self._directory, why)
+
+    def read(self, offset: int, size_bytes: int) -> bytes:
+        """Raises OSError."""
+        return file_calls.pread(self._file.fileno(), size_bytes, offset)
+
+    def groups(self) -> Iterator[list[Row]]:
+        """None of them is empty. Raises OSError."""
+        offset = 0
+        while offset < self.size_bytes:
+            (size_bytes,) = _SIZE.unpack(self.read(offset, _SIZE.size))
+            yield _DECODE(self.read(offset + _SIZE.size, size_bytes))
+            offset += _SIZE.size + size_bytes
+
+
+def _close(file: IO[bytes]) -> None:
+    _sizes.pop(file, None)
+    file.close()

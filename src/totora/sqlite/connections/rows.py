@@ -1,0 +1,163 @@
+"""`Rows`: encodes the rows of a statement while SQLite computes them. Those that exceed a message go into a file."""
+
+from __future__ import annotations
+
+import sqlite3
+from collections.abc import Callable, Iterator
+from hashlib import sha256
+from operator import length_hint
+from typing import Final, NamedTuple, NoReturn
+
+import msgspec
+
+from ...raft.schema.depth import array_head
+from ...raft.wire.results import RESULTS_BYTES_MAX
+from ..db.kept_rows import Row
+from .result_files import ResultFile, group_head
+
+ENCODED_BYTES_MAX: Final = RESULTS_BYTES_MAX - 4_096
+"""Of a statement with its parameters, and of an answer. The rest of a frame is for the messages around them."""
+
+RESULT_BYTES_MAX: Final = 2 << 30
+"""Of the encoded rows of a read. A recursive statement may have rows without end."""
+
+_ENCODE: Final = msgspec.msgpack.Encoder().encode
+
+
+class Sizes(NamedTuple):
+    """The simulator uses small ones.
+
+    answer_bytes: a larger answer has its rows in a file. piece_bytes: a client fetches so much of it at a time.
+    group_bytes: a group ends after this size. Its decoded rows may need 30 times as much. The digest depends on it.
+    """
+
+    answer_bytes: int = ENCODED_BYTES_MAX
+    piece_bytes: int = 1 << 20
+    group_bytes: int = 64 << 10
+
+
+class Overflow(NamedTuple):
+    """Where the rows of a read go if they exceed a message.
+
+    new_file: returns None if only their digest is needed. keep: gets that digest and the complete file.
+    """
+
+    sizes: Sizes
+    new_file: Callable[[], ResultFile | None]
+    keep: Callable[[bytes, ResultFile], None]
+
+
+def too_many_rows(limit_bytes: int) -> str:
+    return (
+        f"a result holds {limit_bytes:,} bytes, but these rows have more: "
+        "return fewer columns, or fewer rows at a time with WHERE or LIMIT"
+    )
+
+
+class Rows:
+    """It needs memory for one message and one row. Its methods raise sqlite3.DataError and NoRoomForResult.
+
+    overflow: None: the rows must fit into a message.
+    """
+
+    def __init__(self, overflow: Overflow | None) -> None:
+        self._overflow: Final = overflow
+        self._sizes: Final = overflow.sizes if overflow else _DEFAULT_SIZES
+        self.count = 0
+        self.is_too_large = False
+        self._size_bytes = 0
+        self._groups: Final[list[tuple[int, bytes]]] = []
+        """Those that are still in memory, each with its number of rows."""
+        self._output: _Output | None = None
+
+    def take(self, rows: Iterator[Row]) -> None:
+        group: list[bytes] = []
+        size_bytes, group_bytes = 0, self._sizes.group_bytes
+        for row in rows:
+            # The hint is the length of a text or a blob. The encoder would end the process if it lacked memory.
+            if (hint_bytes := sum(map(length_hint, row))) > group_bytes:
+                self._require_row(hint_bytes)
+                self._make_room(hint_bytes)
+            group.append(_ENCODE(row))
+            del row  # A large one would stay in memory beside the next.
+            size_bytes += len(group[-1])
+            if size_bytes >= group_bytes:
+                self._add(group, size_bytes)
+                group, size_bytes = [], 0
+        if group:
+            self._add(group, size_bytes)
+
+    def _add(self, group: list[bytes], size_bytes: int) -> None:
+        self._require_row(len(group[-1]))
+        self._groups.append((len(group), b"".join(group)))
+        self._make_room(size_bytes)
+        self._size_bytes += size_bytes
+        self.count += len(group)
+
+    def _require_row(self, size_bytes: int) -> None:
+        if size_bytes > ENCODED_BYTES_MAX:
+            sizes = f"{ENCODED_BYTES_MAX:,} bytes, but one has at least {size_bytes:,}"
+            self._refuse(f"a row of a result holds {sizes}: return fewer columns, or parts with substr()")
+
+    def _make_room(self, size_bytes: int) -> None:
+        if self._size_bytes + size_bytes > RESULT_BYTES_MAX:
+            self._refuse(too_many_rows(RESULT_BYTES_MAX))
+        if self._size_bytes + size_bytes > self._sizes.answer_bytes:
+            self._write()
+
+    def _write(self) -> _Output:
+        if self._overflow is None:
+            self._refuse(too_many_rows(ENCODED_BYTES_MAX))
+        self._output = output = self._output or _Output(self._overflow)
+        for count, data in self._groups:
+            output.append(group_head(count, len(data)))
+            output.append(data)
+        self._groups.clear()
+        return output
+
+    def in_message(self, encode: Callable[[msgspec.Raw], bytes]) -> bytes | None:
+        """encode: makes the message from the array of all rows. None: they do not fit, so call `in_file`."""
+        if self._output is not None:
+            return None
+        parts = [data for _, data in self._groups]
+        message = encode(msgspec.Raw(b"".join((array_head(self.count), *parts))))
+        return message if len(message) <= self._sizes.answer_bytes else None
+
+    def in_file(self) -> tuple[bytes, int]:
+        """Give the file to the overflow, and return its digest and its size."""
+        return self._write().finish()
+
+    def close(self) -> None:
+        """Free an unfinished file at once, because a traceback may keep this object."""
+        if self._output is not None and self._output.file is not None:
+            self._output.file.close()
+
+    def _refuse(self, why: str) -> NoReturn:
+        self.is_too_large = True
+        raise sqlite3.DataError(why)
+
+
+class _Output:
+    """A file that is being written, and its digest."""
+
+    def __init__(self, overflow: Overflow) -> None:
+        self.file = overflow.new_file()
+        self._keep: Final = overflow.keep
+        self._digest: Final = sha256()
+        self._size_bytes = 0
+
+    def append(self, data: bytes) -> None:
+        self._digest.update(data)
+        self._size_bytes += len(data)
+        if self.file is not None:
+            self.file.append(data)
+
+    def finish(self) -> tuple[bytes, int]:
+        digest = self._digest.digest()
+        if self.file is not None:
+            self._keep(digest, self.file)
+            self.file = None
+        return digest, self._size_bytes
+
+
+_DEFAULT_SIZES: Final = Sizes()
