@@ -245,6 +245,7 @@ def test_healthy_cluster_passes_the_check_and_has_nothing_to_acknowledge(cluster
     # A loaded host may be reported as slow, below the table.
     assert checked.code == int(len(checked.lines) > 6)
     assert cluster("acknowledge", "--id", "2").lines == ["node 2 has nothing to acknowledge"]
+    assert cluster("check-file", "--id", "2").lines == ["node 2 has found no damage"]
 
 
 # -- output to a closed pipe

@@ -12,11 +12,14 @@ import pytest
 from click.testing import CliRunner
 
 from support.ports import free_addresses
+from support.waiting import HANG_S, eventually, eventually_in_thread
 from tests.machinery import probe
 from tests.sqlite.connections.play import append, appending, numbers, play
 from tests.sqlite.machines import UP_TO, Anything, add, names, run_all
 from totora import Client, LocalFailure, Node, Settings, SqliteMachine, command, query
 from totora.cli.commands.offline import verify
+from totora.raft.client import one_node
+from totora.raft.client.client import check_file_of
 from totora.raft.state.apply.progress import ignore
 from totora.raft.state.stored.failures import FileChanged
 from totora.raft.state.stored.jobs import Jobs
@@ -24,6 +27,7 @@ from totora.sim import World
 from totora.sqlite.disk import files
 from totora.sqlite.disk.copier import Copier
 from totora.sqlite.methods.recording import TransactionLost
+from totora.sqlite.running import damage
 from totora.sqlite.running.migrations import try_with_rows
 from totora.sqlite.saving.plain_file import saved_rows
 
@@ -358,25 +362,107 @@ def flip_bit_in_index(data, file):
     return bytes(data)
 
 
-@pytest.mark.parametrize("is_leader", [True, False])
-@pytest.mark.parametrize("machine", [Applied, Recorded])
-def test_comparison_finds_a_damaged_index(machine, is_leader, tmp_path):
+async def check_file(world, host):
+    ports = world.client_ports(world.fork())
+    return await one_node.check_file(ports, host.address, ports.clock.now_ns() + 60 * 10**9)
+
+
+def failing(world):
+    statuses = (host.running.status() for host in world.hosts.values())
+    return [each.id for each in statuses if any("failed its check" in fault for fault in each.faults)]
+
+
+async def start_with_damaged_index(world, tmp_path):
+    """Returns node 1, and its sound file."""
+    await world.start_all()
+    await write(await world.elected(), "bob")
+    await world.sleep(1)
+    await (host := world.hosts[1]).stop()
+    (tmp_path / "copy").write_bytes(data := host.machine_files.image["state.sqlite"])
+    host.machine_files.replace({"state.sqlite": flip_bit_in_index(data, tmp_path / "copy")})
+    await host.start()
+    return host, data
+
+
+@pytest.mark.parametrize("remedy", ["removal", "repair", "passed check"])
+@pytest.mark.parametrize(("machine", "leader"), [(Applied, 1), (Recorded, 1), (Recorded, 2)])
+def test_comparison_finds_a_damaged_index(machine, leader, remedy, tmp_path):
     async def scenario(world):
-        await world.start_all()
-        await write(await world.elected(), "bob")
-        await world.sleep(1)
-        host = world.hosts[1]
-        await host.stop()
-        (tmp_path / "copy").write_bytes(data := host.machine_files.image["state.sqlite"])
-        host.machine_files.replace({"state.sqlite": flip_bit_in_index(data, tmp_path / "copy")})
+        host, sound = await start_with_damaged_index(world, tmp_path)
+        await (await world.elected()).running.transfer(leader)
+        assert "node 1 has data that failed its check: its file is damaged" in await compare(world)
+        host.kill()
         await host.start()
-        await (await world.elected()).running.transfer(1 if is_leader else 2)
-        assert "node 1 had a damaged file" in await compare(world)
+        await world.sleep(3)
+        assert failing(world) == [1]
+        assert not execute(host.machine.file, "SELECT 1 FROM items WHERE name = 'bob'"), "the file is kept"
+        if remedy == "repair":
+            await host.running.repair(2)
+        else:
+            await host.stop()
+            host.machine_files.replace({} if remedy == "removal" else {"state.sqlite": sound})
+            await host.start()
+        if remedy == "passed check":
+            assert failing(world) == [1]
+            assert await check_file(world, host) is None
+        await world.sleep(3)
+        await host.stop()
+        await host.start()
+        assert failing(world) == []
         await require_sound(world, 1)
         assert execute(host.machine.file, "SELECT name FROM items WHERE name = 'bob'") == [("bob",)]
-        assert set_aside(world) == [1]
+        assert set_aside(world) == []
 
     run(machine, scenario)
+
+
+def test_check_that_cannot_finish_fails_and_hides_no_damage(tmp_path, monkeypatch):
+    def fail(*_):
+        raise sqlite3.OperationalError("database or disk is full")
+
+    async def scenario(world):
+        host, _ = await start_with_damaged_index(world, tmp_path)
+        found = await check_file(world, host)
+        monkeypatch.setattr(damage, "_damage_in", fail)
+        assert await check_file(world, host) == found
+        assert "disk is full" in await check_file(world, world.hosts[2])
+        assert failing(world) == [1, 2]
+        monkeypatch.undo()
+        assert await check_file(world, world.hosts[2]) is None
+        assert failing(world) == [1]
+
+    run(Recorded, scenario)
+
+
+@pytest.mark.ci
+def test_long_check_delays_no_write_snapshot_or_rebuild(tmp_path, monkeypatch):
+    begun, damage_in = [], damage._damage_in
+
+    def first_is_endless(connection, is_over):
+        begun.append(connection)
+        if len(begun) > 1:
+            return damage_in(connection, is_over)
+        eventually_in_thread("it is interrupted", is_over, HANG_S)
+        return "a report about the former file"
+
+    async def scenario():
+        machine, nodes = Recorded(), free_addresses(1)
+        settings = Settings(request_timeout_s=HANG_S)
+        async with (
+            Node(1, nodes, data_dir=tmp_path, machine=machine, settings=settings) as node,
+            Client(nodes, machine=Recorded(), settings=settings) as client,
+        ):
+            check = asyncio.create_task(check_file_of(client, 1))
+            await eventually("it has begun", lambda: begun, HANG_S)
+            await machine.add("a")
+            await node.snapshot()
+            assert not check.done()
+            machine.file.unlink()
+            assert await check is None
+            assert len(begun) == 2
+
+    monkeypatch.setattr(damage, "_damage_in", first_is_endless)
+    asyncio.run(scenario())
 
 
 class Searched(Applied):

@@ -52,8 +52,9 @@ OTHER_SUBJECTS = {
         "stop the program that uses it",
     ),
     "the loss of a majority, which `recover` mends": ("if one of them still has its directory",),
-    "the node does it by itself": ("sets its SQLite file aside", "had a damaged file"),
+    "the node does it by itself": ("sets its SQLite file aside",),
     "a failed snapshot, a lost checkpoint and a changed file at once": ("is older than a repair",),
+    "a check that could not finish, see test_other_programs.py": ("and run `totora check-file",),
     "an edit of the program": (
         "the type of its results has changed",
         "start this node again when a member runs",
@@ -171,6 +172,19 @@ def damaged_follower(site):
         file.unlink()
     site.must("repair --id 3")
     return ["will", "kept"]
+
+
+@case("elsewhere, and start the node, which builds the file again")
+def damaged_index(site):
+    site.write("will")
+    redefine = "PRAGMA writable_schema = ON; UPDATE sqlite_master SET sql = replace(sql, 'upper', 'lower')"
+    site.edit(3, "CREATE INDEX loud ON words (upper(word))", redefine)
+    with site.stopped(1, 2):
+        assert "missing from index loud" in site.refusal("check-file --id 3")
+    directory = site.status_says(r"(?<=stop the node, move )\S+")
+    with site.stopped(3):
+        shutil.move(directory, site.folder / "elsewhere")
+    return ["will"]
 
 
 def halt_newer_majority(site):

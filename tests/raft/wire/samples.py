@@ -150,6 +150,7 @@ SAMPLES: Final[tuple[WireMessage, ...]] = (
     c.Acknowledged(89, ("entry 5 has another result",)),
     c.Compare(89, 5_000_000_000),
     c.Compared(89, "node 3 differs"),
+    c.CheckFile(89),
     c.Finalize(89, True),
     c.Finalized(
         89,

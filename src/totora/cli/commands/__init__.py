@@ -5,6 +5,7 @@
 - `backup`: copies a cluster to a file, and makes a new cluster from one.
 - `call`: runs a command or a query of your objects.
 - `certs`: creates a CA, and creates and renews the certificates of nodes and clients.
+- `check_file`: has a running node check its SQLite file.
 - `check_history`: checks whether a history of operations is linearizable.
 - `check_trace`: checks a trace of any Raft implementation against the specification.
 - `check_upgrade`: tells whether a new release of your program would start with the same state.
@@ -73,6 +74,7 @@ GROUPS: Final = {
     "Operate a cluster": {
         "status": "Show the state of each node, and problems.",
         "health": "Check whether a node is ready.",
+        "check-file": "Check the SQLite file of a running node.",
         "members": "List and change the members of the cluster.",
         "transfer": "Transfer leadership to another node.",
         "snapshot": "Take snapshots now.",

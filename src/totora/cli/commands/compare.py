@@ -17,8 +17,8 @@ from ..support.text import to_json
 @cluster_options(600.0, "How long to wait.")
 def compare(options: ClusterOptions) -> None:
     """Have all members compare their states after the same entry, while commands continue. Each reads its whole state.
-    With SQLite, each first checks its file and its indexes, and builds a damaged file again.
-    Fails after such damage, if they differ, or if a difference is not acknowledged yet. A node that differs from a majority
+    With SQLite, each first checks its file and its indexes, like `totora check-file`.
+    Fails if a file is damaged, if they differ, or if a difference is not acknowledged yet. A node that differs from a majority
     is quarantined until `totora repair`. Replicated objects and most stored machines are also compared regularly without
     this command.
 

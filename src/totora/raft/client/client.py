@@ -33,7 +33,7 @@ from ..wire.entries import EntryCodec
 from .client_link import ClientLink
 from .client_stream import STATUS_TIMEOUT_S, status_of
 from .leader_requests import compare, finalize
-from .one_node import acknowledge, repair, take_snapshot
+from .one_node import acknowledge, check_file, repair, take_snapshot
 from .own_io import OwnIo
 
 if TYPE_CHECKING:
@@ -298,6 +298,12 @@ def _client_ports(tls: ssl.SSLContext | None, nodes: Mapping[NodeId, Address], d
     # A client listens nowhere, so the server's half of the pair is never used.
     ports = real_ports(None, None if tls is None else (tls, tls), nodes)
     return ports if dial is None else replace(ports, network=OwnNetwork(dial, is_patient=True))
+
+
+async def check_file_of(client: Client[Any], id: NodeId) -> str | None:
+    """See `one_node.check_file`."""
+    deadline_ns = client._find_backend().deadline_ns(None)
+    return await check_file(client._open_ports, client._address_of(id), deadline_ns)
 
 
 def stay_at_node(client: Client[Any]) -> None:

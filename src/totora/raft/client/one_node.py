@@ -8,6 +8,8 @@ from ...types import Address, NodeId, RepairStatus, SnapshotStatus
 from ..wire.client import (
     Acknowledge,
     Acknowledged,
+    CheckFile,
+    Compared,
     RepairReport,
     RepairState,
     SnapshotReport,
@@ -34,6 +36,15 @@ async def repair(ports: Ports, address: Address, source: NodeId | None, deadline
     answer = await probe(ports, left_ns, address, ClientIdentity(b""), question, ATTEMPT_NS)
     if isinstance(answer, RepairReport):
         return answer.status
+    raise no_answer(answer)
+
+
+async def check_file(ports: Ports, address: Address, deadline_ns: int) -> str | None:
+    """Returns a sentence if the file of the node at `address` fails its check. Raises the error of the node, or Unavailable."""
+    left_ns = deadline_ns - ports.clock.now_ns()
+    answer = await probe(ports, left_ns, address, ClientIdentity(b""), CheckFile(ONLY_ID), ATTEMPT_NS)
+    if isinstance(answer, Compared):
+        return answer.difference
     raise no_answer(answer)
 
 

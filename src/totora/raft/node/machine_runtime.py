@@ -26,6 +26,7 @@ from ..state.stored.applier import StoredApplier
 from ..state.stored.auditor import StoredAuditor
 from ..state.stored.engines import EngineCheck
 from ..state.stored.failed_commands import FailureRecorder
+from ..state.stored.file_checker import FileChecker
 from ..state.stored.local import LocalStored
 from ..state.stored.long_calls import StoredLongCalls
 from ..state.stored.rebuilding import Rebuilder
@@ -46,6 +47,7 @@ class MachineRuntime:
     admission: None: calls are passed on as they arrive.
     migrations: None: the leader raises a version without trying it.
     peer_executors: None: the engines of the members do not decide who leads.
+    file_checker: None: the state is in memory.
     """
 
     applier_kind: type[Applier] = Applier
@@ -65,6 +67,7 @@ class MachineRuntime:
         self.admission: Admitting | None = None
         self.migrations: Migrations | None = None
         self.peer_executors: PeerExecutors | None = None
+        self.file_checker: FileChecker | None = None
 
     def _new_context(self, local: LocalMachine, around: Surroundings) -> Context:
         applier = self.applier_kind(local, around, self._node.settings)
@@ -139,6 +142,7 @@ class StoredRuntime(MachineRuntime):
         self._data = local.data
         self.migrations = Trials(self.context, local, lambda: local.data.is_stopping)
         self._rebuilder = Rebuilder(node, self.context, local, self._auditor)
+        self.file_checker = self._checker = FileChecker(self.context, local, self._auditor, node.ports.calls)
         if local.data.problem is not None:
             node.log("error", "data_check_failed", why=local.data.problem)
 
@@ -171,6 +175,7 @@ class StoredRuntime(MachineRuntime):
         self._engines.tick()
         self._failures.tick()
         self._rebuilder.tick()
+        self._checker.tick()
         self._long_calls.tick()
         self._log_overdue_queries()
         self.replica.checkpoints.remove_overtaken()
@@ -196,7 +201,7 @@ class StoredRuntime(MachineRuntime):
 
     def faults(self) -> Iterable[Fault]:
         yield from super().faults()
-        if (problem := self._data.problem) is not None:
+        if (problem := self._checker.failure) is not None:
             yield Fault("data_check", f"has data that failed its check: {problem}")
 
 

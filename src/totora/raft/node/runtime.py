@@ -182,8 +182,17 @@ class Runtime:
 
         # Requests and leadership.
         admission = None if self.machine is None else self.machine.admission
+        checker = None if self.machine is None else self.machine.file_checker
         self.requests: Requests = Requests(
-            self, node, self._reader, self._snapshots, self._links, replica, self._watchers, admission
+            self,
+            node,
+            self._reader,
+            self._snapshots,
+            self._links,
+            replica,
+            self._watchers,
+            admission,
+            checker,
         )
         auditor = None if replica is None else replica.auditor
         executors = None if self.machine is None else self.machine.peer_executors

@@ -113,6 +113,7 @@ class Audit(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     copied_from: see `Provenance`.
     is_unexplained: the state was contradicted, and no change of the program or the build explained that.
     continued_index: the last entry by which the node has kept its own outcomes for records of a leader.
+    failed_check: why the file of a `SqliteMachine` has failed its last check.
     """
 
     program: int = 0
@@ -129,6 +130,7 @@ class Audit(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     accepted: Accepted | None = None
     mismatch_cause: MismatchCause | None = None
     continued_index: LogIndex = 0
+    failed_check: str | None = None
 
     def cause_of(self, mismatch: str) -> MismatchCause:
         """The cause of the mismatch with which a node starts. That may come from a label, which has only the sentence."""

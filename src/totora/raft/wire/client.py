@@ -198,6 +198,12 @@ class Compared(msgspec.Struct, frozen=True, array_like=True, tag=71):
     difference: str | None
 
 
+class CheckFile(msgspec.Struct, frozen=True, array_like=True, tag=72):
+    """Check the SQLite file of this node. The answer is `Compared`, with the failure as its difference."""
+
+    request_id: int
+
+
 class Agreement(IntEnum):
     """What a node knows about the data for a backup, from worst to best. A log and a state in memory count as EQUAL."""
 
@@ -408,6 +414,7 @@ ClientMessage: TypeAlias = (
     | Finalized
     | Compare
     | Compared
+    | CheckFile
     | BeginBackup
     | BackupProgress
     | BackupStarted

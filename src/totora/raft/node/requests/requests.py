@@ -55,6 +55,7 @@ from ...state.replica.full_comparison import PAUSE_NS, STEP_NS
 from ...state.replica.node_context import NodeContext
 from ...state.replica.replica import Replica
 from ...state.replica.snapshots import Snapshots
+from ...state.stored.file_checker import FileChecker
 from ...wire.client import (
     AskMachine,
     ClientMessage,
@@ -125,8 +126,9 @@ class Requests:
         replica: Replica | None,
         watchers: Watchers,
         admission: Admitting | None,
+        file_checker: FileChecker | None,
     ) -> None:
-        self._admission = admission
+        self._admission, self._file_checker = admission, file_checker
         self._lifecycle = lifecycle
         self._engine = engine = node.engine
         self._reader = reader
@@ -452,6 +454,14 @@ class Requests:
         if self._comparisons is None:
             raise ConfigurationError("this node has no state machine, so there is no state to compare")
         self._comparisons.request(self.deadline_ns(timeout_s), resolve)
+
+    def check_file(self, resolve: Callable[[str | RaftError | None], None]) -> None:
+        """See `FileChecker.request`."""
+        self._lifecycle.check_open()
+        if self._file_checker is None:
+            resolve(None)
+        else:
+            self._file_checker.request(resolve)
 
     def acknowledge(self, resolve: Callable[[tuple[str, ...] | RaftError], None]) -> None:
         """Forget the differences that this node has found. resolve: gets them."""

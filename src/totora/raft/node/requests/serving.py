@@ -25,6 +25,7 @@ from ...wire.client import (
     BackupProgress,
     BeginBackup,
     ChangeMembers,
+    CheckFile,
     ClientMessage,
     CommitReached,
     Compare,
@@ -85,6 +86,8 @@ def serve(node: Requests, client: Client, message: Message | ClientMessage) -> N
             node.finalize(_replying(node, client, request_id, partial(Finalized, request_id)), force=force)
         case Compare():
             _request(node, client, message, Compared, node.compare)
+        case CheckFile(request_id):
+            node.check_file(_replying(node, client, request_id, partial(Compared, request_id)))
         case TakeSnapshot():
             _request(node, client, message, SnapshotReport, node.snapshot_for_client)
         case (

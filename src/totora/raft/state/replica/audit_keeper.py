@@ -29,7 +29,7 @@ class AuditKeeper:
     rejected: the snapshots that must reach no member and no backup.
     found: the differences that no operator has seen. Neither a restart nor an automatic repair removes one.
     history: what the file is to say about the data of a stored machine.
-    mismatch_cause, copied_from, is_unexplained, accepted: see `Audit`.
+    mismatch_cause, copied_from, is_unexplained, accepted, failed_check: see `Audit`.
     """
 
     def __init__(
@@ -43,6 +43,7 @@ class AuditKeeper:
         self.copied_from = opened.audit.stored.copied_from
         self.is_unexplained = opened.audit.stored.is_unexplained
         self.accepted = opened.audit.stored.accepted
+        self.failed_check = opened.audit.stored.failed_check
         self.mismatch_cause: MismatchCause = opened.audit.stored.cause_of(checkpoints.mismatch or "")
         self._durable = checkpoints.quarantine, checkpoints.mismatch
         self._is_writing = False
@@ -86,6 +87,7 @@ class AuditKeeper:
             "copied_from": self.copied_from,
             "is_unexplained": self.is_unexplained,
             "accepted": self.accepted,
+            "failed_check": self.failed_check,
             "mismatch_cause": None if mismatch is None else self.mismatch_cause,
         }
         has_notes = all(getattr(stored, name) == value for name, value in notes.items())
@@ -149,6 +151,12 @@ class AuditKeeper:
 
         update = partial(self._file.update, found=())
         self._context.keeper.submit(update, lambda _, error: self._context.guard(written, error))
+
+    def record_check(self, failure: str | None, done: Callable[[], None]) -> None:
+        """done: follows an attempt to make that durable. `write` repeats one that has failed."""
+        self.failed_check = failure
+        update = partial(self._file.update, failed_check=failure)
+        self._context.keeper.submit(update, lambda *_: self._context.guard(done))
 
     # -- repairs
 

@@ -9,6 +9,7 @@
 - `executors`: which members can execute commands that run once, and with which version of their engine.
 - `failed_commands`: remembers failed commands that a stored machine would get again after a crash.
 - `failures`: tells the failures of a machine's storage from the errors of its commands, if the machine does not.
+- `file_checker`: checks all tables and indexes of a `SqliteMachine`, and only reports.
 - `history`: how far the data of a stored machine is known to be what was acknowledged.
 - `hooks`: checks that the node can call the methods of a stored machine, before anything is opened.
 - `jobs`: passes commands and queries from the event loop to the thread of a stored machine.

@@ -243,6 +243,8 @@ class StoredAuditor(Auditor):
 
     def restored(self) -> None:
         history, progress = self._history, self._progress
+        if progress.restore_count or history.is_empty:  # The file is a new one.
+            self.audit.failed_check = None
         if not progress.restore_count:  # It is the start.
             return
         if self.awaits_members:

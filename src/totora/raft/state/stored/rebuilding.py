@@ -1,16 +1,13 @@
 """`Rebuilder`: builds the file of a `SqliteMachine` again from the node's own saved state and log, while the node runs.
 
-That follows a change by another program, and damage that `totora compare` finds. Old commands are then a replay, just as
-after a start without the file. If the saved state is unusable, the node stops, and its next start has no file either.
+That follows a change by another program. Old commands are then a replay, just as after a start without the file.
+If the saved state is unusable, the node stops, and its next start has no file either.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from functools import partial
 from typing import Final
-
-from msgspec.structs import replace
 
 from ....errors import LocalFailure
 from ....types import LogIndex
@@ -29,7 +26,7 @@ CHECK_NS: Final = 500_000_000
 
 
 class Rebuilder:
-    """It also checks all pages of the file when the leader asks for that (`FileCheck`)."""
+    """Watches the file of one node."""
 
     def __init__(
         self, node: NodeContext, context: Context, local: LocalStored, auditor: StoredAuditor
@@ -44,39 +41,16 @@ class Rebuilder:
         local.on_file_changed = partial(context.guard, self._changed)
 
     def tick(self) -> None:
-        context, data, own = self._context, self._local.data, self._auditor.file_check
+        context, data = self._context, self._local.data
         if self._is_checking or context.progress.is_restoring:
             return
-        leader = self._auditor.reports.latest.get(context.raft.leader_id or 0)
-        wanted = own.wanted or (leader and leader.data and leader.data.check and leader.data.check.wanted)
-        if wanted and wanted != own.done:
-            self._is_checking = True
-            self._jobs.submit(data.new_damage_check, partial(self._find_damage, wanted), uses_version=False)
-        elif self._is_watching and context.clock.now_ns() >= self._checked_ns + CHECK_NS:
+        if self._is_watching and context.clock.now_ns() >= self._checked_ns + CHECK_NS:
             self._is_checking = True
             self._jobs.submit(data.check_file, self._end_check, uses_version=False)
 
-    def _end_check(self, _: object = None) -> None:
+    def _end_check(self, _: object) -> None:
         self._is_checking = False
         self._checked_ns = self._context.clock.now_ns()
-
-    def _find_damage(self, number: int, find: Callable[[], str | None] | None) -> None:
-        """It reads the whole file, so it runs beside the commands. The keeper also makes restores, so none comes between."""
-
-        def ended(damage: str | None, error: BaseException | None) -> None:
-            failure = "" if error is None else f"could not check its file: {error!s:.200}"
-            if damage is not None:
-                failure = (
-                    f"had a damaged file, and builds it again from its snapshot and its log: {damage:.300}"
-                )
-                self._rebuild(f"its file is damaged: {damage:.300}")
-            self._auditor.file_check = replace(self._auditor.file_check, done=number, failure=failure)
-            self._end_check()
-
-        if find is None:  # The new file is checked instead.
-            self._end_check()
-        else:
-            self._context.keeper.submit(find, partial(self._context.guard, ended))
 
     def _changed(self, change: FileChanged) -> None:
         if change is not self._change:  # Each job that was waiting reports it.

@@ -21,8 +21,8 @@ class SqliteHooks(NamedTuple):
         Its last argument tells whether the trial is abandoned.
     problem: what the check of the open file has found; None: nothing.
     check_file: raises FileChanged if another program has changed the file. So does each write and each reading of all rows.
-    new_damage_check: returns a function for any thread, which checks the whole file, and returns what is damaged.
-    reopen: after either finding, set the file aside, and continue with an empty one.
+    new_damage_check: returns a function for any thread, which checks the whole file, and describes any damage.
+    reopen: after FileChanged, set the file aside, and continue with an empty one.
     """
 
     scripts: dict[int, str]

@@ -1,0 +1,103 @@
+"""`FileChecker`: checks all tables and indexes of a `SqliteMachine`, for `totora compare` and `totora check-file`.
+
+It only reports. A check can be wrong on all nodes at once, so an operator decides whether a file is discarded.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+from typing import Final, TypeAlias
+
+from msgspec.structs import replace
+
+from ....errors import Overloaded
+from ....ports import CallThreads
+from ..replica.context import Context
+from .auditor import StoredAuditor
+from .jobs import Jobs
+from .local import LocalStored
+
+WAITING_MAX: Final = 16
+
+_Resolve: TypeAlias = Callable[[str | Overloaded | None], None]
+
+
+class FileChecker:
+    """One check runs at a time. It has a thread of its own, so it delays neither commands nor snapshots."""
+
+    def __init__(
+        self, context: Context, local: LocalStored, auditor: StoredAuditor, calls: CallThreads | None
+    ) -> None:
+        self._context, self._data, self._auditor = context, local.data, auditor
+        self._jobs: Final = Jobs(local, context.guard)
+        self._thread: Final = None if calls is None else calls.new()
+        self._waiting: list[_Resolve] = []
+        self._is_checking = False
+
+    @property
+    def failure(self) -> str | None:
+        """Why the present file has failed its last check or that at its opening. None: it has not."""
+        return self._data.problem or self._auditor.audit.failed_check
+
+    def request(self, resolve: _Resolve) -> None:
+        """resolve: gets the failure of the next check that begins; None: it has passed."""
+        if len(self._waiting) >= WAITING_MAX:
+            resolve(Overloaded(WAITING_MAX, "checks of the file"))
+        else:
+            self._waiting.append(resolve)
+
+    def tick(self) -> None:
+        context, own = self._context, self._auditor.file_check
+        if self._is_checking or context.progress.is_restoring:
+            return
+        leader = self._auditor.reports.latest.get(context.raft.leader_id or 0)
+        wanted = own.wanted or (leader and leader.data and leader.data.check and leader.data.check.wanted)
+        number = wanted or own.done
+        if self._waiting or number != own.done:
+            self._is_checking = True
+            answer = partial(self._answer, number, len(self._waiting))
+            check = partial(self._check, context.progress.restore_count, answer)
+            self._jobs.submit(self._data.new_damage_check, check, uses_version=False)
+
+    def _check(
+        self, restore_count: int, answer: Callable[[], None], find: Callable[[], str | None] | None
+    ) -> None:
+        """find: None: the file is being replaced."""
+        context, audit = self._context, self._auditor.audit
+        failure = audit.failed_check
+
+        def work() -> None:
+            nonlocal failure
+            try:
+                failure = None if find is None else find()
+            except Exception as error:
+                remedy = f"remove that cause, and run `totora check-file --id {context.raft.id}`"
+                failure = failure or f"the check could not finish ({error!r:.200}): {remedy}"
+
+        def end(*_: object) -> None:
+            if (
+                find is None
+                or context.progress.is_restoring
+                or context.progress.restore_count != restore_count
+            ):
+                self._is_checking = False  # The new file is checked instead.
+                return
+            if failure is not None:
+                context.log("error", "data_check_failed", why=failure)
+            audit.record_check(failure, answer)
+
+        if self._thread is None:
+            context.keeper.submit(work, partial(context.guard, end))
+        elif self._thread.run(work, 0, partial(context.guard, end)):
+            end()
+
+    def _answer(self, number: int, count: int) -> None:
+        """number: see `FileCheck`. count: of the requests that are older than this check."""
+        auditor, failure = self._auditor, self._auditor.audit.failed_check
+        words = failure and f"has data that failed its check: {failure}"
+        auditor.file_check = replace(auditor.file_check, done=number, failure=words or "")
+        answered, self._waiting = self._waiting[:count], self._waiting[count:]
+        self._is_checking = False
+        for resolve in answered:
+            resolve(words and f"node {self._context.raft.id} {words}")

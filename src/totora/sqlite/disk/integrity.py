@@ -1,0 +1,45 @@
+"""Runs SQLite's own checks of a file, without the reports that are no damage."""
+
+from __future__ import annotations
+
+import re
+import sqlite3
+from contextlib import closing
+from functools import cache, partial
+from typing import Final
+
+from ..schema.sql_text import quoted
+
+NULL_REPORT: Final = "NULL value in "
+"""SQLite 3.45.1 also says this of each row that is older than a NOT NULL column whose default is a float."""
+
+_NO_MEMORY: Final = re.compile(
+    rf"unable to get the page\. error code=({sqlite3.SQLITE_NOMEM}|{sqlite3.SQLITE_IOERR_NOMEM})\b"
+)
+_ALL_REPORTS: Final = 2**31 - 1
+_REPORTED_COLUMNS: Final = (
+    "SELECT tables.name, columns.name FROM sqlite_master AS tables, temp.pragma_table_xinfo(tables.name) AS columns "
+    "WHERE tables.type = 'table' AND tables.rootpage AND ? || tables.name || '.' || columns.name = ?"
+)
+
+
+def check_pages(connection: sqlite3.Connection, pragma: str) -> str:
+    """The first problem that `quick_check` or `integrity_check` finds, or "ok". Raises sqlite3.Error and MemoryError."""
+    ((report,),) = connection.execute(f"PRAGMA {pragma}(1)").fetchall()
+    is_false = cache(partial(_is_false, connection))
+    if report.startswith(NULL_REPORT) and is_false(report):
+        # Any number of false reports may come before a true one.
+        with closing(connection.execute(f"PRAGMA {pragma}({_ALL_REPORTS})")) as rows:
+            report = next((each for (each,) in rows if not is_false(each)), "ok")
+    if _NO_MEMORY.search(report):  # SQLite lists that among the damaged pages.
+        raise MemoryError("SQLite has no memory to read a page")
+    return str(report)
+
+
+def _is_false(connection: sqlite3.Connection, report: str) -> bool:
+    """Whether it names a NULL that no row has. For IS NULL, SQLite would trust the constraint, and read nothing."""
+    searches = [
+        f"SELECT 1 FROM {quoted(table)} NOT INDEXED WHERE typeof({quoted(column)}) = 'null' LIMIT 1"
+        for table, column in connection.execute(_REPORTED_COLUMNS, (NULL_REPORT, report)).fetchall()
+    ]
+    return bool(searches) and not any(connection.execute(each).fetchall() for each in searches)
