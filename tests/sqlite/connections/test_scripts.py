@@ -125,7 +125,8 @@ def test_error_that_ends_a_transaction_keeps_what_had_none(beginning, kept):
 
 
 @pytest.mark.ci
-def test_only_a_single_transaction_has_a_size_limit(steps):
+def test_only_a_single_transaction_has_a_size_limit(steps, monkeypatch):
+    monkeypatch.setattr("totora.sqlite.connections.client.scripts.RECORD_BYTES_MAX", BATCH_BYTES_MAX)
     count = BATCH_BYTES_MAX // 500_000 + 1
     script = inserts(count, "'{}" + "x" * 500_000 + "'")
     with connected() as db:

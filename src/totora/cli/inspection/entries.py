@@ -9,6 +9,7 @@ from typing import Any, Final, Protocol
 import msgspec
 
 from ...raft.core.batch import Batch, Kind
+from ...raft.wire.large_records import RecordPieces, is_piece_of_record
 from ...types import LogIndex, Term
 from ..support.exits import Failed
 from ..support.text import count, escape, is_colorful, to_json
@@ -67,13 +68,19 @@ class EntryPrinter:
         self._has_objects, self._as_json = has_objects, as_json
         self._owners, self._commands = owners, commands
         self._has_read_call = False
+        self._pieces: Final = RecordPieces()
+        self._last_piece_index: LogIndex = 0
         self._key: Final = None if key is None else WantedKey(key)
         self.needs_calls: Final = bool(has_objects or owners or commands or self._key)
         """Whether the options are for a log of calls."""
         self._prefix: Final = "\x1b[2m{:>8} {:>5}  \x1b[0m" if is_colorful(sys.stdout) else "{:>8} {:>5}  "
 
     def add(self, batch: Batch) -> None:
-        if self._decoder is None and batch.kind == Kind.EFFECTS:
+        if self._decoder is None and is_piece_of_record(batch):
+            if batch.first_index > self._last_piece_index:  # With --follow, a batch may come twice.
+                self._pieces.add(batch)
+                self._last_piece_index = batch.first_index
+        elif self._decoder is None and batch.kind == Kind.EFFECTS:
             self._decoder = self._new_decoder()
         if self._decoder is not None:
             self._decoder.add(batch)
@@ -97,7 +104,8 @@ class EntryPrinter:
 
     def print_encoded(self, index: LogIndex, term: Term, data: bytes) -> None:
         """Print an entry in MessagePack, if it is selected. Raises Failed if the options need calls, and the log has none."""
-        record = record_in(data)
+        record = record_in(self._pieces.join(data))
+        self._pieces.clear()
         if record is not None:
             data = record.call
         call = self._calls.read(data)

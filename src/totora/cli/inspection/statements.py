@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from typing import Any, Final
 
 import msgspec
 
-from ...raft.wire.recorded import Recorded, decode_recorded, with_texts
+from ...raft.wire.large_records import decode_with_steps
+from ...raft.wire.recorded import Recorded, Step, with_texts
 from ...raft.wire.source_lines import without_marks
 from .calls import Call
 from .effect_text import Effect
@@ -17,8 +18,9 @@ from .values import decode_untyped
 class ShownRecord:
     """The `CallEffects` of such a call."""
 
-    def __init__(self, entry: Recorded) -> None:
+    def __init__(self, entry: Recorded, steps: Iterable[Step]) -> None:
         self._entry: Final = entry
+        self._steps: Final = steps
         self.call: Final = entry.call
 
     def outcome(self, call: Call | None) -> dict[str, Any]:
@@ -34,7 +36,7 @@ class ShownRecord:
         return {"result": decode_untyped(entry.result)}
 
     def changes(self) -> Iterator[Effect]:
-        for sql, step in with_texts(self._entry.steps):
+        for sql, step in with_texts(self._steps):
             kind = "failed sql" if step.rowcount is None else "sql"
             yield {"kind": kind, "sql": sql, "value": decode_untyped(msgspec.msgpack.encode(step.parameters))}
 
@@ -42,6 +44,6 @@ class ShownRecord:
 def record_in(data: bytes) -> ShownRecord | None:
     """None: it is another kind of entry."""
     try:
-        return ShownRecord(decode_recorded(data)) if data else None
+        return ShownRecord(*decode_with_steps(data)) if data else None
     except (ValueError, RecursionError):
         return None

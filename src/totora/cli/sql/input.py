@@ -9,12 +9,12 @@ from typing import Final
 
 import click
 
-from ...config import BATCH_BYTES_MAX
+from ...raft.wire.large_records import RECORD_BYTES_MAX
 from ...sqlite.schema.sql_text import COUNTS_ROWS, first_word_of, without_quoted
 from ..support.exits import Failed, Unusable
-from ..support.lines import to_utf8
+from ..support.lines import ToUtf8
 
-INPUT_BYTES_MAX: Final = BATCH_BYTES_MAX
+INPUT_BYTES_MAX: Final = RECORD_BYTES_MAX
 """As UTF-8. A record holds no more."""
 
 FIRST_WORDS: Final = COUNTS_ROWS | {
@@ -25,6 +25,7 @@ FIRST_WORDS: Final = COUNTS_ROWS | {
 
 THROUGH_FILE: Final = "run the script with `sqlite3 new.db < FILE`, and give new.db to `totora restore`"
 
+_CHUNK_BYTES: Final = 1 << 20
 _BEGINNING_BYTES: Final = 64 << 10
 """Enough for the comments before a first statement."""
 
@@ -58,17 +59,20 @@ def _lines_with_lf(text: str, outside: str) -> Iterator[str]:
         yield line.replace("\r\n", "\n") if has_crlf else line
 
 
-def _standard_input() -> bytes:
+def _standard_input() -> bytearray:
     if sys.stdin.isatty():
         raise click.UsageError("give the statements as an argument, or from a file or a pipe")
-    read_bytes_max = 4 * (INPUT_BYTES_MAX + 2)  # UTF-32 needs four bytes for one.
-    data = sys.stdin.buffer.read(read_bytes_max)
-    if data.startswith(b"SQLite format 3\0"):
-        raise Unusable("this is a SQLite database, and no script: `totora restore` makes a cluster from it")
+    data, to_utf8 = bytearray(), ToUtf8()
     try:
-        data = to_utf8(data, is_whole=len(data) < read_bytes_max)
+        while len(data) <= INPUT_BYTES_MAX:
+            chunk = sys.stdin.buffer.read(_CHUNK_BYTES)
+            data += to_utf8.feed(chunk, is_last=not chunk)
+            if not chunk:
+                break
     except Failed as error:
         raise Unusable(str(error)) from error
+    if data.startswith(b"SQLite format 3\0"):
+        raise Unusable("this is a SQLite database, and no script: `totora restore` makes a cluster from it")
     if len(data) > INPUT_BYTES_MAX:
         raise Unusable(
             f"the statements have more than {INPUT_BYTES_MAX >> 20} MiB, which one transaction cannot hold: "
@@ -81,7 +85,7 @@ def is_script(file: Path) -> bool:
     """Whether it begins with a statement. Raises OSError."""
     with file.open("rb") as source:
         try:
-            data = to_utf8(source.read(_BEGINNING_BYTES), is_whole=False)
+            data = ToUtf8().feed(source.read(_BEGINNING_BYTES))
         except Failed:
             return False
     return first_word_of(data.decode(errors="replace")) in FIRST_WORDS

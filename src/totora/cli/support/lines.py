@@ -22,7 +22,7 @@ _MARKS: Final = {
 _MARK_BYTES_MAX: Final = 4
 
 
-class _ToUtf8:
+class ToUtf8:
     """Converts text to UTF-8, chunk by chunk. A byte-order mark determines the encoding."""
 
     def __init__(self) -> None:
@@ -59,11 +59,6 @@ class _ToUtf8:
         return start
 
 
-def to_utf8(data: bytes, *, is_whole: bool) -> bytes:
-    """Convert a text, or only its beginning. Raises Failed."""
-    return _ToUtf8().feed(data, is_last=is_whole)
-
-
 class Splitter:
     """Splits a stream of bytes into lines, and returns each line as soon as it is complete.
 
@@ -75,7 +70,7 @@ class Splitter:
         self.number = 0
         self._limit_bytes, self._remedy = limit_bytes, remedy
         self._rest = bytearray()
-        self._to_utf8 = _ToUtf8()
+        self._to_utf8 = ToUtf8()
 
     def feed(self, chunk: bytes) -> Iterator[str]:
         """Yield the lines that this chunk completes. Raises Failed after the last valid line."""

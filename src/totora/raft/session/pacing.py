@@ -49,7 +49,7 @@ class Pieces:
 
     def take(self) -> list[bytes]:
         """Those for this turn. They begin again if another entry has come in between, such as a change of the members."""
-        if self._rest is None or not can_continue(self._state, self.after):
+        if self._rest is None or not self.after or not can_continue(self._state, self.after):
             self._rest = self._all()
             self.after = 0
         pieces = [next(self._rest)]

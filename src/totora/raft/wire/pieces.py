@@ -11,6 +11,9 @@ LAST_PIECE: Final = 2
 OF_RANGES: Final = 4
 """The pieces hold row ranges of replicated objects, and not the effects of calls."""
 
+OF_RECORD: Final = 8
+"""They hold the steps of a SQLite record (`large_records`)."""
+
 
 def split(data: bytes | bytearray, piece_bytes: int, flags: int = 0) -> Iterator[bytes]:
     """Each piece has at most `piece_bytes`, and these further flags."""

@@ -17,6 +17,9 @@ FORMAT: Final = 1
 FORMAT_WITHOUT_KEYS: Final = 2
 """The same, for statements that run with foreign keys off (`Rule.SQL_CONNECTIONS`). Such a record is alone in its batch."""
 
+TEXT_CHARACTERS_MAX: Final = 8 << 20
+"""Once the texts of a record exceed this, they are forgotten, and the next one has the number 0. No batch holds that much."""
+
 _TAG: Final = "(recorded)"
 
 
@@ -100,17 +103,23 @@ class Recorded(_Head, frozen=True, tag=_TAG):
     is_repeated: bool = False
 
 
+class LargeRecorded(Recorded, frozen=True, tag=_TAG):
+    """Each entry is decoded as this, but only one whose steps are in pieces is written so (`Rule.LARGE_RECORDS`)."""
+
+    steps_checksum: int | None = None
+
+
 _DECODE_HEAD: Final = msgspec.msgpack.Decoder(_Head).decode
-_DECODE: Final = msgspec.msgpack.Decoder(Recorded).decode
+_DECODE: Final = msgspec.msgpack.Decoder(LargeRecorded).decode
 _HEAD_WITHOUT_KEYS: Final = msgspec.msgpack.encode(_Head(FORMAT_WITHOUT_KEYS))[1:]
 """It follows the byte with the number of fields."""
 _NO_ROOM: Final = Raised(0, "", "its request had no room for its record: send fewer calls in one request")
 
 
-def decode_recorded(payload: bytes | memoryview) -> Recorded:
+def decode_recorded(payload: bytes | memoryview) -> LargeRecorded:
     """Raises ValueError. An empty entry stands for a call for which not even an error had room."""
     if not payload:
-        return Recorded(FORMAT, "", b"", raised=_NO_ROOM)
+        return LargeRecorded(FORMAT, "", b"", raised=_NO_ROOM)
     if (number := _DECODE_HEAD(payload).format) not in (FORMAT, FORMAT_WITHOUT_KEYS):
         raise ValueError(f"its record has format {number}, which needs a later totora")
     return _DECODE(payload)
@@ -123,9 +132,13 @@ def has_foreign_keys(payload: object) -> bool:
 
 def with_texts(steps: Iterable[Step]) -> Iterator[tuple[str, Step]]:
     texts: list[str] = []
+    characters = 0
     for step in steps:
         if isinstance(step.sql, str):
+            if characters > TEXT_CHARACTERS_MAX:
+                texts, characters = [], 0
             texts.append(step.sql)
+            characters += len(step.sql)
             yield step.sql, step
         else:
             yield texts[step.sql], step

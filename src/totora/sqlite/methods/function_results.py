@@ -123,7 +123,7 @@ class FunctionResults(PythonFunctions):
         if self._size_bytes > self._room_bytes:
             self._refuse(
                 f"a write records each result of {name}(), and these exceed the {self._room_bytes:,} bytes of a "
-                "transaction: find the rows with a read, and change fewer of them at a time"
+                "statement: find the rows with a read, and change fewer of them at a time"
             )
         return result
 

@@ -6,6 +6,7 @@ A group begins only when the whole log is applied, and is appended only if its `
 follows exactly the data on which it was made. The sessions, sequence numbers and responses stay those of the calls.
 
 Calls that arrive while a group runs join it, so that they share its round trip, its syncs and its transaction.
+A large record first appends its steps in pieces. They have no effect without the entry, so it can be given up at any time.
 """
 
 from __future__ import annotations
@@ -22,8 +23,10 @@ from ...raft.core.events import EffectsProposed, Proposed, ProposedTogether
 from ...raft.core.messages import RefusalReason
 from ...raft.core.proposals import is_appended
 from ...raft.core.roles import Leader
+from ...raft.core.rules import Rule
 from ...raft.core.summary import HOLDER_MASK
-from ...raft.core.version_numbers import library_of, library_version
+from ...raft.core.version_numbers import library_of, library_version, program_of
+from ...raft.session.pacing import Pieces, piece_bytes_for
 from ...raft.state.observers import Observer
 from ...raft.state.replica.context import Context
 from ...raft.state.stored.call_watch import CallWatch
@@ -36,6 +39,7 @@ from ...raft.state.supervision.usage import Usage
 from ...raft.state.supervision.waiting import REPORT_NS, Waiting
 from ...raft.state.supervision.wakeups import Wakeups
 from ...raft.state.supervision.work import Work
+from ...raft.wire.pieces import OF_RECORD, is_last_piece, split
 from ...types import LogIndex, Term
 from .data import Conditions, Group, RecordedData
 
@@ -44,9 +48,11 @@ GROUP_MAX: Final = 4_096
 
 
 class _Origin(NamedTuple):
-    """What a record relies on. basis: see `EffectsProposed`."""
+    """What a record relies on."""
 
-    basis: tuple[Term, int, int]
+    term: Term
+    program_version: int
+    rules: int
     last_user_index: LogIndex
     restore_count: int
 
@@ -73,8 +79,6 @@ class Proposer(Observer):
     """The `Executing` of a node."""
 
     is_active = True
-    is_appending = False  # A group is appended in one step.
-    is_busy = False  # A long call must not delay a handover, which may be its remedy.
 
     def __init__(
         self, context: Context, data: RecordedData, jobs: Jobs, watch: CallWatch, executors: Executors
@@ -90,11 +94,12 @@ class Proposer(Observer):
         self._order: Final = CallOrder(self._state, GROUP_MAX)
         self._waiting: Final = Waiting(self._order, context.clock)
         self._refusals: Final = EarlyRefusals(context.clock, context.guard, self._works, self._report_refusal)
-        self._wakeups: Final = Wakeups(context.clock, context.guard, self._begin)
+        self._wakeups: Final = Wakeups(context.clock, context.guard, self._advance)
         self._returned: dict[tuple[int, int], int] = {}
         """When the proposals had arrived that were given back last, by their sessions and sequence numbers."""
         self._group: Group | None = None
-        """The one in the thread."""
+        """The one in the thread, or whose pieces are being appended."""
+        self._pieces: Pieces | None = None
         self._group_origin: _Origin | None = None
         self._began_ns = 0
         self._next_report_ns = 0
@@ -107,6 +112,15 @@ class Proposer(Observer):
     @property
     def has_work(self) -> bool:
         return isinstance(self._state.role, Leader)
+
+    @property
+    def is_appending(self) -> bool:
+        return self._pieces is not None and self._pieces.after > 0
+
+    @property
+    def is_busy(self) -> bool:
+        """A long call does not count, because a handover may be its remedy."""
+        return self.is_appending
 
     @property
     def running_ns(self) -> int:
@@ -158,6 +172,7 @@ class Proposer(Observer):
         self._wake()
 
     def review(self) -> None:
+        self._context.guard(self._void_pieces)
         if not self._waiting.calls:
             return
         now = self._clock.now_ns()
@@ -169,6 +184,7 @@ class Proposer(Observer):
 
     def abandon(self) -> None:
         group, self._group = self._group, None
+        self._pieces = None
         if self.transactions is not None:
             self.transactions.abandon()
         if group is not None:
@@ -235,8 +251,14 @@ class Proposer(Observer):
     # -- groups
 
     def _wake(self) -> None:
-        if self._order.size and self._group is None:
+        if self._pieces is not None or (self._order.size and self._group is None):
             self._wakeups.soon()
+
+    def _advance(self) -> None:
+        if self._group is None:
+            self._begin()
+        elif self._pieces is not None:
+            self._continue_pieces(self._group, self._pieces)
 
     def _origin(self) -> _Origin | None:
         """None: this node may not append records now."""
@@ -245,12 +267,15 @@ class Proposer(Observer):
             return None
         if not context.gate.is_open or context.progress.is_restoring:
             return None
-        basis = self._state.current_term, summary.machine_version, summary.rules
-        return _Origin(basis, summary.last_user_index, context.progress.restore_count)
+        return _Origin(
+            self._state.current_term,
+            program_of(summary.machine_version),
+            summary.rules,
+            summary.last_user_index,
+            context.progress.restore_count,
+        )
 
     def _begin(self) -> None:
-        if self._group is not None:
-            return
         context, origin = self._context, self._origin()
         if origin is None or self._executors.holds_calls():
             # The senders try again in a moment.
@@ -299,6 +324,9 @@ class Proposer(Observer):
     def _end(self, group: Group, origin: _Origin, is_complete: bool) -> None:
         if self._group is not group:
             return
+        if group.large_steps is not None:
+            self._begin_pieces(group.large_steps.data)
+            return
         is_current = origin == self._origin()
         if is_current and group.needed_rules > library_of(self._state.log.summary.machine_version):
             # The calls run again after this entry, which keeps earlier releases away from their records.
@@ -307,7 +335,13 @@ class Proposer(Observer):
         if is_current and is_complete and self._grow(group):
             self._submit(group, origin)
             return
-        self._group = None
+        self._finish(group, is_current=is_current)
+
+    def _finish(
+        self, group: Group, *, is_current: bool, after: LogIndex = 0, pieces: Iterable[bytes] = ()
+    ) -> None:
+        """Append its entries, or let its calls run again. after, pieces: see `EffectsProposed`."""
+        self._group = self._pieces = None
         self._charge(group)
         if is_current:
             self._waiting.collect_parts(group.works)
@@ -317,8 +351,14 @@ class Proposer(Observer):
         retries = self._waiting.forget_parts()
         self._put_back(group.works)
         if records:
-            self._context.engine.append(EffectsProposed(origin.basis, 0, [], records))
+            self._append(after, list(pieces), records)
         self.add(retries)
+
+    def _append(self, after: LogIndex, pieces: list[bytes], records: list[Proposed]) -> None:
+        """The caller has just checked their origin."""
+        summary = self._state.log.summary
+        basis = self._state.current_term, summary.machine_version, summary.rules
+        self._context.engine.append(EffectsProposed(basis, after, pieces, records))
 
     def _give_up(self) -> None:
         """Log the failure of a stuck method, or its caller would send it to the next leader.
@@ -348,3 +388,36 @@ class Proposer(Observer):
             self._context.log(
                 "error", "command_interrupted", call=name, duration_s=limit_s, place="it was undone"
             )
+
+    # -- large records
+
+    def _begin_pieces(self, steps: bytearray) -> None:
+        engine, settings = self._context.engine, self._context.settings
+        self._pieces = Pieces(engine, settings, partial(split, steps, piece_bytes_for(settings), OF_RECORD))
+        self._wake()
+
+    def _continue_pieces(self, group: Group, pieces: Pieces) -> None:
+        """Append the next ones, and the entry after the last. If they must wait for a commit, `applied` leads back here."""
+        if self._group_origin != self._origin():
+            self._finish(group, is_current=False)
+        elif library_of(self._state.log.summary.machine_version) < Rule.LARGE_RECORDS:
+            # No member may return to a release that cannot apply pieces.
+            self._context.engine.keep_time(machine_version=library_version(Rule.LARGE_RECORDS))
+        elif not pieces.must_wait:
+            taken = pieces.take()
+            if is_last_piece(taken[-1]):
+                self._finish(group, is_current=True, after=pieces.after, pieces=taken)
+                return
+            self._append(pieces.after, taken, [])
+            pieces.after = self._last_piece_index  # If another entry has come first, they begin again.
+            self._wake()
+
+    @property
+    def _last_piece_index(self) -> LogIndex:
+        """That of this leader; 0: it has appended none, or this node does not lead."""
+        return self._state.role.pieces[0] if isinstance(self._state.role, Leader) else 0
+
+    def _void_pieces(self) -> None:
+        """Append an entry if the log ends with pieces that were given up, because no node can save its state until then."""
+        if self._pieces is None and 0 < self._last_piece_index == self._state.log.last_index:
+            self._context.engine.keep_time()

@@ -7,7 +7,8 @@ from typing import Final
 import msgspec
 
 from ...class_names import encoded_as
-from ...raft.wire.recorded import Step
+from ...raft.wire.large_records import EncodedSteps
+from ...raft.wire.recorded import TEXT_CHARACTERS_MAX, Step
 
 _ENCODE: Final = msgspec.msgpack.Encoder().encode
 
@@ -18,25 +19,41 @@ class NoRoom(BaseException):
 
 
 class Record:
-    """was_repeated: a failed statement has cost a repetition of all steps.
+    """entry_bytes: the room for steps in its entry. More become `EncodedSteps`, if `limit_bytes` allows that.
 
-    Each later statement then gets a savepoint. That keeps the time linear, and costs the usual command nothing.
+    was_repeated: a failed statement has cost a repetition of all steps. Each later statement then gets a savepoint. That
+        keeps the time linear, and costs the usual command nothing.
     """
 
-    def __init__(self, limit_bytes: int) -> None:
+    def __init__(self, entry_bytes: int, limit_bytes: int | None = None) -> None:
+        self.entry_bytes: Final = entry_bytes
+        self.limit_bytes: Final = limit_bytes or entry_bytes
         self.was_repeated = False
-        self.steps: Final[list[Step]] = []
-        self._numbers: Final[dict[str | int, int]] = {}
+        self.steps: list[Step] | EncodedSteps = []
+        self._numbers: dict[str, int] = {}
+        self._characters = 0
         self._size_bytes = 0
-        self.limit_bytes: Final = limit_bytes
 
     def add(self, step: Step) -> None:
-        if step.sql in self._numbers:
-            step.sql = self._numbers[step.sql]
-        else:
-            self._numbers[step.sql] = len(self._numbers)
+        assert isinstance(step.sql, str), "only the record numbers its texts"
+        step.sql = self._text_or_number(step.sql)
         self.steps.append(step)
-        self._size_bytes += len(_ENCODE(step))
+        if isinstance(self.steps, list):
+            self._size_bytes += len(_ENCODE(step))
+            if self.entry_bytes < self._size_bytes <= self.limit_bytes:
+                self.steps = EncodedSteps(self.steps)
+        else:
+            self._size_bytes = len(self.steps.data)
+
+    def _text_or_number(self, text: str) -> str | int:
+        """The opposite of `with_texts`."""
+        if text in self._numbers:
+            return self._numbers[text]
+        if self._characters > TEXT_CHARACTERS_MAX:
+            self._numbers, self._characters = {}, 0
+        self._numbers[text] = len(self._numbers)
+        self._characters += len(text)
+        return text
 
     @property
     def room_bytes(self) -> int:

@@ -7,7 +7,7 @@ release cannot refuse it.
 from __future__ import annotations
 
 import sqlite3
-from collections.abc import Sequence
+from collections.abc import Iterable
 from pathlib import Path
 from typing import Final
 
@@ -64,7 +64,7 @@ class RepeatingConnection(CommandConnection):
             for sql in REOPENING:
                 self._own_cursor.execute(OWN + sql)
 
-    def repeat(self, steps: Sequence[Step], engine: str, accepts_counts: bool = False) -> bool:
+    def repeat(self, steps: Iterable[Step], engine: str, accepts_counts: bool = False) -> bool:
         """Returns whether all counts of rows are the recorded ones. Raises UnrepeatableRecord and LocalFailure.
 
         engine: the leader's version of SQLite. accepts_counts: other counts are no error.

@@ -65,7 +65,7 @@ class ObjectsApplier(Applier):
                 self._advance(InSteps(self._take_ranges(batch), BETWEEN_BATCHES))
                 return 1
         if batch.kind == Kind.EFFECTS:
-            self._pass_effects(batch)
+            self._pass_piece(batch)
             return 1
         if batch.kind != Kind.ENTRIES:
             self._advance(InSteps(self._pass_internal(batch), BETWEEN_BATCHES))
@@ -75,9 +75,7 @@ class ObjectsApplier(Applier):
     def _pair_with_effects(self, batch: Batch) -> Batches:
         """Read a batch that has effects, or follows them. Returns the way to apply it, if it has calls."""
         if self._effects.is_waiting:
-            for due in self._due:
-                if due.last_index < batch.first_index:
-                    due.on_later(batch)
+            self._postpone_due(batch)
         effects = self._effects.of_migrations(batch) if batch.kind == Kind.NOOP else None
         self.migrator.recorded = None if effects is None else partial(self._objects.apply_migrations, effects)
         # Whoever waits for an index must learn of each later batch, so they cannot form a group.
@@ -91,10 +89,4 @@ class ObjectsApplier(Applier):
         if self.local.has_catalog and not had_catalog and self.local.first_rules < Rule.LOGGED_CATALOG:
             self._around.log("info", "catalog_stored", index=batch.last_index)
         self.progress.changed_index = batch.last_index
-        self._pass_effects(batch)
-
-    def _pass_effects(self, batch: Batch) -> None:
-        """The leader has given this batch the version and the rules of the previous one."""
-        self.progress.first_index += 1
-        if self.calls.count:
-            self.calls.reached(batch.last_index)
+        self._pass_piece(batch)

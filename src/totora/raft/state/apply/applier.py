@@ -409,6 +409,18 @@ class Applier:
         """Whether a call of `at` waits for an entry that is not applied yet, and comes before this batch."""
         return any(self.progress.applied_index < due.last_index < batch.first_index for due in self._due)
 
+    def _postpone_due(self, batch: Batch) -> None:
+        """This batch follows pieces, so the calls of `at` for earlier entries must wait for it."""
+        for due in self._due:
+            if due.last_index < batch.first_index:
+                due.on_later(batch)
+
+    def _pass_piece(self, batch: Batch) -> None:
+        """The leader has given this batch the version and the rules of the previous one."""
+        self.progress.first_index += 1
+        if self.calls.count:
+            self.calls.reached(batch.last_index)
+
     def _enter(self, batch: Batch) -> Steps[None]:
         """Give the state machine the rules, the version and the time of a batch."""
         has_other_rules = batch.rules != self._run.rules

@@ -10,7 +10,7 @@ from collections.abc import Iterator, Sequence
 from itertools import takewhile
 from typing import TYPE_CHECKING, Final
 
-from ....config import BATCH_BYTES_MAX
+from ....raft.wire.large_records import RECORD_BYTES_MAX
 from ...methods.recording import only_reads
 from ...running.commands import CHANGES_SCHEMA
 from ...schema.sql_text import COUNTS_ROWS, first_word_of, statement_of, statements_of, tokens_of
@@ -78,8 +78,8 @@ def _require_room(texts: Sequence[str], words: list[str], start: int) -> None:
 
     writes = [texts[at] for at in takewhile(continues, range(start, len(texts))) if words[at] in _WRITES]
     size_bytes = sum(len(text.encode()) for text in set(writes)) + _STEP_BYTES_MIN * len(writes)
-    if size_bytes > BATCH_BYTES_MAX:
+    if size_bytes > RECORD_BYTES_MAX:
         raise operational_error(
             f"the statements of this transaction have over {size_bytes:,} bytes, but a record holds "
-            f"{BATCH_BYTES_MAX:,}, so none was executed. Divide it into several transactions"
+            f"{RECORD_BYTES_MAX:,}, so none was executed. Divide it into several transactions"
         )
