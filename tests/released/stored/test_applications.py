@@ -16,7 +16,7 @@ import pytest
 from support.ports import free_addresses
 from support.waiting import HANG_S
 from tests.cli.shell import totora
-from tests.released.release import HERE, RULES_OF, data, since
+from tests.released.release import HERE, RULES_OF, data, python, since
 from tests.released.writers import definitions
 from totora import Node, Settings
 from totora.cli.support.built_in import is_default_database
@@ -154,4 +154,24 @@ def test_default_sql_service_has_its_rows_and_continues(release, released, tmp_p
             before, after = (printed_by(program, listed, step, "later") for step in ("show", "add"))
             assert before == site.expected["killed" if directory == "killed" else "stopped"], directory
             assert len(after[0]) == len(before[0]) + 16, "it adds 20 owners, and deletes 4"
+            assert node.status().diverged is None
+
+
+@pytest.mark.parametrize("release", since("024f6a9"))
+def test_service_for_django_has_its_rows_and_continues(release, released, tmp_path):
+    """The records have deferred foreign keys, results of Python functions, and single writes in autocommit mode."""
+    from totora.django.nodes import database  # Not every environment has Django.
+
+    program = definitions(released / "write_django.py", "django")["PROGRAM"]
+    site = Site(tmp_path, release, "django")
+    shutil.copytree(tmp_path / "stopped", tmp_path / "rebuilt", ignore=shutil.ignore_patterns("machine"))
+    listed = f"1={format_address(site.nodes[1])}"
+    for directory in (*DIRECTORIES, "rebuilt"):
+        with Node(1, site.nodes, machine=database, data_dir=tmp_path / directory) as node:
+            before, after = (
+                json.loads(python("-c", program, listed, step, "later", cwd=tmp_path))
+                for step in ("show", "add")
+            )
+            assert before == site.expected["killed" if directory == "killed" else "stopped"], directory
+            assert len(after[0]) == len(before[0]) + 16
             assert node.status().diverged is None
