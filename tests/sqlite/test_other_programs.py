@@ -214,6 +214,47 @@ def test_readers_and_own_work_raise_no_alarm(start, tmp_path):
     assert len(names(start(kind))) == 80
 
 
+ROUNDINGS = {
+    "exact": lambda ns: ns,
+    "float": lambda ns: ns + 119,
+    **{f"down to {unit}": lambda ns, unit=unit: ns - ns % unit for unit in (100, 10**3, 10**6, 10**9)},
+    **{f"up to {unit}": lambda ns, unit=unit: ns + -ns % unit for unit in (10**3, 10**6, 10**9)},
+}
+
+
+def write_into_file(machine, name):
+    run_all(machine, add(name))
+    machine._SqliteMachine__store._shorten_wal()
+
+
+@pytest.mark.parametrize("meanwhile", [[], ["b"]], ids=["idle", "busy"])
+@pytest.mark.parametrize("rounding", ROUNDINGS)
+def test_reader_may_put_the_time_back(start, tmp_path, rounding, meanwhile):
+    machine, file = start(), tmp_path / "a/state.sqlite"
+    write_into_file(machine, "a")
+    time_ns = ROUNDINGS[rounding](file.stat().st_mtime_ns)
+    for name in meanwhile:
+        write_into_file(machine, name)
+    os.utime(file, ns=(time_ns, time_ns))
+    write_into_file(machine, "c")
+    machine.close()
+    assert names(start()) == ["a", *meanwhile, "c"]
+
+
+@pytest.mark.parametrize("is_restored", [False, True])
+def test_earlier_copy_with_its_time_is_noticed(start, tmp_path, is_restored):
+    machine, file = start(), tmp_path / "a/state.sqlite"
+    if is_restored:
+        machine.restore(iter(list(machine.snapshot())))
+    write_into_file(machine, "a")
+    earlier = file.read_bytes()
+    write_into_file(machine, "b")
+    file.write_bytes(earlier)
+    os.utime(file, (int(file.stat().st_mtime),) * 2)
+    with pytest.raises(FileChanged):
+        machine.snapshot()
+
+
 class Items(SqliteMachine):
     tables = "CREATE TABLE items (name TEXT UNIQUE)"
 

@@ -14,7 +14,7 @@ import sqlite3
 from collections.abc import Generator
 from contextlib import contextmanager, suppress
 from pathlib import Path
-from typing import Final, NoReturn
+from typing import Final, NamedTuple, NoReturn
 
 from ...errors import LocalFailure
 from ...raft.state.stored.failures import FileChanged
@@ -23,7 +23,8 @@ from ...raft.system.files import file_calls, remove_if_present
 from ...raft.system.platforms import IS_POSIX
 from ..schema.own_tables import OWN
 from .failures import code_of, failure_of
-from .files import KEPT_WAL_BYTES
+from .files import KEPT_WAL_BYTES, PAGE_BYTES
+from .flushing import Flushing
 
 _KEPT: Final = "former"
 """The directory with the last file that was set aside. Earlier ones are not kept, because a cause may recur every minute."""
@@ -31,6 +32,8 @@ _MARK: Final = "set-aside"
 """An empty file, because the disk may be full."""
 _BEGIN: Final = f"{OWN}BEGIN IMMEDIATE"
 _DATA_VERSION: Final = f"{OWN}PRAGMA data_version"
+_START_BYTES: Final = 2 * PAGE_BYTES
+"""The header of the file and its first table, which has the index of the last command."""
 
 
 def mark_as_wrong(path: Path) -> None:
@@ -64,18 +67,32 @@ def set_aside_if_wrong(path: Path) -> None:
     sync_directory(str(path.parent))
 
 
+class _Written(NamedTuple):
+    """The time and the first bytes of the file after the node's last write."""
+
+    time_ns: int
+    start: bytes | None
+
+
+def _is_later(found_ns: int, known_ns: int) -> bool:
+    """Whether it is later by more than rounding explains: to seconds, milliseconds, or else microseconds or a float."""
+    unit_ns = next((each for each in (10**9, 10**6) if found_ns % each == 0), 10**3)
+    return found_ns >= known_ns + unit_ns
+
+
 class Changes:
     """Watches an open database. Its checks raise FileChanged, always the same one, and LocalFailure."""
 
-    def __init__(self, path: Path) -> None:
+    def __init__(self, path: Path, flushing: Flushing) -> None:
         self._path: Final = path
+        self._flushing: Final = flushing
         self._name: Final = str(path)
         self._wal_name: Final = f"{path}-wal"
         self._shm_name: Final = f"{path}-shm"
         """Without this file, other programs would share neither locks nor `data_version` with the node."""
         self._inodes: Final = tuple(os.stat(name).st_ino for name in (path, self._wal_name, self._shm_name))
-        self._written_ns = self._time_of_file()
-        """When this node has last written the file. None: it may be doing so."""
+        self._written = self._look()
+        """None: the node may be writing the file."""
         self._wal_bytes_min = 0
         self._writer: sqlite3.Connection | None = None
         self._data_version = 0
@@ -86,7 +103,7 @@ class Changes:
         """SQLite would continue with files that were deleted or overwritten."""
         if self._found is not None:
             raise self._found
-        written_ns = self._written_ns  # It is read before and after, because another thread may make a copy.
+        written = self._written  # It is read before and after, because another thread may make a copy.
         try:
             file, wal, shm = os.stat(self._name), os.stat(self._wal_name), os.stat(self._shm_name)
         except FileNotFoundError:
@@ -96,7 +113,8 @@ class Changes:
         if (file.st_ino, wal.st_ino, shm.st_ino) != self._inodes:
             is_wal_stale = file.st_ino != self._inodes[0] and wal.st_ino == self._inodes[1]
             self._report("replaced", is_wal_stale=is_wal_stale)
-        if written_ns not in (None, file.st_mtime_ns) and written_ns == self._written_ns:
+        has_other_time = written is not None and written.time_ns != file.st_mtime_ns
+        if has_other_time and self._is_changed(written) and written is self._written:
             self._report("written to")
         if wal.st_size < self._wal_bytes_min:
             self._report("shortened")
@@ -144,19 +162,28 @@ class Changes:
     @contextmanager
     def copy(self) -> Generator[None]:
         """The node writes the file only in such a block, in any thread. The next check still finds an earlier change."""
-        if self._written_ns not in (None, self._time_of_file()):
+        if self._is_changed(self._written):
             yield
             return
-        self._written_ns = None
+        self._written = None
         try:
             yield
         finally:
-            self._written_ns = self._time_of_file()
+            self._written = self._look()
 
-    def _time_of_file(self) -> int | None:
+    def _is_changed(self, written: _Written | None) -> bool:
+        """A reader such as `cpio -a` puts back the time that it has seen, which may be rounded, or outdated by then.
+
+        `cp -p` of an earlier copy sets such a time too, but changes the first bytes.
+        """
+        if written is None or (found := self._look()) is None:
+            return False
+        return _is_later(found.time_ns, written.time_ns) or written.start not in (None, found.start)
+
+    def _look(self) -> _Written | None:
         with suppress(OSError):  # The next check reports it.
             if IS_POSIX:  # Windows updates the time of an open file at any later moment.
-                return os.stat(self._name).st_mtime_ns
+                return _Written(os.stat(self._name).st_mtime_ns, self._flushing.read_start(_START_BYTES))
         return None
 
     def _report(self, action: str, *, is_wal_stale: bool = False) -> NoReturn:
