@@ -6,7 +6,7 @@ import random
 import sys
 import time
 from collections.abc import Generator
-from contextlib import contextmanager, suppress
+from contextlib import AbstractContextManager, contextmanager, suppress
 from dataclasses import asdict
 from functools import partial
 from pathlib import Path
@@ -37,6 +37,7 @@ from ..support.destinations import destination
 from ..support.exits import Failed
 from ..support.options import INDEX, OutputPath, json_option, parse_address, parse_nodes
 from ..support.points import point_option
+from ..support.progress import Progress, percent
 from ..support.running import run
 from ..support.text import ADD_OTHERS, NEW_NUMBERS, count, to_json
 from ..support.user_code import DEFAULT_DATABASE
@@ -82,7 +83,8 @@ def backup(
         if force or node_id is not None:
             raise click.UsageError("--verify only reads FILE: leave out --force and --id")
         with _opened(path) as found:
-            account = found.verify()
+            with Progress().on_terminal("checking the backup"):
+                account = found.verify()
             _load_rows(found, account.details)
         _print(path, account, options.as_json)
         return
@@ -305,15 +307,17 @@ def _restore_backup(
             raise click.UsageError("Missing option '--id'.")
         _require_new(data)
         try:
-            planned = plan(found, id, address, None if at is None else find_point(file, at).entry)
+            with Progress().on_terminal("checking the backup"):
+                planned = plan(found, id, address, None if at is None else find_point(file, at).entry)
         except Compacted as error:
             raise Failed(f"{error}; use an earlier backup, or one from totora backup --history") from error
         _load_rows(found, planned.account.details)
         if write:
             disk = shared_disk(data)
-            restore_data(
-                found, planned, disk, random.SystemRandom(), Settings().segment_bytes, time.time_ns()
-            )
+            with _showing("writing the data directory", found):
+                restore_data(
+                    found, planned, disk, random.SystemRandom(), Settings().segment_bytes, time.time_ns()
+                )
     return planned
 
 
@@ -431,6 +435,15 @@ def _opened(file: Path) -> Generator[Backup]:
         yield backup
 
 
+def _showing(step: str, found: Backup) -> AbstractContextManager[None]:
+    """Show on a terminal how much of a saved state the block has read."""
+
+    def done() -> str:
+        return "" if (fraction := found.fraction_read) is None else percent(fraction)
+
+    return Progress().on_terminal(step, done)
+
+
 def _load_rows(found: Backup, details: Details) -> None:
     """Checksums do not show that SQLite accepts the states that a restore keeps. Raises StorageError."""
     states = [] if details.checkpoint is None else [state_of(found.checkpoint())]
@@ -440,7 +453,9 @@ def _load_rows(found: Backup, details: Details) -> None:
         with suppress(ImportError):  # Python may lack the module sqlite3, which other backups do not need.
             from ...sqlite.saving.plain_file import try_loading
 
-            if (cause := try_loading(pieces, found.path)) is not None:
+            with _showing("checking the rows", found):
+                cause = try_loading(pieces, found.path)
+            if cause is not None:
                 print(
                     f"warning: the rows could not be loaded for a check: {cause}. Set TMPDIR", file=sys.stderr
                 )

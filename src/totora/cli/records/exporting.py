@@ -94,7 +94,10 @@ def export_records(
     with output_file(file, source, may_replace=force) as output:
         exporting = partial(of_cluster, output)
         if at is not None or source is not None:
-            with source_with(options, source, at) as (path, point):
+            with (
+                source_with(options, source, at) as (path, point),
+                Progress().on_terminal("executing the entries"),
+            ):
                 execute(path, whole, point.entry)
             exporting = partial(of_past, output, point)
         # A write to a pipe may block, and only a file must be cleaned up.

@@ -40,6 +40,7 @@ def export_tables(
         ExitStack() as stack,
     ):
         path, point = stack.enter_context(source_with(options, source, at))
+        stack.enter_context(progress.on_terminal("reading the saved state"))
         reading = stack.enter_context(ExitStack())
         rows = reading.enter_context(saved_rows(path, point.entry))
         if rows is None or rows.lacks_entries:

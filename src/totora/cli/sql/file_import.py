@@ -41,7 +41,7 @@ def import_file(
     def report_size(size_bytes: int) -> None:
         progress("writing the data directory", size_bytes / total_bytes)
 
-    with exiting_on_sigterm(), adopted(file, machine, progress) as report:
+    with exiting_on_sigterm(), progress.on_terminal(), adopted(file, machine, progress) as report:
         if not report.problems and not any(report.rows.values()):
             _report_no_rows(file, report)
         if data is not None and not report.problems:

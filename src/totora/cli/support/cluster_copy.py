@@ -24,6 +24,7 @@ from ...raft.wire.client import Agreement
 from ...types import Address, NodeId, NodeStatus, format_address
 from .cluster_options import ClusterOptions
 from .exits import Failed
+from .progress import Progress, mebibytes
 from .running import new_client, run, why_failed
 
 PROGRESS_EVERY_NS: Final = 5_000_000_000
@@ -64,18 +65,28 @@ async def copy_cluster(
     """Copy what a majority confirms, or else what the named node knows. may_salvage: also one without its directory."""
     ids = await _nodes_to_copy(options, history=history) if node_id is None else [node_id]
     report = _new_progress_report()
+    writer: BackupWriter | None = None
+
+    def new_writer(details: Details) -> BackupWriter:
+        nonlocal writer
+        writer = begin(details)
+        return writer
+
+    def copied() -> str:
+        return "" if writer is None else mebibytes(writer.size_bytes)
 
     async def copy_from(ids: list[NodeId], *, salvage: bool = False) -> BackupContents:
-        return await back_up(
-            [options.nodes[id] for id in ids],
-            real_ports(None, options.security.contexts()),
-            begin,
-            options.timeout_s,
-            salvage=salvage,
-            history=history,
-            needs=Agreement.OUTVOTED if salvage or node_id is not None else Agreement.HALTED,
-            on_progress=report,
-        )
+        with Progress().on_terminal("copying the data", copied):
+            return await back_up(
+                [options.nodes[id] for id in ids],
+                real_ports(None, options.security.contexts()),
+                new_writer,
+                options.timeout_s,
+                salvage=salvage,
+                history=history,
+                needs=Agreement.OUTVOTED if salvage or node_id is not None else Agreement.HALTED,
+                on_progress=report,
+            )
 
     try:
         return await copy_from(ids)

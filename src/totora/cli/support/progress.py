@@ -3,7 +3,10 @@
 from __future__ import annotations
 
 import sys
+import threading
 import time
+from collections.abc import Callable, Generator
+from contextlib import contextmanager, suppress
 from typing import Final
 
 EVERY_S: Final = 2.0
@@ -13,18 +16,68 @@ class Progress:
     """Prints a line when a step begins, and further ones while it lasts. Lines also suit the log of a service."""
 
     def __init__(self) -> None:
-        self._step, self._printed_s = "", 0.0
+        self._step, self._done = "", ""
+        self._began_s = self._printed_s = 0.0
+        self._lock = threading.Lock()
 
     def __call__(self, step: str, done: float) -> None:
         """done: the fraction of the step."""
-        self._print(step, f"{min(done, 1):.0%}")
+        self._report(step, percent(done))
 
     def size(self, step: str, size_bytes: int) -> None:
         """For a step whose total is unknown."""
-        self._print(step, f"{size_bytes >> 20:,} MiB")
+        self._report(step, mebibytes(size_bytes))
 
-    def _print(self, step: str, done: str) -> None:
+    @contextmanager
+    def on_terminal(self, step: str = "", done: Callable[[], str] = str) -> Generator[None]:
+        """On a terminal, a thread prints the lines while the block cannot, for example during one long call of SQLite.
+
+        step: lasts until the block reports another. It is printed only if it is long.
+        done: describes how far it is. That thread calls it.
+        """
+        if not sys.stderr.isatty():
+            yield
+            return
+        self._begin(step)
+        ended = threading.Event()
+
+        def repeat() -> None:
+            while not ended.wait(EVERY_S):
+                with self._lock, suppress(OSError):  # The command continues if its terminal is closed.
+                    self._repeat(done() or self._done)
+
+        thread = threading.Thread(target=repeat, name="totora-progress", daemon=True)
+        thread.start()
+        try:
+            yield
+        finally:
+            ended.set()
+            thread.join()
+
+    def _report(self, step: str, done: str) -> None:
+        with self._lock:
+            if step == self._step:
+                self._done = done
+                self._repeat(done)
+            else:
+                self._begin(step)
+                print(step, file=sys.stderr, flush=True)
+
+    def _begin(self, step: str) -> None:
+        self._step, self._done = step, ""
+        self._began_s = self._printed_s = time.monotonic()
+
+    def _repeat(self, done: str) -> None:
         now_s = time.monotonic()
-        if step != self._step or now_s - self._printed_s >= EVERY_S:
-            print(f"{step}: {done}" if step == self._step else step, file=sys.stderr, flush=True)
-            self._step, self._printed_s = step, now_s
+        if self._step and now_s - self._printed_s >= EVERY_S:
+            self._printed_s = now_s
+            done = done or f"{now_s - self._began_s:.0f} s so far"
+            print(f"{self._step}: {done}", file=sys.stderr, flush=True)
+
+
+def percent(fraction: float) -> str:
+    return f"{min(fraction, 1):.0%}"
+
+
+def mebibytes(size_bytes: int) -> str:
+    return f"{size_bytes >> 20:,} MiB"

@@ -75,8 +75,11 @@ class _Within:
         self._file = file
         self._start = start
         self._size_bytes = size_bytes
+        self.offset = 0
+        """Of the latest read."""
 
     def pread(self, size_bytes: int, offset: int) -> bytes:
+        self.offset = offset
         return self._file.pread(max(0, min(size_bytes, self._size_bytes - offset)), self._start + offset)
 
     def size(self) -> int:
@@ -104,6 +107,8 @@ class Backup:
     def __init__(self, path: str, file: File) -> None:
         self.path = path
         self._file = file
+        self.fraction_read: float | None = None
+        """Of the snapshot or the checkpoint whose parts are being read; None: neither is."""
         with self._reading():
             if is_etcd_snapshot(file):
                 raise ConfigurationError(
@@ -173,22 +178,26 @@ class Backup:
         """The summary in the snapshot, and the parts of the snapshot, each verified. The backup must contain a snapshot."""
         within, snapshot = self._snapshot()
         with self._reading(self._start):
-            return decode_summary(read_header(within)), self._parts(within, snapshot)
+            return decode_summary(read_header(within)), self._parts(self._start, snapshot)
 
     def _snapshot(self) -> tuple[_Within, Snapshot]:
         snapshot = self.details.snapshot
         assert snapshot is not None, "it holds a snapshot"
         return _Within(self._file, self._start, snapshot.size_bytes), snapshot
 
-    def _parts(self, within: _Within, snapshot: Snapshot) -> Iterator[bytes]:
-        with self._reading(self._start):
-            yield from parts_of(within, snapshot)
+    def _parts(self, start: int, saved: Snapshot) -> Iterator[bytes]:
+        within = _Within(self._file, start, saved.size_bytes)
+        with self._reading(start):
+            for part in parts_of(within, saved):
+                self.fraction_read = within.offset / saved.size_bytes
+                yield part
+                del part  # A large one is freed before the next is read.
+        self.fraction_read = None
 
     def checkpoint(self) -> Iterator[bytes]:
         """The parts of the checkpoint with its label, each verified. There are none without a checkpoint."""
         if (checkpoint := self.details.checkpoint) is not None:
-            with self._reading(self._checkpoint):
-                yield from parts_of(_Within(self._file, self._checkpoint, checkpoint.size_bytes), checkpoint)
+            yield from self._parts(self._checkpoint, checkpoint)
 
     def unread_parts(self, saved: Snapshot) -> Iterator[UnreadPart]:
         """The parts of the snapshot or of the checkpoint, for a reader that needs only some."""
