@@ -6,6 +6,8 @@ set -euo pipefail
 lost=${1-}
 grep -qxF -- "$lost" <<<"$IDS" || fail "name a node of TOTORA_NODES, such as 2"
 
+# A busy host is not ready, but it needs no replacement.
+wait_while_busy
 origin=
 for id in $IDS; do
     if [ "$id" != "$lost" ] && is_ready "$id"; then origin=$id; fi

@@ -8,22 +8,31 @@ new=/var/lib/totora/new
 discard="Only if it was a trial, run 'systemctl stop web; rm -r /var/lib/totora/data' on each host, and 'rm started' here."
 [ "$file" = --empty ] || [[ -f $file && -s $file ]] || fail "name a SQLite file that has your rows, or give --empty"
 
+# The header has 100 bytes, and counters in it differ between copies of the same rows.
+checksum() { { tail -c +101 "$path"; [ ! -e "$path-wal" ] || cat "$path-wal"; } | cksum; }
+
 if [ "$file" = --empty ]; then
     source=$file
 else
     path=$(realpath "$file")
-    # The header has 100 bytes, and counters in it differ between copies of the same rows.
-    source=$({ tail -c +101 "$path"; [ ! -e "$path-wal" ] || cat "$path-wal"; } | cksum)
+    source=$(checksum)
 fi
 
 restore() {
     local suffix
+    echo "uploading $file"
     on "$1" "as-service rm -rf $new; as-service mkdir $new"
     for suffix in "" -wal -journal; do
         [ ! -e "$path$suffix" ] || on "$1" "as-service tee $new/file$suffix >/dev/null" <"$path$suffix"
     done
     on "$1" "as-service totora restore $new/file --objects $SERVICE --data $new/data \
-        --id $1 --nodes $TOTORA_NODES --write" | tee restore.log
+        --id $1 --nodes $TOTORA_NODES --write" | tee "restore-$1.log"
+}
+
+# restore_all ID...: the commands of a pipeline run at the same time. Unlike background jobs, they all end
+# at Ctrl-C. They print to descriptor 3, because their output is the pipe.
+restore_all() {
+    [ $# = 0 ] || restore "$1" </dev/null 2>&1 | label "$1" >&3 | restore_all "${@:2}"
 }
 
 # A development database has rows too, such as its list of migrations. Only you can tell it from the right one.
@@ -53,7 +62,7 @@ if [ -e started ]; then
     echo "This cluster was started before, so it keeps its data."
 elif [ "$file" = --empty ]; then
     configure $IDS
-    rm -f rows
+    rm -f rows migrated
     echo "$source" >started
     for id in $IDS; do
         # Only this one start lacks --join.
@@ -62,12 +71,15 @@ elif [ "$file" = --empty ]; then
     done
 else
     configure $IDS
+    restore_all $IDS 3>&1
+    changed="$file has changed meanwhile: stop the old service"
+    [ "$(checksum)" = "$source" ] || fail "$changed"
     for id in $IDS; do
-        restore "$id"
-        rows=$(grep 'with the checksum' restore.log)
+        rows=$(grep 'with the checksum' "restore-$id.log")
         [[ $rows != *" has 0 rows "* ]] || fail "$file has no rows: is it the right file?"
-        [ "$rows" = "${earlier:=$rows}" ] || fail "$file has changed meanwhile: stop the old service"
+        [ "$rows" = "${earlier:=$rows}" ] || fail "$changed"
     done
+    rm -f migrated
     count_rows >rows
     echo "$source" >started
 fi
@@ -76,7 +88,10 @@ for id in $IDS; do
     on "$id" "[ ! -e $new/data ] || as-service mv -T $new/data /var/lib/totora/data
         as-service rm -rf $new; systemctl enable --now web; sync"
 done
-for id in $IDS; do wait_until_ready "$id"; done
+wait_until_ready $IDS
 migrate /srv/shop
+wait_while_busy
+# Until a node has two snapshots, it gives a new member its whole log. A file becomes the first snapshot.
+[ "$file" != --empty ] || snapshot_if_migrated
 on "$FIRST" "totora-backup; as-service totora status"
 [ ! -e rows ] || printf '\nCheck that production had these numbers of rows:\n%s\n' "$(cat rows)"

@@ -7,6 +7,8 @@ release=${1-}
 require_release "$release"
 link="ln -sfT /srv/releases/$release /srv/shop"
 
+# The followers repeat a migration after its commit. A restart would make them begin it again.
+wait_while_busy
 ready= unready=
 for id in $IDS; do
     on "$id" "systemctl is-enabled --quiet web" ||
@@ -18,7 +20,7 @@ if [ -z "$ready" ]; then
     # Nothing is served, and each host would wait for the web servers of the others.
     configure $IDS
     for id in $IDS; do on "$id" "systemctl stop web; $link; sync; systemctl start web"; done
-    for id in $IDS; do wait_until_ready "$id"; done
+    wait_until_ready $IDS
 else
     # A ready host may stop only when the others are ready too.
     for id in $unready $ready; do

@@ -30,7 +30,7 @@ pytestmark = pytest.mark.ci
 BACKUP: Final = guide("backup")
 MEMBERS: Final = guide("members")
 RESTART: Final = (DEPLOY / "host/restart-web").read_text()
-PREPARE: Final = "".join(re.findall(r"^(?:set -a;|export) .*\n", RESTART, re.MULTILINE))
+PREPARE: Final = "".join(re.findall(r"^(?:set -a;|export|\.) .*\n", RESTART, re.MULTILINE))
 (CAN_STOP,) = re.findall("totora status --can-stop.*", RESTART)
 (OF_NODE,) = re.findall(
     r"<<END\n(.*)^END", (DEPLOY / "host/install.sh").read_text(), re.MULTILINE | re.DOTALL
@@ -152,6 +152,7 @@ class Host:
         """There is no fourth host, so node 4 gets another port of the second one."""
         for path in "/etc/totora", "/var/lib", "/srv/":
             text = text.replace(path, f"{self._folder}{path}")
+        text = text.replace("/usr/local/lib/totora", str(DEPLOY / "host"))
         text = text.replace("/opt/totora/bin", str(Path(sys.executable).parent))
         if not self._network.has_namespaces:
             text = text.replace("127.0.0.1", f"10.0.0.{self._id}")

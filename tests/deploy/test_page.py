@@ -61,6 +61,7 @@ def test_unit_has_a_valid_syntax_and_refers_to_installed_files(unit):
             (f"{line}\n{FOR_DJANGO}", "./switch.sh 1", "line 1 of environment")
             for line in ("export A=1", "A=1 # one", "A=$HOME", 'A="$HOME"', "A=b c", "A='b", "A=1\r", "A = 1")
         ),
+        (f"BUSY_S=2h\n{FOR_DJANGO}", "./switch.sh 1", "whole numbers"),
         (FOR_SQLALCHEMY, "./upload.sh 1 missing", "requirements.txt"),
         (FOR_SQLALCHEMY, "./upload.sh '1 /' .", "name a release"),
         (FOR_SQLALCHEMY, "./switch.sh ..", "name a release"),

@@ -1,0 +1,217 @@
+"""The scripts wait for work that grows with the data. They run with stand-ins for ssh and the clock."""
+
+import os
+import re
+import shutil
+import signal
+import subprocess
+
+import pytest
+
+from support.waiting import HANG_S, eventually_in_thread
+from tests.deploy.page import DEPLOY, FOR_DJANGO
+from tests.machinery.pages import ROOT
+
+pytestmark = pytest.mark.ci
+
+BUILDING = "the node is starting: it reads and checks its data"
+APPLYING = "2 entries are not executed yet"
+COMPARING = "the state is being compared with that of the other members"
+LEADERLESS = "no leader has answered since the start"
+DOWN = "nothing listens there"
+
+STAND_INS = r"""
+date() { echo "$(<clock)"; }
+sleep() { echo $(($(<clock) + 20)) >clock; }
+# Line N of the file problems-ID is the answer after N pauses, once the file began exists.
+totora() {
+    local problems=()
+    [[ $1 != health || ! -e began || ! -e problems-$host ]] || mapfile -t problems <"problems-$host"
+    local problem=${problems[$(<clock) / 20]-}
+    [ -z "$problem" ] || { echo "totora health: $problem" >&2; return 1; }
+}
+systemctl() { [ "$1" != start ] || [ "$TRIGGER" != "restart of $host" ] || touch began; }
+sync() { :; }
+adopt() {
+    touch "adopting-$host"
+    until [[ -e adopting-1 && -e adopting-2 && -e adopting-3 ]]; do command sleep 0.01; done
+    eval "${DURING_ADOPTION-}"
+    echo "file has 5 rows in 1 table, with the checksum ${sum-1}"
+}
+ssh() {
+    local command=${!#} host=${*: -2:1}
+    export host=${host##*.}
+    echo "$(<clock) $host ${command//$'\n'/ }" >>commands
+    [[ $command != *"$TRIGGER"* ]] || touch began
+    case $command in
+        *"tar -x"* | *" tee "*) cat >/dev/null ;;
+        *"echo yes"*) echo yes ;;
+        *"echo new"*) echo new ;;
+        *--live*) ;;
+        *"totora health"*) totora health ;;
+        *"totora restore"*) adopt ;;
+        *"totora sql"*) command=${command##* }; cat "${command%\'}" ;;
+        *"totora snapshot"*) [ ! -e full ] ;;
+        *restart-web*) bash -c "$(sed 's,/etc/totora,.,; s,/usr/local/lib/totora,host,' host/restart-web)" ;;
+    esac
+}
+export -f date sleep totora systemctl sync adopt ssh
+"""
+
+
+class Desk:
+    """The operator's folder. Each pause of a script takes 20 s on its clock."""
+
+    def __init__(self, folder):
+        self.folder = shutil.copytree(DEPLOY, folder)
+        (folder / "certs").mkdir()
+        for name in "ca.pem", *(f"node-{id}.{kind}" for id in (1, 2, 3) for kind in ("pem", "key")):
+            self.write(f"certs/{name}", "")
+        self.write("environment", FOR_DJANGO)
+        self.write("final.db", "x" * 200)
+
+    def write(self, name, text):
+        (self.folder / name).write_text(text)
+
+    def start(self, command, problems=(), trigger=""):
+        """problems: the answers of each host, from the command that contains `trigger` on. Then it is ready."""
+        for id, lines in dict(problems).items():
+            self.write(f"problems-{id}", "\n".join(lines))
+        self.write("clock", "0")
+        self.write("commands", "")
+        return subprocess.Popen(
+            # If the tests run in the background, they ignore Ctrl-C, which the script would inherit.
+            ["env", "--default-signal=INT", "bash", "-c", STAND_INS + command],
+            cwd=self.folder,
+            env=os.environ | {"TRIGGER": trigger},
+            stdout=subprocess.PIPE,
+            stderr=subprocess.STDOUT,
+            text=True,
+            start_new_session=True,
+        )
+
+    def run(self, *arguments, code=0):
+        process = self.start(*arguments)
+        printed = output_of(process)
+        assert process.returncode == code, printed
+        return printed
+
+    def times_of(self, words):
+        lines = (self.folder / "commands").read_text().splitlines()
+        return [int(line.split()[0]) for line in lines if words in line]
+
+
+def output_of(process):
+    """It is complete when the script and all its children have ended."""
+    with process:
+        try:
+            return process.communicate(timeout=HANG_S)[0]
+        except subprocess.TimeoutExpired:
+            os.killpg(process.pid, signal.SIGKILL)
+            raise
+
+
+@pytest.fixture
+def desk(tmp_path):
+    return Desk(tmp_path / "cluster")
+
+
+def test_nodes_use_the_words_that_mean_busy():
+    (words,) = re.findall(r"^BUSY='(.*)'", (DEPLOY / "host/waiting.sh").read_text(), re.MULTILINE)
+    files = "raft/node/node.py", "monitoring/health.py"
+    source = "".join((ROOT / "src/totora" / name).read_text() for name in files)
+    assert [each for each in words.split("|") if each not in source] == []
+
+
+@pytest.mark.parametrize(
+    ("command", "trigger", "next_step"),
+    [
+        ("./start.sh final.db", "enable --now", "MIGRATE"),
+        ("./start.sh final.db", "MIGRATE", "totora-backup"),
+        ("./deploy.sh 2", "", "totora-backup"),
+        ("./deploy.sh 2", "MIGRATE", "restart-web"),
+        ("./switch.sh 1", "", "restart-web"),
+        ("./switch.sh 1", "restart of 2", "3 set -e; restart-web"),
+        ("./replace.sh 3", "", "members add"),
+        ("./replace.sh 2", "members add", None),
+    ],
+)
+def test_script_waits_for_a_busy_node_and_says_so(command, trigger, next_step, desk):
+    printed = desk.run(command, {2: [BUILDING] * 4 + [APPLYING] * 4 + [COMPARING] * 4}, trigger)
+    assert all(words in printed for words in ("200 s so far", BUILDING, APPLYING, COMPARING))
+    assert next_step is None or desk.times_of(next_step)[0] == 240
+
+
+def test_first_host_may_lack_a_leader_while_the_others_build_their_files(desk):
+    desk.run("./start.sh final.db", {1: [LEADERLESS] * 9, 2: [BUILDING] * 8, 3: [DOWN] + [BUILDING] * 8})
+
+
+@pytest.mark.parametrize(
+    ("problems", "variables", "waited_s"),
+    [
+        ([DOWN], "", 60),
+        ([DOWN], "WAIT_S=100", 100),
+        ([BUILDING, DOWN], "", 100),
+        ([APPLYING], "BUSY_S=200", 260),
+        ([APPLYING], "BUSY_S=0", 60),
+    ],
+)
+def test_wait_for_a_node_that_never_becomes_ready_ends(problems, variables, waited_s, desk):
+    desk.write("environment", FOR_DJANGO + variables)
+    printed = desk.run("./start.sh final.db", {2: problems * 50}, code=1)
+    assert printed.endswith(f"{problems[-1]}\nstart.sh: stopped at host 2\n")
+    assert desk.times_of("journalctl") == [waited_s]
+
+
+@pytest.mark.parametrize(("problem", "variables"), [(DOWN, ""), (APPLYING, "BUSY_S=0")])
+def test_broken_host_does_not_delay_its_remedy(problem, variables, desk):
+    desk.write("environment", FOR_DJANGO + variables)
+    desk.run("./deploy.sh 2", {2: [problem]})
+    assert desk.times_of("2 set -e; restart-web") == [0]
+
+
+@pytest.mark.parametrize(
+    ("event", "words"),
+    [
+        *((f"[ $host != {id} ] || {{ echo full; exit 1; }}", f"host {id}: full") for id in (1, 2, 3)),
+        ("sum=$host", "has changed meanwhile"),
+        ("echo row >>final.db-wal", "has changed meanwhile"),
+    ],
+)
+def test_no_node_starts_unless_all_hosts_have_the_rows(event, words, desk):
+    assert words in desk.run(f"DURING_ADOPTION='{event}' ./start.sh final.db", code=1)
+    assert not desk.times_of("enable --now")
+    assert not (desk.folder / "started").exists()
+
+
+def test_hosts_are_filled_at_the_same_time_until_ctrl_c(desk):
+    process = desk.start("""DURING_ADOPTION='sh -c ": >slow-$host; exec sleep 600"' ./start.sh final.db""")
+    try:
+        eventually_in_thread("all are filled", lambda: len(list(desk.folder.glob("slow-*"))) == 3)
+    finally:
+        os.killpg(process.pid, signal.SIGINT)
+        output_of(process)
+    assert not desk.times_of("enable --now")
+
+
+def takes_snapshot(desk, command="./deploy.sh 2"):
+    desk.run(command)
+    return bool(desk.times_of("totora snapshot"))
+
+
+@pytest.mark.parametrize("table", ["django_migrations", "alembic_version"])
+def test_only_a_deploy_with_a_migration_takes_a_snapshot(table, desk):
+    desk.write(table, "1")
+    assert takes_snapshot(desk, "./start.sh --empty")
+    assert not takes_snapshot(desk)
+    desk.write(table, "2")
+    desk.write("full", "")
+    assert "a snapshot has failed" in desk.run("./deploy.sh 2")
+    (desk.folder / "full").unlink()
+    assert [takes_snapshot(desk), takes_snapshot(desk)] == [True, False]
+
+
+@pytest.mark.parametrize("tool", ["", "./migrate"])
+def test_unknown_tool_may_always_have_migrated(tool, desk):
+    desk.write("environment", f"{FOR_DJANGO}MIGRATE={tool}")
+    assert [takes_snapshot(desk), takes_snapshot(desk)] == [bool(tool)] * 2
