@@ -1,0 +1,1 @@
+"""A Django forum with much data, for `bench.large_site`."""

@@ -1,0 +1,17 @@
+"""Tests of the benchmark of a large Django site."""
+
+import json
+
+import pytest
+
+from bench.tools.large_site import main
+
+
+@pytest.mark.ci
+def test_small_run_compares_every_job_with_the_file(tmp_path, capsys):
+    main(["--megabytes=1", "--rows=20", f"--folder={tmp_path}"])
+    jobs = {each["job"]: each for each in map(json.loads, capsys.readouterr().out.splitlines())}
+    assert len(jobs) == 8
+    assert all(each["file_seconds"] > 0 for each in jobs.values())
+    assert (jobs["iterator()"]["rows"], jobs["data migration"]["rows"]) == (1_000, 20)
+    assert {"commit_s", "read_wait_s", "file_read_wait_s"} <= jobs["rebuilt table"].keys()
