@@ -131,6 +131,15 @@ class ClientLink:
         finally:
             self._connection.keeps_node = False
 
+    def delay_move(self) -> Callable[[], None]:
+        """Do not move to the leader until the returned function is called, because the present node keeps a result."""
+
+        def end() -> None:
+            self._sender.move_delays -= 1
+
+        self._sender.move_delays += 1
+        return end
+
     async def close(self) -> None:
         """Give every request an outcome, and disconnect."""
         if not self._sender.is_open:

@@ -53,6 +53,8 @@ class Sender:
         self._timer_ns = 0
         self.is_flush_scheduled = False
         self.is_open = False
+        self.move_delays = 0
+        """See `ClientLink.delay_move`."""
 
     def attempt_ns(self, left_ns: int) -> int:
         return min(left_ns, self._connection.progress.limit_ns)
@@ -103,7 +105,10 @@ class Sender:
     def _send_or_move(self, stage: Serving) -> None:
         # A move to the leader waits for running queries, which would run again.
         is_moving = (
-            stage.move is not None and self._connection.can_move and not self._requests.queries.running
+            stage.move is not None
+            and self._connection.can_move
+            and not self._requests.queries.running
+            and not self.move_delays
         )
         if is_moving and not self._requests.awaits_outcome():
             self._connection.move()  # `welcomed` sends everything.

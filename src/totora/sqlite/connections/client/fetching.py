@@ -10,9 +10,10 @@ from contextlib import closing, suppress
 from functools import partial
 from typing import Final, TypeVar
 
-from ....errors import InvalidRequest, RaftError
+from ....errors import InvalidRequest, RaftError, Unavailable
 from ....raft.api.backend import Backend
 from ....raft.api.futures import asked
+from ....raft.client.client_link import ClientLink
 from ....raft.system.worker import ThreadWorker, on_worker
 from ...db.kept_rows import Row
 from ..result_files import NoRoomForResult, ResultFile
@@ -40,12 +41,15 @@ class FetchedAnswer(Answer, kw_only=True):
 async def fetched_read(
     backend: Backend, encoded: bytes, repeat: Callable[[], Awaitable[bytes]], answer_s: float
 ) -> Answer:
-    """`fetched` outside of a transaction. repeat: executes the read again."""
+    """`fetched` outside of a transaction. repeat: executes the read again. Raises RaftError."""
     for _ in range(READS_MAX - 1):
         with suppress(Lost):
             return await fetched(backend, encoded, answer_s)
         encoded = await repeat()
-    return await fetched(backend, encoded, answer_s)
+    try:
+        return await fetched(backend, encoded, answer_s)
+    except Lost as lost:
+        raise Unavailable(str(lost)) from None
 
 
 async def fetched(backend: Backend, encoded: bytes, answer_s: float, transaction: bytes = b"") -> Answer:
@@ -56,6 +60,7 @@ async def fetched(backend: Backend, encoded: bytes, answer_s: float, transaction
     if not is_large(encoded):
         return decode_answer(encoded)
     large = decode_large(encoded)
+    allow_move = backend.delay_move() if isinstance(backend, ClientLink) and not transaction else lambda: None
 
     def ask(offset: int | None, respond: Callable[[bytes | RaftError], None]) -> None:
         backend.run_statement(encode(Fetch(large.digest, offset, transaction)), answer_s, respond)
@@ -67,8 +72,13 @@ async def fetched(backend: Backend, encoded: bytes, answer_s: float, transaction
     except InvalidRequest as error:
         raise Lost("a node of an earlier release has replaced the one with its rows") from error
     finally:
-        with suppress(RaftError, RuntimeError):  # The client is closed, so the node's file must expire.
-            ask(None, lambda _: None)
+        try:
+            ask(None, lambda _: allow_move())
+        except (
+            RaftError,
+            RuntimeError,
+        ):  # The client is overloaded or closed, so the node's file must expire.
+            allow_move()
     return FetchedAnswer(large.names, last_rowid=large.last_rowid, definitions=large.definitions, file=file)
 
 
