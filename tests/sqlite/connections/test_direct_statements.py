@@ -26,7 +26,7 @@ pytestmark = pytest.mark.ci
 CHAIN = "CREATE TABLE chain (place INTEGER PRIMARY KEY, name UNIQUE, previous)"
 LAST = "SELECT place, name FROM chain ORDER BY place DESC LIMIT 1"
 APPEND = "INSERT INTO chain (name, previous) VALUES (?, (SELECT name FROM chain ORDER BY place DESC LIMIT 1))"
-WRITING = "from totora.sqlite.default import connect; connect(timeout=60).executescript('DELETE FROM chain')"
+WRITING = "from totora.sqlite.default import connect; connect(timeout=20).executescript('DELETE FROM chain')"
 
 
 @pytest.fixture
@@ -156,7 +156,9 @@ def test_transaction_that_has_lost_its_turn_while_its_socket_was_lent_is_repeate
         )
         count = db.execute("SELECT count(*) FROM chain").fetchone()[0]
         other = [sys.executable, "-c", WRITING]
-        subprocess.run(other, check=True, capture_output=True, timeout=HANG_S)  # It waits for the idle limit.
+        subprocess.run(
+            other, check=True, capture_output=True, timeout=HANG_S
+        )  # It waits half of its timeout.
         db.execute(APPEND, ["later"])
         db.commit()
         assert db.execute("SELECT count(*) FROM chain").fetchone() == (count + 1,)

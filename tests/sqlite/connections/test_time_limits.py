@@ -40,10 +40,10 @@ async def wait_for_writer(world, client, factor, _):
     await waiting
 
 
-async def stay_idle(world, client, factor, _):
+async def stay_idle(timeout_s, limit_s, world, client, factor, _):
     database, idle = await client(), await appending(await client(), 1)
-    passing = world.task(append(database, 2))
-    await world.sleep(factor * turns.IDLE_NS / 1e9)
+    passing = world.task(append(database, 2, timeout_s))
+    await world.sleep(factor * limit_s)
     try:
         await idle.commit()
     finally:
@@ -68,7 +68,8 @@ LIMITS = {
     **{name: (partial(run_long, script, COMMAND_S), "command_timeout_s") for name, script in SCRIPTS.items()},
     "definition": (partial(run_long, MIGRATION, MIGRATION_S), "migration_timeout_s"),
     "wait": (wait_for_writer, "^database is locked$"),
-    "idleness": (stay_idle, "^database is locked.*idle"),
+    "pause": (partial(stay_idle, 5, 2), "^database is locked.*idle.*`timeout`"),
+    "pause before a patient writer": (partial(stay_idle, 8, 4), "^database is locked.*idle.*`timeout`"),
     "transactions": (wait_together, "^database is locked: too many writers"),
 }
 

@@ -5,6 +5,7 @@ A step has the same effect if it arrives twice.
 
 from __future__ import annotations
 
+from enum import IntEnum
 from typing import Annotated, Final, Literal, TypeAlias
 
 import msgspec
@@ -26,24 +27,48 @@ Token: TypeAlias = tuple[int, int]
 """A term and a number, which name one turn. The command of a transaction may get another turn, for example at a new leader."""
 
 
+SPARE_NS: Final = 3_000_000_000
+"""What a writer keeps of its timeout. That is enough to wait for one further transaction until it counts as paused."""
+
+REMEDY_OF_PAUSE: Final = "for a longer pause, use BEGIN IMMEDIATE, and raise the `timeout` of all writers"
+
+
+def patience_of(timeout_ns: int) -> int:
+    """For how long a writer with this timeout can afford to wait for a paused transaction. It may be negative."""
+    return timeout_ns - max(SPARE_NS, timeout_ns // 2)
+
+
+class Mode(IntEnum):
+    """How firmly a transaction keeps its turn during a pause. It only rises."""
+
+    DEFERRED = 0
+    """It holds the write lock from its first write on."""
+    IMMEDIATE = 1
+    MIGRATION = 2
+
+
 class Step(msgspec.Struct, array_like=True, frozen=True):
     """id: that in the command of the transaction. token: of the turn that has answered its earlier steps, if any.
 
     number: counts its steps from 1. action: "ask": the leader has acknowledged this step, and owes its answer.
+        "alive": a sign of life, which has no number and ends no pause. See `Reply.expects_signs`.
     stamp: the time and the seed of the statement's first execution, if this is a repetition.
     wait_ns: for the answer, at most `POLL_NS`.
     more: the next statements, with their stamps. The leader executes as many as it chooses, and one of 0.9.0 none.
         It stops after an error. In a first execution, each gets the `last_rowid` of the answer before it.
+    patience_ns: what is left of `patience_of` while it waits for its turn. A client before 0.11.0 sends none.
     """
 
     id: bytes
     token: Token | None
     number: int
-    action: Literal["execute", "ask", "commit", "rollback"]
+    action: Literal["execute", "ask", "commit", "rollback", "alive"]
     sql: Sql | None = None
     stamp: Stamp | None = None
     wait_ns: int = POLL_NS
     more: list[tuple[Sql, Stamp | None]] = []
+    mode: Mode = Mode.DEFERRED
+    patience_ns: int = 0
 
 
 class Reply(msgspec.Struct, array_like=True, frozen=True):
@@ -57,6 +82,7 @@ class Reply(msgspec.Struct, array_like=True, frozen=True):
     more: the answers and stamps of the further statements that it has executed.
     position: after a failure: how many statements of the step had succeeded.
     may_violate_keys: a deferred foreign key was violated after any execution within this step. See `CHECK_KEYS`.
+    expects_signs: with an answer: this leader understands signs of life, unlike one before 0.11.0.
     """
 
     token: Token | None = None
@@ -70,6 +96,7 @@ class Reply(msgspec.Struct, array_like=True, frozen=True):
     more: list[tuple[bytes, Stamp | None]] = []
     position: int = 0
     may_violate_keys: bool = False
+    expects_signs: bool = False
 
     @property
     def answers(self) -> list[tuple[bytes, Stamp | None]]:

@@ -60,6 +60,11 @@ class _Origin(NamedTuple):
 class Transactions(Protocol):
     """Serves the calls that stay open for the statements of a client."""
 
+    @property
+    def is_paused(self) -> bool:
+        """Whether the open one has been waiting for its client for long."""
+        ...
+
     def opens(self, name: str, call: bytes, work: Work, /) -> bool:
         """See `Conditions`."""
         ...
@@ -93,7 +98,7 @@ class Proposer(Observer):
         self._limit_bytes: Final = context.settings.batch_limit_bytes - HEADER_BYTES
         self._order: Final = CallOrder(self._state, GROUP_MAX)
         self._waiting: Final = Waiting(self._order, context.clock)
-        self._refusals: Final = EarlyRefusals(context.clock, context.guard, self._works, self._report_refusal)
+        self._refusals: Final = EarlyRefusals(context.clock, context.guard, self.works, self._report_refusal)
         self._wakeups: Final = Wakeups(context.clock, context.guard, self._advance)
         self._returned: dict[tuple[int, int], int] = {}
         """When the proposals had arrived that were given back last, by their sessions and sequence numbers."""
@@ -124,6 +129,8 @@ class Proposer(Observer):
 
     @property
     def running_ns(self) -> int:
+        if self.transactions is not None and self.transactions.is_paused:
+            return 0  # A handover may wait for work, but not for a client.
         return 0 if self._group is None else self._clock.awake_ns() - self._began_ns
 
     @property
@@ -143,7 +150,8 @@ class Proposer(Observer):
     def _chosen(self) -> Iterable[Work]:
         return () if self._group is None else self._group.works
 
-    def _works(self) -> Iterable[Work]:
+    def works(self) -> Iterable[Work]:
+        """All proposals that run or wait."""
         return (*self._chosen(), *self._order.queued())
 
     # -- events

@@ -61,11 +61,8 @@ class EarlyRefusals:
     def _refuse_late_calls(self, work: Work, now: int) -> None:
         proposal = work.proposal
         since_ns, work.look_ns = work.look_ns, FAR_NS
-        start, end = proposal.sequence + work.begun, proposal.sequence + proposal.count
-        for stop, timeout_ns in (*proposal.timeouts, (end, proposal.remaining_ns)):
-            calls = range(start, min(stop, end))
-            start = max(start, stop)
-            if not calls or now >= proposal.arrived_ns + timeout_ns:
+        for calls, timeout_ns in work.timeouts(proposal.sequence + work.begun):
+            if now >= proposal.arrived_ns + timeout_ns:
                 continue  # Nobody waits for them.
             late_ns = proposal.arrived_ns + late_after_ns(timeout_ns)
             if late_ns > now:

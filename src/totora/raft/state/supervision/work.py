@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from typing import Final, NamedTuple
 
 from msgspec import Struct
@@ -109,6 +110,15 @@ class Work:
     def awaits_failure(self) -> bool:
         """Whether a call has hit the time limit, and does not have that error as its outcome yet."""
         return bool(self.failures) and max(self.failures) >= len(self.items)
+
+    def timeouts(self, start: int) -> Iterator[tuple[range, int]]:
+        """The sequence numbers from this one on, grouped by their timeouts. These count from the proposal's arrival."""
+        proposal = self.proposal
+        end = proposal.sequence + proposal.count
+        for stop, timeout_ns in (*proposal.timeouts, (end, proposal.remaining_ns)):
+            if calls := range(start, min(stop, end)):
+                yield calls, timeout_ns
+            start = max(start, stop)
 
     def can_divide(self, stop: int) -> bool:
         """Whether the calls before this position could leave in a `Part`, while others remain."""

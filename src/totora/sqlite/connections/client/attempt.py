@@ -20,6 +20,8 @@ from ..statements import Answer, Sql, Written, is_large
 from ..steps import (
     MORE_BYTES_MAX,
     POLL_NS,
+    REMEDY_OF_PAUSE,
+    Mode,
     Reply,
     Step,
     Token,
@@ -36,13 +38,22 @@ CHECK_NS: Final = 1_000_000_000
 """At this interval, a commit without an outcome checks that the cluster still answers."""
 
 APPLY_NS_MAX: Final = 3_600_000_000_000
-"""How long a commit waits while it does. Its node may have to repeat a long migration first, also that of another client."""
+"""How long a commit waits while it does. Its node may have to repeat a long migration first, also that of another client.
 
-COMMAND_S: Final = 86_400.0
+The commit of a migration waits until `COMMAND_S`, because the migration itself may have lasted longer than this.
+"""
+
+COMMAND_S: Final = 30 * 86_400.0
 """The timeout of a transaction's command. It never counts, because the leader limits the turn, and `timeout_s` the wait."""
+
+ALIVE_NS: Final = 400_000_000
+"""At this interval, an open transaction sends a sign of life. The leader can miss three in a row."""
 
 WAIT_NS_MIN: Final = 100_000_000
 """Even without a timeout, a step waits so long for its turn, because the previous entry may not be applied yet."""
+
+_UNEXPLAINED: Final = f"the leader has changed, or it was idle for too long ({REMEDY_OF_PAUSE})"
+"""The entry of a lost turn has no reason."""
 
 _Stamped: TypeAlias = tuple[Sql, Stamp | None]
 """A statement. It has a stamp if it is repeated."""
@@ -80,9 +91,14 @@ def backend_of(database: SqlCalls) -> Backend:
 
 
 class Attempt:
-    """One command, with its steps. It has no effect unless `commit` is called. Raises RaftError."""
+    """One command, with its steps. It has no effect unless `commit` is called. Raises RaftError.
 
-    def __init__(self, database: SqlCalls, has_foreign_keys: bool) -> None:
+    mode: its next message tells the leader of a change. patient_until_ns: see `patience_of`.
+    """
+
+    def __init__(self, database: SqlCalls, has_foreign_keys: bool, mode: Mode, patient_until_ns: int) -> None:
+        self.mode = mode
+        self._patient_until_ns: Final = patient_until_ns
         self.backend: Final = backend_of(database)
         self._own_io: Final = own_io_of(database.transact_sql._caller())
         self._id: Final = self.backend.random.getrandbits(128).to_bytes(16)
@@ -94,6 +110,8 @@ class Attempt:
         command = database.transact_sql.using(timeout_s=COMMAND_S)
         self._outcome: Final = asyncio.ensure_future(command(self._id, has_foreign_keys))
         _ignore_error(self._outcome)
+        self._sends_signs = False
+        self._has_ended = False
 
     def _send(self, step: Step, timeout_s: float) -> asyncio.Future[bytes]:
         return asked(partial(self.backend.run_statement, encode(step), timeout_s))
@@ -117,9 +135,23 @@ class Attempt:
                 raise locked()
             if reply.token is None and now_ns() >= until_ns + ANSWER_S * 1e9:
                 raise without_effect(Lost("the leader has not begun it in time"))
-            step = Step(self._id, self._token, self._number, "ask", wait_ns=self._wait_ns(until_ns))
+            wait_ns, patience_ns = self._wait_ns(until_ns), self._patient_until_ns - now_ns()
+            step = Step(self._id, self._token, self._number, "ask", wait_ns=wait_ns, patience_ns=patience_ns)
         self._token, self.may_violate_keys = reply.token, reply.may_violate_keys
+        if reply.expects_signs and not self._sends_signs:
+            self._sends_signs = True
+            self._schedule_sign()
         return reply
+
+    def _schedule_sign(self) -> None:
+        clock = self.backend.clock
+        clock.call_at(clock.now_ns() + ALIVE_NS, self._send_sign)
+
+    def _send_sign(self) -> None:
+        if self._is_open() and not self._has_ended:
+            self._schedule_sign()
+            with suppress(RaftError):  # The next step reports that.
+                _ignore_error(self._send(Step(self._id, self._token, 0, "alive", mode=self.mode), ANSWER_S))
 
     async def answers_in(self, reply: Reply, answer_s: float) -> list[Answer]:
         """Decode them, and fetch a large result. Raises Lost."""
@@ -127,7 +159,10 @@ class Attempt:
 
     def _next_step(self, statements: list[_Stamped], wait_ns: int) -> Step:
         (sql, stamp), *more = _fitting(statements) if len(statements) > 1 else statements
-        return Step(self._id, self._token, self._number + 1, "execute", sql, stamp, wait_ns, more)
+        number, patience_ns = self._number + 1, self._patient_until_ns - self.backend.clock.now_ns()
+        return Step(
+            self._id, self._token, number, "execute", sql, stamp, wait_ns, more, self.mode, patience_ns
+        )
 
     async def _reply_to(self, step: Step, answer_s: float) -> Reply:
         outcome, self._unusual = self._unusual, NOT_SENT
@@ -166,12 +201,15 @@ class Attempt:
             return
         if isinstance(error := self._outcome.exception(), InvalidRequest):
             raise error
-        raise Lost(error or "it was idle for too long, or the leader has changed")
+        raise Lost(error or _UNEXPLAINED)
 
     async def commit(self, answer_s: float) -> None:
         """Only the committed entry tells the outcome. Raises Lost, and OutcomeUnknown."""
         self._require_command()
-        request = self._send(Step(self._id, self._token, self._number + 1, "commit"), answer_s)
+        self._has_ended = True
+        request = self._send(
+            Step(self._id, self._token, self._number + 1, "commit", mode=self.mode), answer_s
+        )
         _ignore_error(request)
         await self._wait_for_outcome(answer_s)
         if not self._outcome.done():
@@ -181,7 +219,7 @@ class Attempt:
             raise error if isinstance(error, OutcomeUnknown) else OutcomeUnknown(str(error))
         if error is not None or not self._outcome.result():
             has_vanished = not _was_refused(request) and await self._has_leader_vanished(answer_s)
-            raise Lost(error or "it has lost its turn before the commit", has_vanished)
+            raise Lost(error or _UNEXPLAINED, has_vanished)
 
     async def _has_leader_vanished(self, answer_s: float) -> bool:
         """Only the next leader knows whether there was a handover."""
@@ -193,7 +231,7 @@ class Attempt:
         now_ns = self.backend.clock.now_ns
         until_ns = now_ns() + APPLY_NS_MAX
         await self._wait(CHECK_NS)
-        while not self._outcome.done() and now_ns() < until_ns:
+        while not self._outcome.done() and (self.mode == Mode.MIGRATION or now_ns() < until_ns):
             try:
                 check = asked(partial(self.backend.ask_version, answer_s - CHECK_NS / 1e9))
             except RaftError:
@@ -225,6 +263,7 @@ class Attempt:
         def send() -> None:
             _ignore_error(self._send(Step(self._id, self._token, 0, "rollback"), ANSWER_S))
 
+        self._has_ended = True
         if not self._outcome.done():
             with suppress(RuntimeError):  # The client was closed.
                 self._outcome.get_loop().call_soon_threadsafe(send)

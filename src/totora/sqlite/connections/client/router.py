@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sqlite3
 from collections.abc import Sequence
 from functools import partial
 from typing import Any, Final
@@ -12,6 +13,7 @@ from ...schema import user_version
 from ...schema.own_tables import OWN_TABLES
 from ...schema.sql_text import statement_of, without_tables
 from ..statements import Answer, Sql, decode_answer, operational_error
+from ..steps import Mode
 from .attempt import ANSWER_S, SqlCalls
 from .functions import Functions
 from .link import DECLINED, Link
@@ -56,13 +58,24 @@ class Router:
         first, timeout_s = statements[0], self._pragmas.timeout_s
         if state is not None:
             return self._execute_within(state, statements)
-        if not first.needs_turn:
-            return [self._link.read(first, timeout_s=timeout_s)]
+        if not first.needs_turn and (answer := self._read(first)) is not None:
+            return [answer]
         written = self._link.write(first, timeout_s=timeout_s) if self._fit_command(statements) else DECLINED
         if written.answer:
             return [decode_answer(written.answer)]
         transaction = self._new_transaction(follows_loss=written.has_vanished)
+        transaction.raise_mode(self._pragmas.mode)
         return self._link.run(partial(transaction.execute_alone, *statements))
+
+    def _read(self, sql: Sql) -> Answer | None:
+        """None: it belongs to a migration, and needs the longer time limit that only a transaction can have."""
+        try:
+            return self._link.read(sql, timeout_s=self._pragmas.timeout_s)
+        except sqlite3.OperationalError as error:
+            # Only the text tells this from a read that has ended its nodes, which must not be sent again.
+            if self._pragmas.mode == Mode.MIGRATION and "command_timeout_s" in str(error):
+                return None
+            raise
 
     def _fit_command(self, statements: list[Sql]) -> bool:
         # The timeout of a command includes its commit, for which a shorter one would leave too little time.
@@ -84,6 +97,7 @@ class Router:
     def _execute_within(self, state: InTransaction, statements: list[Sql]) -> list[Answer]:
         if state.transaction is None:
             state.transaction = self._new_transaction()
+            state.transaction.raise_mode(state.mode)
         state.transaction.timeout_s = self._pragmas.timeout_s
         interrupted = operational_error(
             "the transaction has had no effect: it was interrupted", "SQLITE_INTERRUPT"

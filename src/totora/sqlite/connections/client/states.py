@@ -7,6 +7,7 @@ from typing import Literal, TypeAlias, TypeVar
 
 from ....errors import ConfigurationError, OutcomeUnknown
 from ....raft.system.process_identity import this_process
+from ..steps import Mode
 from .transaction import Transaction
 
 T = TypeVar("T")
@@ -23,7 +24,18 @@ class InTransaction:
     savepoints: list[bytes | None]
     transaction: Transaction | None = None
     doubt: Exception | None = None
+    mode: Mode = Mode.DEFERRED
     _process: int = field(default_factory=this_process)
+
+    @property
+    def loss(self) -> Exception | None:
+        """The error that each statement and the commit will raise; None: it can go on."""
+        return self.doubt or (None if self.transaction is None else self.transaction.error)
+
+    def raise_mode(self, mode: Mode) -> None:
+        self.mode = max(self.mode, mode)
+        if self.transaction is not None:
+            self.transaction.raise_mode(self.mode)
 
     def wait(self, step: Callable[[], T], doubt: Exception) -> T:
         """Run a step. doubt: for later uses, if a signal or a cancellation keeps its outcome from the program.

@@ -1,0 +1,109 @@
+"""`TimeLimits`: for how long the open transaction may work, and for how long it may pause.
+
+A *pause* lasts from an answer to the next step. These rules assume that the client lives; `turns` checks that.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable, Iterable, Iterator
+from typing import Final
+
+from ....config import MIGRATION_TIMEOUT_S, Settings
+from ....ports import Clock
+from ....raft.session.proposals import PROPOSALS_IN_FLIGHT_MAX
+from ....raft.state.supervision.work import Work
+from ....raft.wire.object_entries import name_of_call
+from ..database import TRANSACT
+from ..steps import REMEDY_OF_PAUSE, Mode, patience_of
+
+PAUSE_NS: Final = 2_000_000_000
+"""A shorter pause counts as work. That is well below the usual timeout of the other writers."""
+
+MIGRATION_PAUSE_NS: Final = 60_000_000_000
+"""A migration keeps its turn through such a pause, whoever waits."""
+
+MIGRATION_NS: Final = 3_600_000_000_000
+"""The time limit of a migration, unless the node was given a `migration_timeout_s`."""
+
+
+class TimeLimits:
+    """Those of one turn. The machine's thread sets `has_written` and `changes_schema`, and calls `is_exceeded`."""
+
+    def __init__(self, clock: Clock, settings: Settings, mode: Callable[[], Mode]) -> None:
+        self._now_ns: Final = clock.awake_ns
+        self._settings: Final = settings
+        self._began_ns = self._now_ns()
+        self._paused_ns: int | None = None
+        """When its pause began; None: it works."""
+        self._mode: Final = mode
+        self.has_written = False
+        self.changes_schema = False
+
+    def begin_pause(self) -> None:
+        self._paused_ns = self._now_ns()
+
+    def end_pause(self) -> None:
+        if (
+            self.is_in_long_pause
+        ):  # If it had lost its turn meanwhile, its repetition would get a new limit too.
+            self._began_ns = self._now_ns()
+        self._paused_ns = None
+
+    @property
+    def _pause_ns(self) -> int:
+        return 0 if (paused_ns := self._paused_ns) is None else self._now_ns() - paused_ns
+
+    @property
+    def is_in_long_pause(self) -> bool:
+        return self._pause_ns >= PAUSE_NS
+
+    def _limit(self) -> tuple[int, str]:
+        """The time limit, and the setting that changes it."""
+        settings = self._settings
+        of_schema = settings.migration_timeout_ns, "migration_timeout_s"
+        usual = of_schema if self.changes_schema else (settings.command_timeout_ns, "command_timeout_s")
+        if self._mode() < Mode.MIGRATION:
+            return usual
+        is_default = settings.migration_timeout_s is MIGRATION_TIMEOUT_S
+        return max(usual, (MIGRATION_NS, "migration_timeout_s") if is_default else of_schema)
+
+    def describe(self) -> str:
+        limit_ns, setting = self._limit()
+        return f"{setting}, which is {limit_ns / 1e9:g} s"
+
+    def is_exceeded(self) -> bool:
+        """Whether it has worked beyond its limit. A pause counts only once it has turned out to be short."""
+        return self._now_ns() - self._pause_ns - self._began_ns >= self._limit()[0]
+
+    def loss_in_pause(self, patiences_ns: Iterable[int]) -> str:
+        """Why it must give way now; empty: it need not. patiences_ns: how much longer each waiting writer can wait."""
+        if not self.is_in_long_pause:
+            return ""
+        if self._now_ns() - self._began_ns >= self._limit()[0]:
+            return f"it was idle at the end of {self.describe()}"
+        if self._mode() == Mode.MIGRATION and self._pause_ns < MIGRATION_PAUSE_NS:
+            return ""
+        holds_lock = self.has_written or self._mode() >= Mode.IMMEDIATE
+        if all(holds_lock and each > 0 for each in patiences_ns):
+            return ""
+        return f"it was idle for {self._pause_ns / 1e9:.0f} s while others waited ({REMEDY_OF_PAUSE})"
+
+
+def patiences_of_calls(works: Iterable[Work], now_ns: int) -> Iterator[int]:
+    """How much longer the single writes and the methods in the leader's queue can wait; 0 if that is unknown."""
+    in_flight = Counter[int]()
+    for work in works:
+        proposal = work.proposal
+        waited_ns = now_ns - proposal.arrived_ns
+        for numbers, timeout_ns in work.timeouts(proposal.sequence + work.appended):
+            call = work.calls[numbers[0] - proposal.sequence]
+            if TRANSACT in work.names and name_of_call(call) == TRANSACT:
+                continue  # The timeout of that command says nothing. The steps of its transaction have the real one.
+            if waited_ns < timeout_ns:
+                # Other proposals carry only the longest timeout of their client.
+                yield patience_of(timeout_ns) - waited_ns if proposal.is_divisible else 0
+        # A client that has no room for another proposal may be holding calls back; see `Proposals._may_join`.
+        in_flight[work.client] += min(proposal.count, 2)
+        if in_flight[work.client] + 1 >= PROPOSALS_IN_FLIGHT_MAX:
+            yield 0
