@@ -24,6 +24,7 @@ from ..state.replica.restoring import Restore
 from ..state.replica.saver import StateSaver
 from ..state.stored.applier import StoredApplier
 from ..state.stored.auditor import StoredAuditor
+from ..state.stored.engine_snapshot import EngineSnapshot
 from ..state.stored.engines import EngineCheck
 from ..state.stored.failed_commands import FailureRecorder
 from ..state.stored.file_checker import FileChecker
@@ -143,6 +144,7 @@ class StoredRuntime(MachineRuntime):
         self.migrations = Trials(self.context, local, lambda: local.data.is_stopping)
         self._rebuilder = Rebuilder(node, self.context, local, self._auditor)
         self.file_checker = self._checker = FileChecker(self.context, local, self._auditor, node.ports.calls)
+        self._engine_snapshot = EngineSnapshot(self.context, local.data, self._auditor)
         if local.data.problem is not None:
             node.log("error", "data_check_failed", why=local.data.problem)
 
@@ -176,6 +178,8 @@ class StoredRuntime(MachineRuntime):
         self._failures.tick()
         self._rebuilder.tick()
         self._checker.tick()
+        if self._checker.failure is None:  # Otherwise the remedy may need the former snapshot.
+            self._engine_snapshot.tick()
         self._long_calls.tick()
         self._log_overdue_queries()
         self.replica.checkpoints.remove_overtaken()

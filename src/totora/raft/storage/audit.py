@@ -114,6 +114,7 @@ class Audit(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     is_unexplained: the state was contradicted, and no change of the program or the build explained that.
     continued_index: the last entry by which the node has kept its own outcomes for records of a leader.
     failed_check: why the file of a `SqliteMachine` has failed its last check.
+    snapshot_engine: the SQLite that has applied all entries after the last snapshot. Empty: that is not known.
     """
 
     program: int = 0
@@ -131,6 +132,7 @@ class Audit(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     mismatch_cause: MismatchCause | None = None
     continued_index: LogIndex = 0
     failed_check: str | None = None
+    snapshot_engine: str = ""
 
     def cause_of(self, mismatch: str) -> MismatchCause:
         """The cause of the mismatch with which a node starts. That may come from a label, which has only the sentence."""
