@@ -6,6 +6,7 @@
 #   tools/setup.sh rust       raft-rs, for `python -m bench.compare --all`
 #   tools/setup.sh go         build/etcd and build/etcd-clients: etcd itself, and clients of its API
 #   tools/setup.sh etcd       the same, and further clients for tests/etcd: .venv-etcd and build/kubernetes
+#   tools/setup.sh sqlite     build/sqlite: two versions of SQLite, for the tests of its upgrade
 # PYTHON=... names the interpreter; without it the first of python3, python3.15 ... python3.11 that will do is taken.
 set -eu
 
@@ -94,8 +95,16 @@ etcd)
             echo 'note: Kubernetes is not tested, because kube-apiserver is missing and micromamba cannot install it' >&2
     fi
     ;;
+sqlite)
+    printf '%-9s %s\n' setup 'build/sqlite, two versions of SQLite'
+    for version in 3.40.0 3.45.1; do
+        micromamba create --yes --quiet --prefix "$PWD/build/sqlite/$version" --override-channels \
+            --channel conda-forge --no-deps "libsqlite=$version" >/dev/null ||
+            echo "note: upgrades of SQLite are not tested, because micromamba cannot install $version" >&2
+    done
+    ;;
 *)
-    sed -n '2,9s/^# //p' "$0" >&2
+    sed -n '2,10s/^# //p' "$0" >&2
     exit 2
     ;;
 esac

@@ -11,6 +11,7 @@ from totora.raft.client.stopping import why_not_stop
 COMMIT_INDEX = 50
 DOWN = Unavailable("connection refused")
 BROKEN = {"program_problem": "its command has failed"}
+FOREIGN = {"has_foreign_values": True}
 SLOW = {"program_problem": "its command is overloaded", "program_is_slow": True}
 
 
@@ -43,6 +44,11 @@ def cluster(changes, *, size=3, roles=None, cut=()):
         pytest.param(1, cluster({1: SLOW, 2: SLOW, 3: SLOW}), id="all hang"),
         pytest.param(1, cluster({3: DOWN}, size=5), id="three of five remain"),
         pytest.param(4, cluster({3: DOWN}, roles={4: "learner"}), id="learner"),
+        pytest.param(2, cluster({3: FOREIGN}), id="another has the original rows"),
+        pytest.param(1, cluster({1: FOREIGN, 3: FOREIGN}), id="has other values itself"),
+        pytest.param(1, cluster({1: FOREIGN, 2: FOREIGN, 3: FOREIGN}), id="none has the original rows"),
+        pytest.param(1, cluster({1: DOWN, 2: FOREIGN, 3: FOREIGN}), id="the last original is down"),
+        pytest.param(1, cluster({1: {"quarantined": True}, 2: FOREIGN, 3: FOREIGN}), id="or is wrong"),
     ],
 )
 def test_node_can_stop(id, found):
@@ -74,6 +80,10 @@ def test_node_can_stop(id, found):
         (1, cluster({1: {"directory_lost": True}}), "a stop destroys its data"),
         (2, cluster({}, cut=(1, 3)), "not connected to each other"),
         (1, cluster({}, roles={4: "joining"}), "the voters are changing"),
+        (2, cluster({1: FOREIGN, 3: FOREIGN}), "--id 1 --from 2` and `totora repair --id 3 --from 2`"),
+        (2, cluster({1: FOREIGN | BROKEN, 3: FOREIGN}), "original rows"),
+        (2, cluster({1: FOREIGN, 3: FOREIGN}, roles={4: "learner"}), "original rows"),
+        (2, cluster({1: FOREIGN, 3: FOREIGN, 4: FOREIGN, 5: {"applied_index": 1}}, size=5), "original rows"),
         (9, cluster({}), "node 9 is not a member"),
     ],
 )

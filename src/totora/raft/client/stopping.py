@@ -41,6 +41,9 @@ def why_not_stop(id: NodeId, found: Statuses, commit_index: LogIndex) -> str | N
     if "joining" in roles.values():
         return "the voters are changing"
     voters = sorted(each for each, role in roles.items() if role == "voter")
+    answers = [each for voter in voters if isinstance(each := found.get(voter), NodeStatus)]
+    if why := _why_last_original(id, answers):
+        return why
     # The commands of the others must work as well as its own. So a release that has failed everywhere can be replaced.
     program_min = _program_of(own) if isinstance(own, NodeStatus) else _Program.DOWN
     able: dict[NodeId, NodeStatus] = {}
@@ -62,7 +65,23 @@ def why_not_stop(id: NodeId, found: Statuses, commit_index: LogIndex) -> str | N
         return "; ".join([f"{len(able)} of the {majority} voters of a majority would remain", *reasons])
     if _largest_group(able) < majority:
         return "the other voters are not connected to each other"
-    return None
+    # A voter that lags may have original rows only because it has not repeated the latest statements yet.
+    return _why_last_original(id, [each for each in answers if each.id == id or each.id in able])
+
+
+def _why_last_original(id: NodeId, voters: list[NodeStatus]) -> str | None:
+    """Without this node, a leader would continue with other values than the acknowledged ones."""
+    originals = [
+        each.id for each in voters if not (each.has_foreign_values or each.quarantined or each.unusable)
+    ]
+    repairs = [f"`totora repair --id {each.id} --from {id}`" for each in voters if each.has_foreign_values]
+    if originals != [id] or not repairs:
+        return None
+    # deploy.sh looks for the first words.
+    return (
+        "it is the last voter with the original rows, because the others have computed theirs with another SQLite: "
+        f"stop the writers, run {' and '.join(repairs)}, and give all nodes the same SQLite before you write again"
+    )
 
 
 def _why_unable(

@@ -68,8 +68,13 @@ class RecordedAuditor(StoredAuditor):
         return self.audit.has_history
 
     @property
-    def _is_changed(self) -> bool:
+    def has_foreign_values(self) -> bool:
+        """See `NodeStatus`. It is true before the file has such a value, and also after a restart."""
         return not self._history.has_vote
+
+    @property
+    def _is_changed(self) -> bool:
+        return self.has_foreign_values
 
     @property
     def _halt(self) -> Halt | None:
