@@ -34,7 +34,7 @@ class Nodes(Processes):
 
     def __init__(self, folder: Path, count: int) -> None:
         folder.mkdir()
-        super().__init__(folder, partial(subprocess.Popen, env=environment(folder)))
+        super().__init__(folder, partial(subprocess.Popen[bytes], env=environment(folder)))
         self.folder = folder
         self.addresses = {id: format_address(each) for id, each in free_addresses(count).items()}
         self.listed = ",".join(f"{id}={each}" for id, each in self.addresses.items())
