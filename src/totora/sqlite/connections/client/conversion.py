@@ -16,7 +16,6 @@ from functools import lru_cache
 from operator import length_hint
 from typing import Any, Final
 
-from ...db.kept_rows import Row
 from ...db.python_functions import Declaration
 from ...schema.layouts import SEQUENCES
 from ...schema.sql_text import CHECKED_CHARACTERS_MAX, quoted, select_of_columns, statement_of
@@ -52,27 +51,32 @@ def converted(
     sql: str, answer: Answer, detect_types: int, text_factory: Any, functions: Declaration
 ) -> Iterator[Any]:
     """Its rows. As in `sqlite3`, an error of a converter is raised by the fetch."""
-    for rows in answer.groups():
-        yield from _convert(sql, answer, detect_types, text_factory, functions, rows)
-
-
-def _convert(
-    sql: str, answer: Answer, detect_types: int, text_factory: Any, functions: Declaration, rows: list[Row]
-) -> list[Row]:
-    place = deque[_Local]()
-    # A kept database holds the text, and the last row as parameters.
-    if len(sql) + sum(map(length_hint, rows[-1])) <= CHECKED_CHARACTERS_MAX:
+    local, place = None, deque[_Local]()
+    if len(sql) <= CHECKED_CHARACTERS_MAX:
         place = _place_for(sql, answer.names, detect_types, *answer.definitions)
     try:
-        local = place.pop()
+        for rows in answer.groups():
+            local = local or _taken(place) or _new_local(sql, answer, detect_types, functions)
+            # A kept database holds the text, and the last row as parameters.
+            may_keep = len(sql) + sum(map(length_hint, rows[-1])) <= CHECKED_CHARACTERS_MAX
+            local.text_factory = text_factory
+            local.executemany(local.insert, rows)
+            rows = local.execute(local.select).fetchall()
+            local.rollback()
+            if may_keep:
+                kept, local = local, None
+                place.append(kept)
+            yield from rows
+    finally:
+        if local is not None:
+            local.close()  # Otherwise a cycle would keep its memory until the next collection of garbage.
+
+
+def _taken(place: deque[_Local]) -> _Local | None:
+    try:
+        return place.pop()
     except IndexError:
-        local = _new_local(sql, answer, detect_types, functions)
-    local.text_factory = text_factory
-    local.executemany(local.insert, rows)
-    rows = local.execute(local.select).fetchall()
-    local.rollback()
-    place.append(local)
-    return rows
+        return None
 
 
 def _new_local(sql: str, answer: Answer, detect_types: int, functions: Declaration) -> _Local:
