@@ -24,7 +24,7 @@ from tests.machinery import probe
 from totora.errors import CommandFailed, NodeStopped, OutcomeUnknown, Unavailable
 from totora.raft.core import election
 from totora.sim import FAULTS, Cluster, Divergence, ScriptError, Violation
-from totora.sim.checks.replicas import difference, plain
+from totora.sim.checks.values import difference, plain
 from totora.sim.faults.injector import request
 from totora.sim.workloads.key_value import Append, Command, CompareAndSet, Get, KeyValue, Put
 from totora.trace.records import Record, Step

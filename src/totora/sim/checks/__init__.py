@@ -10,5 +10,6 @@
 - `plain_summary`: the summary of a log, computed in the simplest way, as a reference for `LogSummary`.
 - `replicas`: compares the results and states of the state machines of all nodes.
 - `stored_state`: checks the derived values in everything that a node writes to its simulated disk.
+- `values`: compares the contents of any two values, and names the place where they differ.
 - `waiting`: checks that no waiting query has missed the change that answers it, and no part of a node its work.
 """
