@@ -7,6 +7,7 @@ no command waits for a snapshot, however large the mapping is, if its values are
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, MutableMapping
+from contextvars import ContextVar
 from copy import deepcopy
 from itertools import chain
 from typing import Any, Final, TypeVar, overload
@@ -14,6 +15,9 @@ from zlib import crc32
 
 BUCKETS: Final = 4_096
 """With ten million keys a bucket is copied in about 50 us."""
+
+FROZEN_COUNT: Final = ContextVar("frozen_count", default=0)
+"""Rises with each call of `frozen`. So a node can tell whether a `snapshot` has used it."""
 
 V = TypeVar("V")
 D = TypeVar("D")
@@ -109,6 +113,7 @@ class Buckets(MutableMapping[str, V]):
     def frozen(self) -> Iterator[dict[str, V]]:
         """The buckets with their content at this call, in order, without empty ones. Do not change them."""
         self._shared = bytearray(b"\1" * BUCKETS)
+        FROZEN_COUNT.set(FROZEN_COUNT.get() + 1)
         return _each(list(reversed(self._buckets)))
 
 

@@ -72,9 +72,14 @@ def run_query(machine: Any, query: object) -> object:
     return _finished(machine, "query", answer) if type(answer) in DEFERRED else answer
 
 
-def begin_snapshot(machine: Any) -> Iterator[bytes]:
+def run_snapshot(machine: Any) -> Any:
     """Call `snapshot` of a state machine. Raises the same errors."""
-    return checked_parts(machine, _finished(machine, "snapshot", machine.snapshot()))
+    return _finished(machine, "snapshot", machine.snapshot())
+
+
+def begin_snapshot(machine: Any) -> Iterator[bytes]:
+    """Like `run_snapshot`, with `checked_parts`."""
+    return checked_parts(machine, run_snapshot(machine))
 
 
 def checked_parts(machine: object, parts: Any) -> Iterator[bytes]:

@@ -54,6 +54,10 @@ EVENTS: Final[Mapping[str, str]] = {
     "snapshotted": "took a snapshot of {size_bytes:,} bytes up to entry {index:,}",
     "snapshot_installed": "installed a snapshot of {size_bytes:,} bytes up to entry {index:,} from another node",
     "snapshot_failed": "could not take a snapshot at entry {index:,}: {cause}",
+    "snapshot_is_lazy": (
+        "executes commands between the parts of snapshot(), because they are too large or slow to read at once. So the "
+        "parts must come from a copy of the state: if they do not, use `yield` in snapshot() itself, or Buckets.frozen()"
+    ),
     "snapshot_damaged": "found a damaged snapshot: {cause}",
     "snapshot_not_kept": "rejected a snapshot up to entry {index:,} from another node: {cause}",
     "catch_up_log_dropped": "is short of space for the log that node {peer} lacks, and may not send it a snapshot",

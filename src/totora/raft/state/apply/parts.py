@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import zlib
+from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import partial
 from itertools import chain
@@ -12,8 +13,9 @@ import msgspec
 
 from ....ports import SnapshotMachine
 from ....types import LogIndex
+from ...machine.buckets import FROZEN_COUNT
 from ...machine.fragment import Fragment
-from ...machine.hooks import begin_snapshot
+from ...machine.hooks import checked_parts, run_snapshot
 
 PIECE_BYTES: Final = (1 << 20) - 1
 _CONTINUES: Final = b"\1"
@@ -23,6 +25,13 @@ _TIME_NUMBERS: Final = 4
 
 WHOLE_SNAPSHOT: Final = "its snapshot"
 """The name of the only checksum of a custom state machine."""
+
+AHEAD_NS: Final = 50_000_000
+AHEAD_BYTES: Final = 16 << 20
+"""The limits for reading the parts of a custom state machine while commands wait."""
+
+_LISTS: Final = (list, tuple, type(iter([b""])), type(iter(())))
+"""The results of `snapshot` whose parts exist already."""
 
 
 class Piece(NamedTuple):
@@ -86,16 +95,54 @@ class PlainCapture:
 
 
 class CustomCapture(PlainCapture):
-    """The snapshot of a custom state machine in memory, with a checksum of all its parts."""
+    """The snapshot of a custom state machine in memory, with a checksum of all its parts.
+
+    Lazy parts must come from a copy, but that is easy to forget. So those of a small state are read before the next command.
+
+    may_change: some parts are still to be computed, and nothing shows that they come from a copy.
+    """
 
     def __init__(self, machine: SnapshotMachine[Any, Any, Any, Any]) -> None:
-        super().__init__(begin_snapshot(machine), {WHOLE_SNAPSHOT: 0})
+        frozen_count = FROZEN_COUNT.get()
+        parts = run_snapshot(machine)
+        self._is_frozen = FROZEN_COUNT.get() != frozen_count
+        is_list = type(parts) in _LISTS
+        self.may_change = not (is_list or self._is_frozen)
+        self._unread = checked_parts(
+            machine, list(parts) if is_list else parts
+        )  # The list may be the state itself.
+        self._ahead: deque[bytes] = deque()
+        self._ahead_bytes = 0
+        self._left_ns = AHEAD_NS
+        super().__init__(chain(_drained(self._ahead), self._unread), {WHOLE_SNAPSHOT: 0})
+
+    def read_ahead(self, now_ns: Callable[[], int], step_ns: int) -> bool:
+        """Like `step`, for about this long. Only the time of these calls counts, so a busy node reads no less."""
+        if self._is_frozen:
+            return False
+        began_ns = now_ns()
+        until_ns = began_ns + min(step_ns, self._left_ns)
+        for part in map(bytes, self._unread):  # A command or the next part may change a buffer.
+            self._ahead.append(part)
+            self._ahead_bytes += len(part)
+            if self._ahead_bytes > AHEAD_BYTES:
+                return False
+            if now_ns() >= until_ns:
+                self._left_ns -= now_ns() - began_ns
+                return self._left_ns > 0
+        self.may_change = False
+        return False
 
     def fragments(self) -> Iterator[Fragment]:
         return (Fragment(part, partial(self.verify, part), ends_part=True) for part in self._parts)
 
     def verify(self, part: bytes) -> None:
         self.checksums[WHOLE_SNAPSHOT] = zlib.crc32(part, self.checksums[WHOLE_SNAPSHOT])
+
+
+def _drained(parts: deque[bytes]) -> Iterator[bytes]:
+    while parts:
+        yield parts.popleft()
 
 
 class StateParts:

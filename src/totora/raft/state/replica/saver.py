@@ -19,7 +19,7 @@ from ...core.rules import Rule
 from ...core.summary import Snapshot
 from ...storage.snapshots import SnapshotWriter
 from ..apply.applier import Applier
-from ..apply.parts import Piece, StateParts
+from ..apply.parts import Captured, CustomCapture, Piece, StateParts
 from ..apply.progress import ignore
 from .node_context import NodeContext
 
@@ -142,6 +142,7 @@ class StateSaver:
         self.loss: str | None = None
         self.changes: Sequence[str] = ()
         self.step_count = 0
+        self._has_warned_of_laziness = False
 
     @property
     def is_busy(self) -> bool:
@@ -188,10 +189,21 @@ class StateSaver:
         assert self._applier is not None, "only a state machine is captured"
         if job.state is None:
             job.state = self._applier.local.state.capture(job.results_after, is_temporary=job.is_temporary)
-        if not job.state.capture.step():
+        if not self._step(job.state.capture):
             job.require_compatible()
             job.pieces = job.state.pieces()
             self._resume(job)
+
+    def _step(self, capture: Captured) -> bool:
+        """See `Captured.step`."""
+        if not isinstance(capture, CustomCapture):
+            return capture.step()
+        if capture.read_ahead(self._clock.now_ns, TURN_NS):
+            return True
+        if capture.may_change and not self._has_warned_of_laziness:
+            self._has_warned_of_laziness = True
+            self._log("warning", "snapshot_is_lazy")
+        return False
 
     def _resume(self, job: SaveJob) -> None:
         if job.is_capturing and self._applier is not None:

@@ -1,0 +1,114 @@
+"""A node reads the parts of a snapshot before the next command, within limits of time and size."""
+
+import asyncio
+from itertools import chain, repeat
+
+import pytest
+
+from tests.machinery import probe
+from tests.machinery.snapshot_machines import SHARING, SNAPSHOTS, STATES, machine_of
+from totora.machines import Buckets
+from totora.raft.state.apply.machine_state import parts_of_machine
+from totora.raft.state.replica.saver import GROUP_BYTES, SaveJob
+from totora.sim.env.clock import MS
+from totora.sim.world import SEGMENT_BYTES, World
+
+MACHINES = SHARING | {
+    f"{state}, {snapshot}": machine_of(state, snapshot) for state in STATES for snapshot in SNAPSHOTS
+}
+ONE_PIECE_AT_A_TIME = probe.Limits(limits={GROUP_BYTES: 1}, segment_bytes=SEGMENT_BYTES)
+MIB = bytes(1 << 20)
+
+
+def warnings_in(world):
+    return [fields for *_, event, fields in world.log if event == "snapshot_is_lazy"]
+
+
+async def save_during_commands(world, commands):
+    """The parts of a snapshot for which commands are waiting. Its writes are slow, so they run as early as they may."""
+    host, pieces = world.hosts[1], []
+    saved = asyncio.Event()
+
+    class Job(SaveJob):
+        def write(self, group):
+            pieces.extend(piece.data for piece in group)
+
+    probe.replica(host.running).context.keeper.delay_ns = (20 * MS, 20 * MS)
+    results = asyncio.gather(*map(host.running.apply, commands))
+    probe.replica(host.running).context.saver.start(job := Job(None, lambda _: saved.set()))
+    await results
+    await saved.wait()
+    assert job.failure is None
+    return list(parts_of_machine(iter(pieces)))
+
+
+@pytest.mark.parametrize("name", MACHINES)
+def test_snapshot_has_no_later_command(name):
+    async def scenario(world):
+        node = await world.hosts[1].start()
+        await asyncio.gather(node.apply(0), node.apply(1))
+        restored = MACHINES[name]()
+        restored.restore(iter(await save_during_commands(world, [2, 3])))
+        assert restored.query(None) == [0, 1]
+        assert not warnings_in(world)
+        await world.stop_all()
+
+    World(1, size=1, machine=MACHINES[name], settings=ONE_PIECE_AT_A_TIME).run(scenario)
+
+
+def slowly(world):
+    for _ in range(100):
+        world.loop.now_ns += MS
+        yield b"."
+
+
+LARGE = {
+    "size": (lambda world: repeat(MIB, 20), 16, 1),
+    "time": (slowly, 50, 1),
+    "frozen": (lambda world: chain(Buckets().frozen(), repeat(MIB, 20)), 0, 0),
+}
+
+
+@pytest.mark.parametrize("name", LARGE)
+def test_commands_continue_beyond_the_limits(name):
+    make_parts, count_ahead, warning_count = LARGE[name]
+
+    class Machine(machine_of("list", "list")):
+        def snapshot(self):
+            return (bytes([self.count]) + part for part in make_parts(world))
+
+    async def scenario(world):
+        await (await world.hosts[1].start()).apply(0)
+        for count in (1, 2):
+            parts = await save_during_commands(world, [0])
+            assert [part[0] for part in parts].count(count) == count_ahead < len(parts)
+        assert len(warnings_in(world)) == warning_count
+        await world.stop_all()
+
+    world = World(1, size=1, machine=Machine, settings=ONE_PIECE_AT_A_TIME)
+    world.run(scenario)
+
+
+def yielding(self):
+    yield from self.items
+
+
+@pytest.mark.parametrize("snapshot", [lambda self: self.items, lambda self: iter(self.items), yielding])
+def test_list_of_parts_has_no_limit(snapshot):
+    class Machine:
+        def __init__(self):
+            self.items = [MIB] * 18
+
+        def apply(self, _: None) -> None:
+            self.items.pop()
+
+        query = restore = apply
+
+    async def scenario(world):
+        await (await world.hosts[1].start()).apply(None)
+        assert len(await save_during_commands(world, [None])) == 17
+        assert not warnings_in(world)
+        await world.stop_all()
+
+    Machine.snapshot = snapshot
+    World(1, size=1, machine=Machine).run(scenario)
