@@ -15,7 +15,9 @@ The comparison of replicas detects its effects. `set_order` checks the order of 
 
 from __future__ import annotations
 
-from contextlib import AbstractContextManager, ExitStack
+from collections.abc import Generator
+from contextlib import AbstractContextManager, ExitStack, contextmanager
+from contextvars import ContextVar
 from functools import partial
 from types import FrameType
 from typing import Final, NoReturn
@@ -34,6 +36,8 @@ RANDOM_ADVICE: Final = (
     "pass the value as an argument of the command, or use random.Random with a seed from it "
     "(a node asks its port Random)"
 )
+
+_IS_EXEMPT: Final = ContextVar("is_exempt", default=False)
 
 
 class NondeterminismError(AssertionError):
@@ -57,7 +61,17 @@ class NondeterminismError(AssertionError):
 def current_loop() -> VirtualLoop | None:
     """Return the virtual loop that runs in this thread. None: calls in this thread are not checked."""
     loop = running_loop.current_loop()
-    return loop if isinstance(loop, VirtualLoop) else None
+    return loop if isinstance(loop, VirtualLoop) and not _IS_EXEMPT.get() else None
+
+
+@contextmanager
+def unguarded() -> Generator[None]:
+    """Check nothing in this block. It is for calls of the user's code whose results do not affect the run."""
+    token = _IS_EXEMPT.set(True)
+    try:
+        yield
+    finally:
+        _IS_EXEMPT.reset(token)
 
 
 def is_run_once() -> bool:

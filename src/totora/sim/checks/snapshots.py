@@ -1,0 +1,165 @@
+"""Finds two mistakes of a machine in memory: a snapshot that later commands change, and a `restore` that merges.
+
+A short run rarely shows them by itself. So each replica leaves a snapshot unread while it executes commands. It only
+collects bytes, which new machines restore when the replicas are compared.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from contextlib import suppress
+from typing import Any, Final, NamedTuple, TypeAlias
+
+from ...raft.machine.hooks import begin_snapshot
+from ..determinism.guard import unguarded
+from .values import Plain, difference, plain
+
+Parts: TypeAlias = list[bytes]
+
+Restore: TypeAlias = Callable[..., Any]
+"""Makes a machine, and restores the given snapshots into it, one after the other."""
+
+SAMPLED_COMMANDS: Final = 64
+SAMPLED_BYTES: Final = 256 << 10
+"""A snapshot begins before each command up to about these totals, and then after each power of two."""
+
+_USE_A_COPY: Final = (
+    "use `yield` in snapshot() itself, return a list of bytes, or take the parts from a deep copy"
+)
+_REPLACE: Final = "a running node calls it too, so it must replace or clear every field"
+
+
+def read_snapshot(machine: Any) -> Parts | None:
+    """All parts at once. None: the machine has raised an error, which a node would only log."""
+    with suppress(Exception):
+        return list(map(bytes, begin_snapshot(machine)))
+    return None
+
+
+class _Changed(NamedTuple):
+    """The snapshots before and after some commands. late: the one that began before them, and was read after them."""
+
+    before: Parts
+    after: Parts
+    late: Parts | Exception
+
+
+class Samples:
+    """The snapshots of one class and version, by their numbers of commands. latest: None: all of them are checked."""
+
+    def __init__(self) -> None:
+        self.states: dict[int, Parts] = {}
+        self.changed: dict[int, _Changed] = {}
+        self.latest: Parts | None = None
+
+    def find_mistake(self, restore: Restore) -> str | None:
+        """A sentence with the field and the remedy. Equal states may have different bytes, so this compares machines."""
+        if self.latest is None:
+            return None
+        for count, changed in self.changed.items():
+            if (where := _changed_place(restore, changed)) is not None:
+                return f"later commands change a snapshot that began after {count} commands, at {where}: {_USE_A_COPY}"
+        if (mistake := _restore_mistake(restore, [*self.states.values(), self.latest])) is not None:
+            return f"restore() {mistake}: {_REPLACE}"
+        self.changed.clear()
+        self.states = dict(sorted(self.states.items())[:1])
+        self.latest = None
+        return None
+
+
+class Sampler:
+    """Takes the snapshots of one replica. Like a node, it has only one open at a time.
+
+    Their bytes do not affect the run, so they may depend on a clock or on the order of a set.
+    """
+
+    def __init__(self, machine: Any) -> None:
+        self._machine = machine
+        self._size_bytes = 0
+        self._open: tuple[Samples, int, Parts, Iterator[bytes]] | None = None
+
+    def before_command(self, samples: Samples, count: int) -> None:
+        """count: the number of commands so far."""
+        is_cheap = count <= SAMPLED_COMMANDS and count * self._size_bytes <= SAMPLED_BYTES
+        is_due = is_cheap or count.bit_count() == 1
+        if self._open is not None and not is_due:
+            return
+        with unguarded():
+            before = self.finish() or read_snapshot(self._machine)
+            if before is None:
+                return
+            self._size_bytes = sum(map(len, before))
+            if is_due:
+                samples.states[count] = before
+            with suppress(Exception):  # See `read_snapshot`.
+                self._open = samples, count, before, begin_snapshot(self._machine)
+
+    def finish(self) -> Parts | None:
+        """Read the open snapshot, if there is one, and return a new one."""
+        if self._open is None:
+            return None
+        samples, count, before, unread = self._open
+        self._open = None
+        late: Parts | Exception
+        with unguarded():
+            try:
+                late = list(map(bytes, unread))
+            except Exception as error:
+                late = error
+            after = read_snapshot(self._machine)
+        if after is not None:
+            samples.latest = after
+            if late != before and len(samples.changed) < SAMPLED_COMMANDS:
+                samples.changed[count] = _Changed(before, after, late)
+        return after
+
+
+def _restored(restore: Restore, *snapshots: Parts) -> Any:
+    """The machine, or the error of its `restore`."""
+    try:
+        return restore(*snapshots)
+    except Exception as error:
+        return error
+
+
+def _difference_from_new(restore: Restore, parts: Parts, machine: Any) -> str | None:
+    """Where this machine differs from a new one with these parts. None also if even two new ones differ."""
+    expected = plain(restore(parts))
+    where = difference(expected, plain(machine))
+    return where if where and not difference(expected, plain(restore(parts))) else None
+
+
+def _is_restorable(restore: Restore, parts: Parts) -> bool:
+    return not isinstance(_restored(restore, parts), Exception)
+
+
+def _changed_place(restore: Restore, changed: _Changed) -> str | None:
+    before, after, late = changed
+    if not (_is_restorable(restore, before) and _is_restorable(restore, after)):
+        return None
+    outcome = late if isinstance(late, Exception) else _restored(restore, late)
+    if not isinstance(outcome, Exception):
+        return _difference_from_new(restore, before, outcome)
+    # An error does not name its field, so list those that the commands have changed.
+    fields = _changed_fields(plain(restore(before)), plain(restore(after)))
+    return f"{' or '.join(fields)}, so that it fails with {outcome!r}" if fields else None
+
+
+def _changed_fields(before: Plain, after: Plain) -> list[str]:
+    if isinstance(before, dict) and isinstance(after, dict):
+        return [name for name in before | after if before.get(name) != after.get(name)]
+    return [] if before == after else ["its items"]
+
+
+def _restore_mistake(restore: Restore, states: list[Parts]) -> str | None:
+    """Restore the first and the last state over all others. A repair, too, may take a node back to an earlier state."""
+    if isinstance(_restored(restore, *states), Exception):
+        # Some machines cannot restore their initial state, of which no node takes a snapshot.
+        states = [parts for parts in states if _is_restorable(restore, parts)]
+    for parts in states[:1] + states[-1:]:
+        used = _restored(restore, *states, parts)
+        if isinstance(used, Exception):
+            return f"raises {used!r} if the machine already has a state"
+        if (where := _difference_from_new(restore, parts, used)) is not None:
+            return f"keeps a part of the former state at {where}"
+    return None

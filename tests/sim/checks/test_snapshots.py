@@ -1,0 +1,212 @@
+"""The simulator reports a snapshot that later commands change, and a `restore` that keeps a part of the former state."""
+
+import gzip
+import time
+
+import pytest
+from msgspec.json import decode, encode
+
+from tests.machinery.snapshot_machines import (
+    MERGING,
+    NUMBERS,
+    SHARING,
+    SNAPSHOTS,
+    STATES,
+    is_mistaken,
+    machine_of,
+)
+from totora.machines import Buckets
+from totora.sim import Cluster, Divergence
+
+CHANGED = r"later commands change a snapshot.* at .*\.items.*use `yield`"
+KEPT = r"restore\(\) keeps a part of the former state at \.items.*replace"
+
+
+def play(machine, commands=NUMBERS, size=1):
+    with Cluster(size, machine=machine) as cluster:
+        cluster.start()
+        for command in commands:
+            cluster.apply(command)
+        cluster.advance(0.3)
+
+
+@pytest.mark.parametrize("snapshot", SNAPSHOTS)
+@pytest.mark.parametrize("state", STATES)
+def test_snapshot_is_reported_exactly_if_commands_change_it(state, snapshot):
+    if is_mistaken(state, snapshot):
+        with pytest.raises(Divergence, match=CHANGED):
+            play(machine_of(state, snapshot))
+    else:
+        play(machine_of(state, snapshot))
+
+
+@pytest.mark.parametrize("name", SHARING)
+def test_snapshot_that_is_the_state_itself_is_reported(name):
+    with pytest.raises(Divergence, match=CHANGED):
+        play(SHARING[name])
+
+
+@pytest.mark.parametrize("restore", MERGING)
+@pytest.mark.parametrize("state", STATES)
+def test_restore_that_merges_is_reported(state, restore):
+    with pytest.raises(Divergence, match=KEPT):
+        play(machine_of(state, "list", MERGING[restore]))
+
+
+class Names:
+    """A command adds a name, or removes it if it exists. An empty one does nothing."""
+
+    def __init__(self):
+        self.items = {}
+
+    def apply(self, name: str) -> int:
+        if name and not self.items.pop(name, None):
+            self.items[name] = 1
+        return len(self.items)
+
+    def query(self, _: None) -> int:
+        return len(self.items)
+
+    def snapshot(self):
+        return list(map(encode, self.items))
+
+    def restore(self, parts):
+        self.items = dict.fromkeys(map(decode, parts), 1)
+
+
+class LazyNames(Names):
+    def snapshot(self):
+        return map(encode, self.items)
+
+
+class MergedNames(Names):
+    def restore(self, parts):
+        self.items |= dict.fromkeys(map(decode, parts), 1)
+
+
+@pytest.mark.parametrize(
+    ("machine", "report"), [(LazyNames, CHANGED), (MergedNames, KEPT)], ids=["lazy", "merged"]
+)
+@pytest.mark.parametrize(
+    "commands", [["a"], ["", "a", "a", ""], [""] * 99 + ["a", ""]], ids=["only", "undone", "late"]
+)
+def test_one_change_is_enough(machine, report, commands):
+    with pytest.raises(Divergence, match=report):
+        play(machine, commands)
+
+
+@pytest.mark.parametrize("commands", ["", "b"], ids=["states", "results"])
+def test_replicas_that_differ_after_a_restore_get_its_remedy(commands):
+    def scenario():
+        with Cluster(3, machine=MergedNames) as cluster:
+            cluster.start().apply("a")
+            cluster.apply("a")
+            cluster.advance(0.3).machine(2).restore([encode("a")])
+            for command in commands:
+                cluster.apply(command)
+            cluster.advance(0.3)
+
+    with pytest.raises(Divergence, match=KEPT):
+        scenario()
+
+
+def test_restore_that_needs_an_empty_state_is_reported():
+    class Machine(Names):
+        def restore(self, parts):
+            assert not self.items
+            super().restore(parts)
+
+    with pytest.raises(Divergence, match=r"restore\(\) raises AssertionError.* has a state"):
+        play(Machine, "ab")
+
+
+def test_derived_field_that_is_kept_is_reported():
+    class Machine(Names):
+        def __init__(self):
+            self.items, self.index = {}, set()
+
+        def apply(self, name: str) -> int:
+            self.index ^= {name}
+            return super().apply(name)
+
+        def restore(self, parts):
+            super().restore(parts)
+            self.index.update(self.items)
+
+    with pytest.raises(Divergence, match=r"former state at \.index"):
+        play(Machine, "ab")
+
+
+class Stamped(Names):
+    """Equal states have different bytes, which depend on a clock and on the order of a set."""
+
+    def snapshot(self):
+        return (gzip.compress(encode([name, time.time_ns()])) for name in set(self.items))
+
+    def restore(self, parts):
+        self.items = {decode(gzip.decompress(part))[0]: 1 for part in parts}
+
+
+class NeverEmpty(Names):
+    def restore(self, parts):
+        super().restore([next(parts), *parts])
+
+
+class SometimesBusy(Names):
+    def snapshot(self):
+        if len(self.items) == 1:
+            raise RuntimeError("not now")
+        return super().snapshot()
+
+
+class ClearedInPlace(MergedNames):
+    def restore(self, parts):
+        self.items.clear()
+        super().restore(parts)
+
+
+class CopiedOnWrite(Names):
+    """It supports one snapshot at a time, which is all that a node needs."""
+
+    is_shared = False
+
+    def apply(self, name: str) -> int:
+        if self.is_shared:
+            self.items = dict(self.items)
+        return super().apply(name)
+
+    def snapshot(self):
+        self.is_shared = True
+        return self.read(self.items)
+
+    def read(self, items):
+        yield from map(encode, items)
+        self.is_shared = False
+
+
+class Frozen(Names):
+    def __init__(self):
+        self.items = Buckets()
+
+    def snapshot(self):
+        return map(encode, self.items.frozen())
+
+    def restore(self, parts):
+        self.items = Buckets(item for part in parts for item in decode(part).items())
+
+
+@pytest.mark.parametrize(
+    "machine", [Stamped, NeverEmpty, SometimesBusy, ClearedInPlace, CopiedOnWrite, Frozen]
+)
+def test_unusual_correct_machine_gets_no_report(machine):
+    play(machine, "abcad", size=3)
+
+
+@pytest.mark.parametrize("machine", [CopiedOnWrite, Frozen])
+def test_snapshots_of_the_node_cause_no_report(machine):
+    with Cluster(1, machine=machine) as cluster:
+        cluster.start()
+        for name in "abcad":
+            cluster.apply(name)
+            cluster.call(lambda node: node.snapshot())
+        cluster.restart().apply("e")
