@@ -22,6 +22,8 @@ def compare(options: ClusterOptions) -> None:
     is quarantined until `totora repair`. Replicated objects and most stored machines are also compared regularly without
     this command.
 
+    Machines in memory are compared by their snapshots. Equal states may have different bytes, so that quarantines no node.
+
     --json: an object with difference, which is null if the members agree.
     """
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from functools import partial
 from typing import Final
@@ -10,7 +10,8 @@ from typing import Final
 from msgspec.structs import replace
 
 from ....errors import ConfigurationError, RaftError, Unavailable
-from ....types import FAR_NS, LogIndex, Term
+from ....types import FAR_NS, LogIndex, NodeId, Term
+from ...core.messages import StateView
 from ...state.replica.full_comparison import STEP_NS, FullComparison
 from ...state.replica.replica import Replica
 from ...state.stored.auditor import StoredAuditor
@@ -47,10 +48,11 @@ class Comparisons:
     def request(self, deadline_ns: int, resolve: Callable[[str | RaftError | None], None]) -> None:
         """resolve: gets a sentence about a difference; None: all members agree. Raises ConfigurationError, Unavailable."""
         context, raft = self._context, self._raft
-        if not (context.local.state.is_canonical and context.local.takes_snapshots):
+        local = context.local
+        if not (local.takes_snapshots and (local.is_in_memory or local.state.is_canonical)):
             raise ConfigurationError(
-                "this state machine cannot be compared: that needs replicated objects, or a stored machine with "
-                "content(), snapshot() and restore()"
+                "this state machine cannot be compared: it needs snapshot() and restore(), and content() too "
+                "if it is a stored machine"
             )
         if raft.role_name != "leader":
             raise Unavailable(f"node {raft.id} is not the leader")
@@ -58,7 +60,7 @@ class Comparisons:
             raise Unavailable("another comparison is in progress")
         self._is_busy = True
         absent_ns = context.clock.now_ns() + CONNECT_TIMEOUTS * context.settings.election_max_ns
-        comparison = FullComparison(self._replica)
+        comparison = FullComparison(self._replica, wants_snapshots=not local.state.is_canonical)
         self._ask_for_check(context.clock.now_ns())
         self._step_later(
             _Request(comparison, raft.current_term, raft.log.last_index, absent_ns, deadline_ns, resolve)
@@ -79,7 +81,11 @@ class Comparisons:
             self._is_busy = False
             self._ask_for_check(0)
             request.resolve(
-                obstacle or comparison.difference or self._failure(request) or comparison.derived_difference
+                obstacle
+                or comparison.difference
+                or self._failure(request)
+                or comparison.derived_difference
+                or _snapshot_difference(comparison.snapshots)
             )
 
     def _ask_for_check(self, number: int) -> None:
@@ -136,3 +142,20 @@ class Comparisons:
         if self._replica.auditor.comparer.failed_point_index > request.index:
             return ConfigurationError(f"node {self._raft.id} cannot read its state: see its log")
         return None
+
+
+def _snapshot_difference(views: Mapping[NodeId, StateView]) -> str | RaftError | None:
+    """A sentence if machines in memory have different snapshots. That proves no fault, so no node acts on it."""
+    groups: dict[int, list[NodeId]] = {}
+    for id, view in views.items():
+        if not view.snapshot_checksum:
+            return ConfigurationError(f"node {id} reports no checksum of its snapshot: upgrade totora on it")
+        groups.setdefault(view.snapshot_checksum, []).append(id)
+    if len(groups) < 2:
+        return None
+    index = next(iter(views.values())).point_index
+    return (
+        f"the snapshots at entry {index:,} differ between the nodes {' and '.join(map(str, groups.values()))}. "
+        "No node is quarantined, because equal states may have different bytes, for example by the order of a set. "
+        "If the states differ, remove the cause, and run `totora repair --id N --from OTHER`"
+    )

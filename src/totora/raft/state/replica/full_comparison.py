@@ -11,7 +11,7 @@ from collections.abc import Mapping
 from typing import Final
 
 from ....types import LogIndex, NodeId
-from ...core.messages import StateReport
+from ...core.messages import StateReport, StateView
 from ...core.rules import Rule
 from .replica import BUSY_TICK_NS, TICK_NS, Replica
 from .reports import VIEWS_MAX
@@ -40,15 +40,18 @@ ATTEMPT_INTERVALS: Final = 2
 class FullComparison:
     """One comparison, during one term. Only what follows the present end of the log counts.
 
+    wants_snapshots: it also needs `snapshots`, the checksums of the snapshots of all members at one comparison point.
     difference: a sentence about a difference that a member has reported. The comparison then begins again.
     derived_difference: a sentence about derived values that differ. They hold no version back.
     missing: the members that have not confirmed yet.
     due_ns: the time for the next `step`.
     """
 
-    def __init__(self, replica: Replica) -> None:
+    def __init__(self, replica: Replica, *, wants_snapshots: bool = False) -> None:
         self._context, self._auditor, self._writer = replica.context, replica.auditor, replica.writer
         self._checkpoints = replica.checkpoints
+        self._wants_snapshots = wants_snapshots
+        self.snapshots: dict[NodeId, StateView] = {}
         self.difference: str | None = None
         self.derived_difference: str | None = None
         self.missing = self._members
@@ -97,12 +100,29 @@ class FullComparison:
         if self.difference is None:
             self._write_checksums(now)
         self.missing = [id for id, report in reports.items() if not self._confirms(id, report)]
+        if self._wants_snapshots and not self.missing:
+            self._collect_snapshots(reports)
         self.derived_difference = _derived_difference(reports)
         if is_complete:  # Earlier answers may be outdated, so the last ones must all confirm.
             self._auditor.reports.polled.clear()
         if self.missing:
             self._auditor.ask_members()
         self.due_ns = now + (STEP_NS if self.difference is None else TICK_NS)
+
+    def _collect_snapshots(self, reports: Mapping[NodeId, StateReport | None]) -> None:
+        """Members may have confirmed at different points. Those that lack the last one then count as missing."""
+        for index in self._entries:
+            views = {
+                id: view
+                for id, report in reports.items()
+                if report
+                for view in report.views
+                if view.index == index
+            }
+            self.missing = [id for id in reports if id not in views]
+            if not self.missing:
+                self.snapshots = views
+                return
 
     def _write_checksums(self, now: int) -> None:
         context, progress = self._context, self._context.progress
