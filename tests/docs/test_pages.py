@@ -79,6 +79,30 @@ def test_python_snippets_run(snippet: Snippet, tmp_path: Path) -> None:
         assert ("print(" in snippet.text) == bool(out + err)
 
 
+@pytest.mark.ci
+@pytest.mark.parametrize(
+    "snippet", [each for each in snippets("python") if "def test_" in each.text], ids=str
+)
+def test_test_functions_of_snippets_run(snippet: Snippet, tmp_path: Path) -> None:
+    """A script only defines them. They must pass and meet their faults, or fail if the example points out its bug."""
+    (tmp_path / "test_snippet.py").write_text(with_free_ports(snippet.text))
+    words = [
+        "-m",
+        "pytest",
+        "-p",
+        "totora.sim.pytest_plugin",
+        "--simulate-seeds=2",
+        f"--basetemp={tmp_path / 'tmp'}",
+    ]
+    with Program(
+        words, environment() | {"PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"}, cwd=tmp_path, is_new=True
+    ) as program:
+        output = b"".join(program.communicate(timeout=HANG_S)).decode()
+    outcome = "failed" if "# the bug" in snippet.text else "passed"
+    assert f"= {snippet.text.count('def test_')} {outcome} in" in output, output
+    assert "Faults need simulated time" not in output
+
+
 @pytest.mark.parametrize(
     "snippet",
     [

@@ -18,6 +18,7 @@ def test_plugin_runs_and_repeats_its_seeds(cluster):
     while len(numbers) < 5:
         try:
             numbers.append(counter.add.wait())
+            cluster.advance(0.6)
         except RaftError:
             cluster.advance(1)
     assert numbers == sorted(set(numbers))

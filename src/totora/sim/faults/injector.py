@@ -90,6 +90,7 @@ class Injector:
         self.lost: set[NodeId] = set()
         self.copies: dict[str, DataCopy] | None = None
         self.stopped = self.may_age_log = False
+        self.has_begun = False
         self.divergences: Divergences | None = None
         self.callers: list[Caller] | None = None
         self._cuts: Counter[Direction] = Counter()
@@ -100,6 +101,7 @@ class Injector:
 
     def begin(self, faults: Iterable[Fault]) -> None:
         """Schedule these faults, relative to the current time."""
+        self.has_begun = True
         for fault in faults:
             self.world.loop.call_later_ns(fault.at_ns, partial(self._inject, fault))
 

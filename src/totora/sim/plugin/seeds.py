@@ -27,6 +27,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 import pytest
 
+from .fault_counts import add_counts, pytest_terminal_summary
 from .repetition import Repetition
 
 if TYPE_CHECKING:
@@ -51,11 +52,13 @@ __all__ = [
     "pytest_configure",
     "pytest_pyfunc_call",
     "pytest_runtest_protocol",
+    "pytest_terminal_summary",
     "simulate_seed",
 ]
 
 _SEED: Final = pytest.StashKey[int]()
 _DIGESTS: Final = pytest.StashKey[dict[int, str]]()
+_FAULT_COUNTS: Final = pytest.StashKey[list[int]]()
 _OVERVIEW: Final = pytest.StashKey[str]()
 _PAGE: Final = pytest.StashKey[str]()
 _UNSUPPORTED: Final = pytest.StashKey[str]()
@@ -70,7 +73,7 @@ class _Marked:
     seeds: the number of seeds.
     size, machine, entry_type, settings: as in `Cluster`.
     start: whether all nodes are started before the test begins.
-    seconds: the duration of random faults, from the beginning of the test.
+    seconds: the duration of random faults, from the beginning of the test. They end earlier if the test does.
     faults: the kinds of random faults. Default: all faults from which nodes recover.
     hash_seeds: whether some seeds run again with another PYTHONHASHSEED.
     """
@@ -245,6 +248,9 @@ def pytest_pyfunc_call(pyfuncitem: pytest.Function) -> Generator[None, object, o
 
             shorten(error)
         raise
+    finally:
+        if cluster._injector.has_begun or marked.faults:  # Other tests want no random faults.
+            pyfuncitem.stash[_FAULT_COUNTS].append(cluster._injector.injected.total())
     pyfuncitem.stash[_DIGESTS][pyfuncitem.stash[_SEED]] = _digest_of(cluster)
     return result
 
@@ -311,6 +317,7 @@ def _each_seed(
 ) -> list[pytest.TestReport]:
     """Run the test until a seed fails. Returns the reports of the last seed that ran, with the total duration of all seeds."""
     item.stash[_DIGESTS] = {}
+    item.stash[_FAULT_COUNTS] = []
     took_s = {"setup": 0.0, "call": 0.0, "teardown": 0.0}
     reports: list[pytest.TestReport] = []
     for number, seed in enumerate(seeds, start=1):
@@ -326,6 +333,8 @@ def _each_seed(
             break
     for report in reports:
         report.duration = took_s[report.when]
+        if report.when == "call":
+            add_counts(report, item.stash[_FAULT_COUNTS])
     return reports
 
 
