@@ -109,6 +109,15 @@ class CallFuture(asyncio.Future[R]):
     __eq__ = _warn_of_comparison
     __hash__ = object.__hash__
 
+    def __repr__(self) -> str:
+        """asyncio puts this text into the error with which `create_task` refuses a future."""
+        if self.done():
+            return super().__repr__()
+        return (
+            "<CallFuture pending: the request was already sent, so await this future; "
+            "for a task, write create_task(node.run(node.apply, command)), or method.run(...) for an object>"
+        )
+
 
 class CallCoroutine:
     """A proxy for the coroutine of a call, which logs an event if it is dropped without any use.

@@ -99,6 +99,13 @@ class _Pair(Generic[T]):
         """Whether this process is a forked child. The thread does not exist here, and the lock may never be released."""
         return os.getpid() != self.pid
 
+    def describe(self) -> str:
+        """It takes no lock, because a debugger may ask while its thread holds that."""
+        has_stopped = self.stopped is not None or self.forked
+        return (
+            f"node {self._id}, {'stopped' if has_stopped else 'closing' if self.channel.closed else 'open'}"
+        )
+
     def check_alive(self) -> None:
         if os.getpid() != self.pid:  # It repeats `forked`, to save two calls for each request.
             raise NodeStopped(
@@ -305,6 +312,9 @@ class Requests(Generic[T]):
         self._pair = pair
         weakref.finalize(self, pair.call_soon, pair.close_sender).atexit = False
 
+    def __repr__(self) -> str:
+        return f"<Requests of {self._pair.describe()}>"
+
     def send(self, request: ClientRequest[T], timeout: float | None = None) -> None:
         """Send a request with the values that its entries have now. Waits while the queue of requests is full.
 
@@ -401,6 +411,9 @@ class Responses(Generic[T]):
     def __init__(self, pair: _Pair[T]) -> None:
         self._pair = pair
         weakref.finalize(self, pair.receiver_dropped).atexit = False
+
+    def __repr__(self) -> str:
+        return f"<Responses of {self._pair.describe()}>"
 
     def recv(self, timeout: float | None = None) -> Response[T]:
         """Wait for the next response. Raises NodeStopped if the node has stopped and there are no more responses.

@@ -15,7 +15,7 @@ from ...config import Settings, checked_nodes, require_safety
 from ...errors import ConfigurationError, NodeStopped, RaftError
 from ...ports import Dial, Ports, StateMachine
 from ...stored import StoredMachine
-from ...types import Address, NodeId, NodeStatus, RepairStatus, SnapshotStatus, UpgradeStatus
+from ...types import Address, NodeId, NodeStatus, RepairStatus, SnapshotStatus, UpgradeStatus, format_address
 from ..api.leadership import no_member
 from ..api.machine_api import MachineApi
 from ..api.pending import must_be_awaited
@@ -121,6 +121,13 @@ class Client(MachineApi[T, ResultT_co, QueryT_contra, AnswerT_co]):
         self._ports = ports or (lambda: _client_ports(tls, self._nodes, dial))
         self._link: ClientLink | None = None
         self._own_io: OwnIo | None = None
+
+    def __repr__(self) -> str:
+        if not hasattr(self, "_link"):  # A debugger or a traceback shows it within the constructor.
+            return super().__repr__()
+        nodes = ",".join(f"{id}={format_address(address)}" for id, address in self._nodes.items())
+        state = "not started" if self._link is None else "stopped" if self._has_ended() else "running"
+        return f"<Client of {nodes}, {state}>"
 
     @must_be_awaited(instead="a `with` block")
     async def start(self) -> None:
@@ -255,8 +262,9 @@ class Client(MachineApi[T, ResultT_co, QueryT_contra, AnswerT_co]):
         """Have all members compare their states after the same entry. Each reads its whole state, while commands continue.
 
         Returns a sentence about a difference, also about an earlier one that is not acknowledged. None: they agree.
+        Machines in memory are compared by the bytes of their snapshots, which may also differ for equal states.
 
-        Raises ConfigurationError if a member is down, or the state machine cannot be compared (`stored.Comparable`).
+        Raises ConfigurationError if a member is down, or the machine lacks snapshots, or a stored one lacks `content`.
         Raises Unavailable, NodeStopped.
 
         Example::

@@ -24,7 +24,7 @@ from ...errors import ConfigurationError
 from ..schema.copies import CONSTANT
 from ..schema.decoding import reader_of
 from ..schema.hints import custom_types, refused, unsupported
-from ..schema.schema_reader import schema_of
+from ..schema.schema_reader import schema_of, with_remedy
 from .lines import warn_at_users_line
 
 _AS_MESSAGEPACK: Final[dict[type, Any]] = {str: Annotated[str, "packed"], bytes: Annotated[bytes, "packed"]}
@@ -127,7 +127,7 @@ def _result_problem(hint: Any) -> str | None:
         reader_of(hint)
         lost = unsupported(hint) or _protocols_with_items(hint)
     except (NameError, NotImplementedError, TypeError, ValueError) as error:
-        return str(error)
+        return with_remedy(error)
     return f"it {refused(lost, 'which cannot be decoded')}" if lost else _variable_problem(hint)
 
 

@@ -24,6 +24,7 @@ from ...types import (
     NodeStatus,
     RepairStatus,
     SnapshotStatus,
+    format_address,
     parse_address,
 )
 from ..api.body import Body
@@ -194,6 +195,12 @@ class Node(MachineApi[T, ResultT_co, QueryT_contra, AnswerT_co]):
             )
             if machine is not None and not signature.is_stored:
                 note_machine(machine)
+
+    def __repr__(self) -> str:
+        if not hasattr(self, "_has_failed"):  # A debugger or a traceback shows it within the constructor.
+            return super().__repr__()
+        state = "stopped" if self._has_ended() else "not started" if self._runtime is None else "running"
+        return f"<Node {self._id} at {format_address(self._bind)}, {state}>"
 
     # -- life
 

@@ -83,6 +83,14 @@ from .status import describe, with_faults
 from .upgrader import Upgrader
 
 
+def _described(error: BaseException) -> str:
+    """totora's errors are sentences. The text of another one, such as a KeyError, may say little without its class."""
+    name, text = type(error).__name__, str(error)
+    if not text:
+        return name
+    return text if isinstance(error, RaftError) else f"{name}: {text}"
+
+
 class Runtime:
     """One running node, whose log is open. Call `start` once and `stop` once.
 
@@ -420,7 +428,7 @@ class Runtime:
     def fail(self, cause: BaseException) -> None:
         """The node must stop because of `cause`."""
         if self.is_open and self._is_started:  # Until then, `start` raises the error.
-            self._log("error", "failed", cause=str(cause) or type(cause).__name__)
+            self._log("error", "failed", cause=_described(cause), exc_info=cause)
         self._fail(cause)
         if self._stopping is None and not self._ended.done():
             # A stored machine may be the first to notice a deletion, with an error of any type.

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import enum
+import re
 from collections.abc import Iterable, Sequence
 from functools import reduce
 from operator import or_
@@ -55,7 +56,14 @@ def unsupported(name: str, kind: Any, error: Exception) -> ConfigurationError:
     """Create the error for a type that msgspec does not support. The text of `error` is added only if it says more."""
     message = f"{name} {kind!r} is not supported by msgspec"
     is_the_same = str(error) in (f"it contains {kind!r}", f"Type '{kind!r}' is not supported")
-    return ConfigurationError(message if is_the_same else f"{message}: {error}")
+    return ConfigurationError(message if is_the_same else f"{message}: {with_remedy(error)}")
+
+
+def with_remedy(error: Exception) -> str:
+    """The text of msgspec's error about a type. For a union of records, that does not say what to write instead."""
+    if re.search("more than one (dataclass|dict-like|NamedTuple|TypedDict)", str(error)):
+        return f"{error}. Declare each record of the union as `class Name(msgspec.Struct, tag=True)`"
+    return str(error)
 
 
 _SIMPLE: Final[dict[type[mi.Type], str]] = {

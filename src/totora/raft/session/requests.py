@@ -127,6 +127,11 @@ class AppendRequest(msgspec.Struct, Generic[T], frozen=True):
     prev_log_term: Term | None = None
 
     def __post_init__(self) -> None:
+        first: object = self.entries
+        if self.prev_log_term is not None and isinstance(first, int | None):
+            raise InvalidRequest(
+                "AppendRequest takes the entries first: write append_request(prev_log_index, prev_log_term, entries)"
+            )
         if not self.entries:
             raise InvalidRequest("a request to append needs at least one entry")
         if type(self.entries) is not list and isinstance(self.entries, _SINGLE_VALUES):
