@@ -11,6 +11,7 @@ import asyncio
 import contextlib
 import gc
 import heapq
+import inspect
 import sys
 from collections.abc import Callable, Coroutine, Generator
 from contextvars import Context
@@ -168,6 +169,12 @@ class VirtualLoop(asyncio.BaseEventLoop):
             owner = getattr(getattr(handle, "_callback", None), "__self__", None)
             if isinstance(owner, asyncio.Task):
                 self._tasks.pop(owner, None)
+                coroutine = owner.get_coro()
+                if (
+                    inspect.iscoroutine(coroutine)
+                    and inspect.getcoroutinestate(coroutine) == inspect.CORO_CREATED
+                ):
+                    coroutine.close()  # Otherwise a later test gets the warning that it was never awaited.
         self._ready.clear()
 
     def _run_once(self) -> None:
