@@ -31,7 +31,7 @@ install -d -g totora -m 750 /etc/totora
 install -C -g totora -m 640 environment certs/* /etc/totora
 
 install -C -D -m 644 host/waiting.sh /usr/local/lib/totora/waiting.sh
-install -C -m 755 host/as-service host/restart-web host/totora-backup /usr/local/sbin
+install -C -m 755 host/as-service host/restart-web host/totora-backup host/totora-nightly /usr/local/sbin
 install -C -m 644 host/totora.sh /etc/profile.d
 install -C -m 644 web.service host/*.service host/*.timer /etc/systemd/system
 systemctl daemon-reload

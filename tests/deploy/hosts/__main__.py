@@ -83,7 +83,7 @@ def start(reader, project):
 
 def back_up(reader):
     reader.follow("totora-alert")
-    assert "A backup has failed on host1" in on(1, "cat alert")
+    assert "A backup or check has failed on host1" in on(1, "cat alert")
 
     say("the timer takes a backup, and removes an old one")
     old, recent = (f"{BACKUPS}/2020-01-0{day}T030000Z.backup" for day in (1, 2))
@@ -99,6 +99,8 @@ def back_up(reader):
         "systemctl daemon-reload; systemctl is-enabled totora-backup.timer; systemctl start totora-backup.timer",
     )
     eventually_in_thread("it is removed", lambda: old not in on(2, f"ls {BACKUPS}/*"), WAIT_S, every_s=1)
+    state = "systemctl show --value -p ActiveState totora-backup"
+    eventually_in_thread("the checks pass", lambda: "inactive" in on(2, state), WAIT_S, every_s=1)
     kept, new = on(2, f"ls {BACKUPS}/*").split()
     assert kept == recent
     on(2, f"/opt/totora/bin/totora backup --verify {new}; test ! -e alert")

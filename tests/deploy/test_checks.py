@@ -1,0 +1,86 @@
+"""The checks that the scripts make each night, and before a migration."""
+
+import re
+import shutil
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+from msgspec.structs import replace
+
+from tests.cli.advice.site import Site
+from tests.cli.shell import environment
+from tests.cli.statuses import status
+from tests.deploy.page import DEPLOY, FOR_DJANGO
+from totora.raft.client.stopping import _why_last_original
+
+STEPS = ["backup", "check-file", "status"]
+
+
+def run_nightly_unit(folder, programs, nodes=""):
+    """As node 3, with all paths of the host in this folder. programs: the folder that has `totora`."""
+
+    def here(text):
+        text = re.sub("/etc/totora|/usr/local/sbin|/var/backups/totora", str(folder), text)
+        return text.replace("/opt/totora/bin", str(programs))
+
+    (folder / "environment").write_text(f"TOTORA_ID=3\nTOTORA_NODES={nodes}\n")
+    installed = re.search(r"755 (.*) /usr/local/sbin", (DEPLOY / "host/install.sh").read_text())[1]
+    for script in map(DEPLOY.joinpath, installed.split()):
+        (folder / script.name).write_text(here(script.read_text()))
+        (folder / script.name).chmod(0o755)
+    (command,) = re.findall("ExecStart=(.*)", (DEPLOY / "host/totora-backup.service").read_text())
+    return subprocess.run([here(command)], env=environment(), capture_output=True, text=True, check=False)
+
+
+@pytest.mark.parametrize("failing", ["nothing", *STEPS])
+def test_each_failure_fails_the_unit_and_prevents_no_other_step(tmp_path, failing):
+    (tmp_path / "totora").write_text(f"#!/bin/sh\necho $1; [ $1 != {failing} ]\n")
+    (tmp_path / "totora").chmod(0o755)
+    ended = run_nightly_unit(tmp_path, tmp_path)
+    assert (ended.returncode, ended.stdout.split()) == (failing in STEPS, STEPS)
+
+
+@pytest.mark.ci
+def test_night_finds_a_damaged_index_and_a_lost_host(tmp_path):
+    site = Site(tmp_path, "Words", 3)
+    redefine = "PRAGMA writable_schema = ON; UPDATE sqlite_master SET sql = replace(sql, '{}', '{}')".format
+    with site.processes:
+        site.start(*site.members)
+        site.settle()
+        site.write("will")
+        site.call("add_index")
+        site.edit(3, redefine("recent()", "(123)"), "REINDEX", redefine("(123)", "recent()"))
+        site.stop(1)
+        site.settle()
+        ended = run_nightly_unit(tmp_path, Path(sys.executable).parent, site.nodes(site.members))
+    assert ended.returncode == 1
+    assert "missing from index newer" in ended.stderr
+    assert "node 3 has data that failed its check" in ended.stdout
+    assert re.search("1 .* unreachable", ended.stdout)
+    assert len(list(tmp_path.glob("*.backup"))) == 1
+
+
+@pytest.mark.parametrize("is_last", [True, False], ids=["last original", "another refusal"])
+def test_deploy_migrates_unless_a_node_is_the_last_with_the_original_rows(tmp_path, is_last):
+    voters = [replace(status(id, "follower", 1), has_foreign_values=id != 3) for id in (1, 2, 3)]
+    why = _why_last_original(3, voters) if is_last else "node 2: its command has failed"
+    folder = shutil.copytree(DEPLOY, tmp_path / "cluster")
+    (folder / "environment").write_text(FOR_DJANGO)
+    with (folder / "common.sh").open("a") as common:
+        common.write("""
+            on() { case $2 in *"--can-stop 3"*) echo "$WHY" >&2; return 1;; *.complete*) echo yes;; esac; }
+            configure() { :; }
+            migrate() { touch migrated; exit; }
+        """)
+    ended = subprocess.run(
+        ["./deploy.sh", "2"],
+        cwd=folder,
+        env=environment(WHY=why),
+        capture_output=True,
+        text=True,
+        check=False,
+    )
+    assert (ended.returncode, why in ended.stderr) == (is_last, is_last)
+    assert (folder / "migrated").exists() != is_last
