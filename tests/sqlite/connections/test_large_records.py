@@ -271,7 +271,7 @@ def test_tools_see_one_transaction(pace, tmp_path):
     for at, count in (last - ROWS, 0), (last - 1, 0), (last, ROWS):
         run("export", "--sqlite", out, "--force", "--at", at, "--data", backup)
         assert select(out, "SELECT count(*) FROM t") == [(count,)]
-        run("restore", backup, "--id", 1, "--data", tmp_path / str(at), "--at", at, "--yes")
+        run("restore", backup, "--id", 1, "--data", tmp_path / str(at), "--at", at, "--write")
         with (
             Node(1, nodes, machine=(database := SqlDatabase()), data_dir=tmp_path / str(at)),
             closing(database.connect(timeout=HANG_S)) as db,
