@@ -12,7 +12,8 @@ import pytest
 from support.ports import free_addresses
 from support.processes import Processes
 from support.waiting import HANG_S, eventually_in_thread
-from totora import Client, Settings
+from totora import Client
+from totora.raft.wire.large_records import RECORD_BYTES_MAX
 from totora.sqlite import SqlDatabase
 from totora.sqlite.connections.leader.turns import STEPS_BYTES_MAX
 from totora.sqlite.connections.rows import ENCODED_BYTES_MAX, RESULT_BYTES_MAX
@@ -23,7 +24,6 @@ pytestmark = [pytest.mark.ci] + [pytest.mark.lacks("the limit of memory of Linux
 )
 
 MEMORY_BYTES = 512 << 20
-RECORD_BYTES = Settings().batch_limit_bytes
 PIECE = 100_000
 UP_TO = "WITH RECURSIVE up(n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM up LIMIT {})"
 
@@ -65,6 +65,11 @@ def insert_many(db, size):
     db.executemany("INSERT INTO t VALUES (length(?))", [[bytes(PIECE)]] * (size // PIECE))
 
 
+def insert_texts(db, size):
+    for number in range(size // PIECE):
+        db.execute(f"INSERT INTO t VALUES (length('{number:x<{PIECE - 100}}') {'':55})")
+
+
 def listed(size):
     return ",".join([f"('{'x' * 995}')"] * (size // 1_000))
 
@@ -89,12 +94,13 @@ LIMITS = {
     "text": Limit(
         ENCODED_BYTES_MAX, lambda db, size: db.execute(f"SELECT length('{'x' * size}')"), "a message holds"
     ),
-    "record": Limit(RECORD_BYTES, inserts, "a record holds"),
-    "record of executemany": Limit(RECORD_BYTES, insert_many, "a record holds|a message holds"),
+    "record": Limit(RECORD_BYTES_MAX, inserts, "a record holds"),
+    "record of executemany": Limit(RECORD_BYTES_MAX, insert_many, "a record holds"),
+    "record of different texts": Limit(RECORD_BYTES_MAX, insert_texts, "a record holds"),
     "record of one text": Limit(
-        RECORD_BYTES,
+        ENCODED_BYTES_MAX,
         lambda db, size: db.execute(f"INSERT INTO t VALUES {listed(size)}"),
-        "a record holds|a message holds",
+        "a message holds",
     ),
     "row": Limit(
         ROW_BYTES_MAX, lambda db, size: db.execute("INSERT INTO t VALUES (zeroblob(?))", [size]), "too big"

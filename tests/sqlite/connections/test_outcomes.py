@@ -17,12 +17,13 @@ from totora.sqlite import SqlDatabase
 
 
 @pytest.mark.ci
-@pytest.mark.parametrize("seed", range(by_level(quick=1, ci=4)))
+@pytest.mark.parametrize("seed", range(by_level(quick=2, ci=4)))
 def test_concurrent_transactions_have_a_serial_history_under_faults(seed):
     cluster = ConnectedCluster(seed)
     cluster.run()
     assert cluster.counts["committed"] > 3
     assert cluster.counts["written as a command"] > 0
+    assert bool(cluster.counts["in pieces"]) == (seed % 2 == 1)
 
 
 async def kill(world, leader, follower):

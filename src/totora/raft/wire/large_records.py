@@ -17,6 +17,8 @@ from .recorded import LargeRecorded, Recorded, Step, StepWithResults, decode_rec
 RECORD_BYTES_MAX: Final = 128 << 20
 """Of the steps of a transaction. Each node holds them in memory until their entry is committed."""
 
+INCOMPLETE: Final = "the pieces with its statements are incomplete"
+
 _LENGTH: Final = struct.Struct("<I")
 _ENCODE: Final = msgspec.msgpack.Encoder().encode
 _DECODE: Final = msgspec.msgpack.Decoder(StepWithResults).decode
@@ -66,7 +68,7 @@ def decode_with_steps(payload: bytes) -> tuple[Recorded, Iterable[Step]]:
     if entry.steps_checksum is None:  # Any pieces before it are those of an interrupted leader.
         return entry, entry.steps
     if not isinstance(payload, AfterPieces) or zlib.crc32(payload.steps.data) != entry.steps_checksum:
-        raise ValueError("the pieces with its statements are incomplete")
+        raise ValueError(INCOMPLETE)
     return entry, payload.steps
 
 
