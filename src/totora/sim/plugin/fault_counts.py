@@ -6,7 +6,6 @@ because a warning would fail suites that run with `-W error`.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
 from typing import Any, Final
 
 import pytest
@@ -15,9 +14,9 @@ _ATTRIBUTE: Final = "totora_faults"
 """That of a report, because pytest-xdist sends only the reports to the process that prints the summary."""
 
 
-def add_counts(report: pytest.TestReport, counts: Sequence[int]) -> None:
+def add_counts(report: pytest.TestReport, counts: list[int]) -> None:
     """counts: the number of faults in each run of the test."""
-    setattr(report, _ATTRIBUTE, list(counts))
+    setattr(report, _ATTRIBUTE, counts)
 
 
 def pytest_terminal_summary(terminalreporter: Any) -> None:
