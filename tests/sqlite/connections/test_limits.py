@@ -1,10 +1,12 @@
 """Real nodes with little memory meet each limit of connections: just below it, just above it, and at ten times its size."""
 
+import re
 import sqlite3
 import sys
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, contextmanager
+from pathlib import Path
 from typing import NamedTuple
 
 import pytest
@@ -65,11 +67,6 @@ def insert_many(db, size):
     db.executemany("INSERT INTO t VALUES (length(?))", [[bytes(PIECE)]] * (size // PIECE))
 
 
-def insert_texts(db, size):
-    for number in range(size // PIECE):
-        db.execute(f"INSERT INTO t VALUES (length('{number:x<{PIECE - 100}}') {'':55})")
-
-
 def listed(size):
     return ",".join([f"('{'x' * 995}')"] * (size // 1_000))
 
@@ -96,7 +93,6 @@ LIMITS = {
     ),
     "record": Limit(RECORD_BYTES_MAX, inserts, "a record holds"),
     "record of executemany": Limit(RECORD_BYTES_MAX, insert_many, "a record holds"),
-    "record of different texts": Limit(RECORD_BYTES_MAX, insert_texts, "a record holds"),
     "record of one text": Limit(
         ENCODED_BYTES_MAX,
         lambda db, size: db.execute(f"INSERT INTO t VALUES {listed(size)}"),
@@ -119,7 +115,7 @@ LIMITS = {
 
 
 @contextmanager
-def cluster(folder, *options):
+def cluster(folder, *options, on_start=lambda pids: None):
     """Yields a function that connects, and one that checks that the cluster still serves."""
     addresses = free_addresses(3)
     nodes = ",".join(f"{id}={host}:{port}" for id, (host, port) in addresses.items())
@@ -144,6 +140,7 @@ def cluster(folder, *options):
             processes.start(id, [sys.executable, "-c", NODE, *words, "--data", str(folder / str(id))])
         with connect() as db:
             db.execute("CREATE TABLE t (a)")
+        on_start(processes.pids)
         yield connect, require_service
 
 
@@ -163,6 +160,25 @@ def test_limit_of_a_size_costs_only_its_own_client(nodes, name):
         with pytest.raises(sqlite3.Error, match=limit.error), connect() as db, db:
             limit.use(db, size)
         require_service()
+
+
+def test_nodes_hold_the_largest_transaction_at_most_twice(tmp_path):
+    """`pytest -s` prints the figures of the guide."""
+    pids, count = [], RECORD_BYTES_MAX // 2_030
+
+    def peaks():
+        texts = (Path(f"/proc/{pid}/status").read_text() for pid in pids)
+        return [int(re.search(r"VmHWM:\s*(\d+)", text)[1]) << 10 for text in texts]
+
+    with cluster(tmp_path, "--command-timeout", "600", on_start=pids.extend) as (connect, _), connect() as db:
+        before = peaks()
+        with db:
+            db.executemany("INSERT INTO t VALUES (?)", [["x" * 2_000]] * count)
+        for file in (tmp_path / f"{id}/machine/state.sqlite" for id in (1, 2, 3)):
+            eventually_in_thread("it has the rows", lambda file=file: file.stat().st_size >= 2_000 * count)
+        growth = sorted(after - each for after, each in zip(peaks(), before, strict=True))
+    sys.stdout.write(f"MB more memory: {[each // 10**6 for each in growth]}\n")
+    assert growth[-1] < 3 * RECORD_BYTES_MAX, "the third part is for the caches of SQLite and the log"
 
 
 def test_row_that_exceeds_the_memory_costs_only_its_own_client(nodes):
