@@ -12,6 +12,8 @@ from itertools import count
 
 import pytest
 
+from support.waiting import HANG_S
+
 pytestmark = pytest.mark.ci
 
 LIMIT_S = 4
@@ -102,32 +104,86 @@ def test_pdb_waits_under_dev(tmp_path):
         answer("continue\n", "ordered 3333")
 
 
-def test_debugpy_waits_in_a_test(tmp_path):
-    """This test is the adapter, to which the debugger in the process connects."""
-    numbers = count(1)
+class Adapter:
+    """The editor's side, to which the debugger in the process connects. It waits for the first breakpoint."""
 
-    def send(command, **arguments):
-        request = {"seq": next(numbers), "type": "request", "command": command, "arguments": arguments}
+    def __init__(self, stream):
+        self._stream, self._numbers = stream, count(1)
+        self.send("initialize", adapterID="test")
+        self.send("attach", justMyCode=False)
+        self.send("configurationDone")
+        self.thread = self.wait_for("stopped")["threadId"]
+
+    def send(self, command, **arguments):
+        request = {"seq": next(self._numbers), "type": "request", "command": command, "arguments": arguments}
         body = json.dumps(request).encode()
-        connection.sendall(b"Content-Length: %d\r\n\r\n%s" % (len(body), body))
+        self._stream.write(b"Content-Length: %d\r\n\r\n%s" % (len(body), body))
+        self._stream.flush()
 
-    def wait_for(event):
+    def wait_for(self, name):
         while True:
-            size = int(stream.readline().split()[1])
-            if (message := json.loads(stream.read(size + 2))).get("event") == event:
+            size = int(self._stream.readline().split()[1])
+            message = json.loads(self._stream.read(size + 2))
+            if name in (message.get("event"), message.get("command")):
                 return message["body"]
 
+    def evaluate(self, expression):
+        self.send("stackTrace", threadId=self.thread)
+        frame = self.wait_for("stackTrace")["stackFrames"][0]["id"]
+        self.send("evaluate", expression=expression, frameId=frame, context="repl")
+        return self.wait_for("evaluate")["result"]
+
+
+@contextmanager
+def at_breakpoint(directory, program, last_output, *runner):
+    """Run the program, in which `ATTACH` connects the debugger. It continues after the block."""
     with socket.create_server(("127.0.0.1", 0)) as server:
-        start = f"import app, debugpy\nwith app.service.testing(): debugpy.connect({server.getsockname()}); "
+        attach = f"import debugpy; debugpy.connect({server.getsockname()}); debugpy.wait_for_client()"
+        (directory / "main.py").write_text(program.replace("ATTACH", attach))
         with (
-            terminal(tmp_path, "-c", start + "debugpy.wait_for_client(); app.order()") as answer,
+            terminal(directory, *runner, "main.py") as answer,
             server.accept()[0] as connection,
-            connection.makefile("rb") as stream,
+            connection.makefile("rwb") as stream,
         ):
-            send("initialize", adapterID="test")
-            send("attach")
-            send("configurationDone")
-            thread = wait_for("stopped")["threadId"]
-            time.sleep(LIMIT_S + 1)
-            send("continue", threadId=thread)
-            answer("", "ordered 3333")
+            connection.settimeout(2 * HANG_S)
+            yield (adapter := Adapter(stream))
+            adapter.send("continue", threadId=adapter.thread)
+            answer("", last_output)
+
+
+def test_debugpy_waits_in_a_test(tmp_path):
+    program = "import app\nwith app.service.testing(): ATTACH; app.order()"
+    with at_breakpoint(tmp_path, program, "ordered 3333") as adapter:
+        time.sleep(LIMIT_S + 1)
+        assert adapter.evaluate("total") == "3333"
+
+
+NOTES = """
+import contextlib, threading
+from totora.sqlite.default import connect, service
+
+def serve():  # Like the other threads of a web server, it is suspended too.
+    while not threading.Event().wait(0.05):
+        pass
+
+with BLOCK:
+    db = connect(timeout=60)
+    db.execute("CREATE TABLE notes (text)")
+    ATTACH
+    threading.Thread(target=serve, daemon=True).start()
+    db.execute("INSERT INTO notes VALUES ('open')")
+    breakpoint()
+    print("stored", *db.execute("SELECT count(*) FROM notes"), flush=True)
+"""
+DEV = "-m", "totora", "run", "totora.sqlite.default:service", "--dev", "--", sys.executable
+
+
+@pytest.mark.parametrize(
+    ("block", "runner"), [("service.testing()", ()), ("contextlib.nullcontext()", DEV)], ids=["test", "dev"]
+)
+def test_statements_work_at_a_breakpoint_of_debugpy(tmp_path, block, runner):
+    with at_breakpoint(tmp_path, NOTES.replace("BLOCK", block), "stored (2,)", *runner) as adapter:
+        time.sleep(LIMIT_S)  # Each thread wakes up meanwhile, and would be suspended.
+        assert adapter.evaluate("db.execute('SELECT * FROM notes').fetchall()") == "[('open',)]"
+        assert adapter.evaluate("connect(timeout=60).execute('SELECT * FROM notes').fetchall()") == "[]"
+        adapter.evaluate("db.executescript('INSERT INTO notes VALUES (2)')")

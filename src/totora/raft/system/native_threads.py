@@ -114,10 +114,27 @@ def new_signal() -> Signal:
     return _GreenletSignal() if uses_gevent() else _ThreadSignal()
 
 
+class _WhenSuspending:
+    """A value of `pydev_do_not_trace` that is true only while debugpy or PyCharm suspends all other threads.
+
+    `True` would also disable the breakpoints in the user's commands and queries, which run in these threads.
+    """
+
+    def __bool__(self) -> bool:
+        return sys._getframe(1).f_code.co_name.startswith("suspend_all_")
+
+
+def new_thread(run: Callable[[], None], name: str) -> threading.Thread:
+    """A daemon thread. As with pdb, it goes on at a breakpoint of another thread, because a query there needs it."""
+    thread = threading.Thread(target=run, name=name, daemon=True)
+    vars(thread).update(pydev_do_not_trace=_WhenSuspending())
+    return thread
+
+
 def start_thread(run: Callable[[], None], name: str) -> Callable[[], object]:
     """Start a thread that does not keep the process alive. Returns a function that waits for its end."""
     if not uses_gevent():
-        thread = threading.Thread(target=run, name=name, daemon=True)
+        thread = new_thread(run, name)
         thread.start()
         return thread.join
     gevent = import_module("gevent")

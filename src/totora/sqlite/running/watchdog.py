@@ -11,6 +11,8 @@ import threading
 from collections.abc import Callable
 from typing import Final
 
+from ...raft.system.native_threads import new_thread
+
 CHECK_INTERVAL_S: Final = 0.05
 
 
@@ -36,7 +38,7 @@ class Watchdog:
     def begin_query(self, is_abandoned: Callable[[], bool]) -> None:
         with self._lock:
             if not self._is_watching:
-                thread = threading.Thread(target=self._watch, name="totora-sqlite-watchdog", daemon=True)
+                thread = new_thread(self._watch, "totora-sqlite-watchdog")
                 thread.start()
                 self._thread = thread
                 self._is_watching = True
