@@ -148,3 +148,19 @@ def test_pytest_django_leads_to_the_temporary_node_only_while_pytest_runs():
         connection.cursor().execute("DROP TABLE notes")
 """
     run(CLUSTER + program)
+
+
+@pytest.mark.ci
+def test_deploy_check_informs_of_a_name_and_without_one_a_backup_job_fails():
+    program = """
+from django.core.checks import INFO, run_checks
+def levels(deploy):
+    return [each.level for each in run_checks(include_deployment_checks=deploy) if each.id == "totora.I001"]
+assert levels(True) == []
+with pytest.raises(sqlite3.OperationalError, match="unable to open"):
+    sqlite3.connect(settings.DATABASES["default"]["NAME"])
+for name, expected in ("missing.sqlite3", [INFO]), (django.conf.Path(django.__file__), [INFO]), (":memory:", []):
+    connection.settings_dict["NAME"] = name
+    assert (levels(True), levels(False)) == (expected, [])
+"""
+    run(program)

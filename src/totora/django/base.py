@@ -8,8 +8,8 @@ from __future__ import annotations
 import os
 import sqlite3
 import sys
-from collections.abc import Iterable, Mapping
-from contextlib import closing
+from collections.abc import Generator, Iterable, Mapping
+from contextlib import ExitStack, closing, contextmanager
 from functools import cache, cached_property
 from itertools import chain, islice
 from typing import Any, Self
@@ -17,14 +17,17 @@ from typing import Any, Self
 from django.core.exceptions import ImproperlyConfigured
 from django.db import Error
 from django.db.backends.base.client import BaseDatabaseClient
-from django.db.backends.sqlite3 import base, features, operations
+from django.db.backends.base.schema import BaseDatabaseSchemaEditor
+from django.db.backends.sqlite3 import base, features, operations, schema
 from django.utils.asyncio import async_unsafe
 
 from ..environment import DEV_NODES, ClusterConfig, variable_of
 from ..errors import ConfigurationError
 from ..sqlite.connections.client.cursor import Cursor
-from .checks import second_alias
+from ..sqlite.connections.client.pragmas import MIGRATION
+from .checks import NO_FILE, second_alias
 from .creation import TEST_TIMEOUT_S, DatabaseCreation, database_of_process
+from .losses import RollbackFlag
 from .nodes import SqlDatabase, database
 
 
@@ -73,6 +76,26 @@ class DatabaseOperations(operations.DatabaseOperations):
             return tuple(local.execute("SELECT quote(?)", (each,)).fetchone()[0] for each in params)
 
 
+class DatabaseSchemaEditor(schema.DatabaseSchemaEditor):
+    """Each migration runs within one, also if it has only `RunPython`, or is not atomic."""
+
+    def __enter__(self) -> Self:
+        with ExitStack() as stack:
+            stack.enter_context(self.connection._migrating())
+            super().__enter__()
+            self._marked = stack.pop_all()
+        return self
+
+    def __exit__(self, kind: object, *details: object) -> None:
+        with self._marked:
+            if kind is None:
+                super().__exit__(kind, *details)
+            else:  # The base class would check the foreign keys first, and the failure of that would hide the cause.
+                BaseDatabaseSchemaEditor.__exit__(self, kind, *details)
+                if not self.connection.needs_rollback:  # An outer block may have failed too.
+                    self.connection.enable_constraint_checking()
+
+
 class DatabaseClient(BaseDatabaseClient):
     @classmethod
     def settings_to_cmd_args_env(cls, settings_dict: object, parameters: list[str]) -> tuple[list[str], Any]:
@@ -102,11 +125,18 @@ class DatabaseWrapper(base.DatabaseWrapper):
     creation_class = DatabaseCreation
     features_class = DatabaseFeatures
     ops_class = DatabaseOperations
+    SchemaEditorClass = DatabaseSchemaEditor
+    connection: Any = None
+
+    def __init__(self, *arguments: Any, **options: Any) -> None:
+        self._rollback_flag = RollbackFlag()
+        self._is_migrating = False
+        super().__init__(*arguments, **options)
+        self.settings_dict["NAME"] = self.settings_dict.get("NAME") or NO_FILE
 
     def get_connection_params(self) -> dict[str, Any]:
         if problem := second_alias():  # Web servers run no system checks.
             raise ImproperlyConfigured(problem)
-        self.settings_dict["NAME"] = self.settings_dict["NAME"] or "totora"  # The base class needs one.
         return {**super().get_connection_params(), "database": None}
 
     @async_unsafe
@@ -117,6 +147,10 @@ class DatabaseWrapper(base.DatabaseWrapper):
         connection = chosen.connect(**defaults | conn_params)
         for command in filter(str.strip, ("PRAGMA foreign_keys = ON", *self.init_commands)):
             connection.execute(command)
+        if (
+            self._is_migrating
+        ):  # For example, `loaddata` closes the connection of a migration that is not atomic.
+            connection.execute(f"PRAGMA {MIGRATION} = ON")
         return connection
 
     def get_database_version(self) -> tuple[int, ...]:
@@ -138,3 +172,46 @@ class DatabaseWrapper(base.DatabaseWrapper):
 
     def is_in_memory_db(self) -> bool:
         return False
+
+    # -- lost transactions
+
+    @property
+    def needs_rollback(self) -> bool:
+        return self._rollback_flag.is_set
+
+    @needs_rollback.setter
+    def needs_rollback(self, value: bool) -> None:
+        self._rollback_flag.assign(value, self._loss())
+
+    def _loss(self) -> Exception | None:
+        return None if self.connection is None else self.connection._loss
+
+    def set_rollback(self, rollback: bool) -> None:
+        self._rollback_flag.accepted = self._loss() if rollback else None
+        super().set_rollback(rollback)
+
+    def savepoint_rollback(self, sid: str) -> None:
+        self._rollback_flag.accepted = None  # A rollback that the program has asked for ends at this block.
+        super().savepoint_rollback(sid)
+
+    # -- migrations
+
+    @contextmanager
+    def constraint_checks_disabled(self) -> Generator[None]:
+        """`loaddata` loads its rows within this. Its transaction keeps the mark until the commit."""
+        with self._migrating(), super().constraint_checks_disabled():
+            yield
+
+    @contextmanager
+    def _migrating(self) -> Generator[None]:
+        """Mark the open transaction as a migration, and those that begin within this block."""
+        with self.cursor() as cursor:  # Its inner cursor adds nothing to the queries that tests count.
+            (was_marked,) = cursor.cursor.execute(f"PRAGMA {MIGRATION}").fetchone()
+            cursor.cursor.execute(f"PRAGMA {MIGRATION} = ON")
+        was_migrating, self._is_migrating = self._is_migrating, True
+        try:
+            yield
+        finally:
+            self._is_migrating = was_migrating
+            if not was_marked and self.connection is not None and not self.closed_in_transaction:
+                self.connection.execute(f"PRAGMA {MIGRATION} = OFF")

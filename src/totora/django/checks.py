@@ -4,12 +4,18 @@
 
 from __future__ import annotations
 
+import os
 from typing import Any, Final
 
 from django.core import checks
 from django.db import connections
 
+from .creation import TEST_NAME
+
 ENGINE: Final = "totora.django"
+
+NO_FILE: Final = os.path.join(os.devnull, "totora")
+"""Django needs a `NAME`. This one cannot be opened, so a forgotten backup job fails, and saves no empty database."""
 
 
 def _aliases() -> list[str]:
@@ -41,4 +47,23 @@ def check_settings(**_: object) -> list[Any]:
     return [checks.Error(problem, id="totora.E001"), *warnings] if problem else warnings
 
 
+def check_former_file(**_: object) -> list[Any]:
+    """It also reports a missing file, which SQLite would create. A warning would fail pipelines that passed before."""
+    return [
+        checks.Info(
+            f"NAME in DATABASES[{alias!r}] names the file {name!r}, which the cluster does not use. A backup job that "
+            "opens it succeeds, but saves old rows or none.",
+            hint="Replace that job with `totora backup`, archive the file elsewhere, and remove NAME.",
+            id="totora.I001",
+        )
+        for alias in _aliases()
+        if _is_file(name := str(connections.settings[alias]["NAME"] or NO_FILE))
+    ]
+
+
+def _is_file(name: str) -> bool:
+    return name not in (NO_FILE, TEST_NAME, ":memory:") and "mode=memory" not in name
+
+
 checks.register(check_settings)
+checks.register(check_former_file, deploy=True)

@@ -18,6 +18,8 @@ from ..errors import ConfigurationError
 from ..raft.service.service import Service, _without_event
 from .nodes import SqlDatabase, database
 
+TEST_NAME: Final = "temporary totora node"
+
 TEST_CASE_S_MAX: Final = 86_400
 """A `TestCase` is one transaction for all its tests."""
 
@@ -91,7 +93,7 @@ class DatabaseCreation(BaseDatabaseCreation):
         return super().test_db_signature()
 
     def _get_test_db_name(self) -> str:
-        return "temporary totora node"
+        return TEST_NAME
 
     def _create_test_db(self, verbosity: int, autoclobber: bool, keepdb: bool = False) -> None:
         _choice.begin_tests()
