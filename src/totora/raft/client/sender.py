@@ -27,6 +27,10 @@ UPLOAD_BYTE_NS: Final = 10_000
 """A node of an earlier release does not report that a request is arriving. It gets this time for each byte of a larger
 request (100 kB/s), but at most half of the caller's time."""
 
+HOLD_NS: Final = 500_000_000
+"""A move holds new commands back only while those that it waits for are younger than this. An older one may be an open
+transaction, which gives way only to commands that the leader knows."""
+
 
 class Sender:
     """Writes the requests to the current stream, once for each iteration of the event loop.
@@ -51,6 +55,7 @@ class Sender:
         self._has_calls: Final = has_calls
         self._timer: Timer | None = None
         self._timer_ns = 0
+        self._held_until_ns = FAR_NS
         self.is_flush_scheduled = False
         self.is_open = False
         self.move_delays = 0
@@ -96,6 +101,7 @@ class Sender:
         if not self.is_open:
             return
         stage = self._connection.stage
+        self._held_until_ns = FAR_NS
         if isinstance(stage, Serving):
             self._send_or_move(stage)
         elif isinstance(stage, Returning):
@@ -115,7 +121,9 @@ class Sender:
             return
         end = stage.end
         now = self._clock.now_ns()
-        if is_moving:  # Further commands would put the move off for ever.
+        # Further commands would put the move off for ever.
+        if is_moving and now < (until_ns := self._end_of_hold_ns()):
+            self._held_until_ns = until_ns
             calls = self._requests.proposals.outgoing_rest(now)
         else:
             calls = self._requests.proposals.outgoing(now, self._requests.commit_index)
@@ -132,6 +140,10 @@ class Sender:
             if pending.requests:
                 self._send_requests(end, pending, now)
         end.flush()
+
+    def _end_of_hold_ns(self) -> int:
+        in_flight = self._requests.proposals.in_flight
+        return min((each.last_sent_ns + HOLD_NS for each in in_flight if each.is_sent), default=FAR_NS)
 
     def _send_requests(self, end: ClientEnd, pending: RequestQueue, now: int) -> None:
         for message in pending.outgoing(now):
@@ -187,7 +199,7 @@ class Sender:
             self._timer = self._clock.call_at(when, self._tick)
 
     def _due_ns(self) -> int:
-        when = min(self._requests.proposals.deadline(), self._connection.deadline())
+        when = min(self._requests.proposals.deadline(), self._connection.deadline(), self._held_until_ns)
         if self._requests.renewals.due_ns < when:
             when = min(when, self._requests.renewals.deadline())
         for pending in self._requests.reads, self._requests.queries:
