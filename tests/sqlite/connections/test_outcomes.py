@@ -39,7 +39,8 @@ async def transfer(world, leader, follower):
 
 
 async def idle(world, leader, follower):
-    await world.sleep(3)
+    await execute(passing := begin(leader.machine, 5), LAST)
+    passing.rollback()
 
 
 @pytest.mark.parametrize("event", [kill, stop, transfer, idle])
@@ -83,7 +84,7 @@ def test_repetition_with_another_answer_fails_without_an_effect():
     @play()
     async def _(world, client, leader, follower):
         transaction = await appending(database := await client(), 1)
-        await append(follower.machine, 2)
+        await append(follower.machine, 2, timeout_s=5)
         for _ in range(2):
             with pytest.raises(sqlite3.OperationalError, match=r"locked.*idle.*and another writer"):
                 await transaction.commit()

@@ -27,15 +27,15 @@ Token: TypeAlias = tuple[int, int]
 """A term and a number, which name one turn. The command of a transaction may get another turn, for example at a new leader."""
 
 
-SPARE_NS: Final = 3_000_000_000
+RESERVE_NS: Final = 3_000_000_000
 """What a writer keeps of its timeout. That is enough to wait for one further transaction until it counts as paused."""
 
 REMEDY_OF_PAUSE: Final = "for a longer pause, use BEGIN IMMEDIATE, and raise the `timeout` of all writers"
 
 
-def patience_of(timeout_ns: int) -> int:
+def affordable_wait_ns(timeout_ns: int) -> int:
     """For how long a writer with this timeout can afford to wait for a paused transaction. It may be negative."""
-    return timeout_ns - max(SPARE_NS, timeout_ns // 2)
+    return timeout_ns - max(RESERVE_NS, timeout_ns // 2)
 
 
 class Mode(IntEnum):
@@ -56,7 +56,7 @@ class Step(msgspec.Struct, array_like=True, frozen=True):
     wait_ns: for the answer, at most `POLL_NS`.
     more: the next statements, with their stamps. The leader executes as many as it chooses, and one of 0.9.0 none.
         It stops after an error. In a first execution, each gets the `last_rowid` of the answer before it.
-    patience_ns: what is left of `patience_of` while it waits for its turn. A client before 0.11.0 sends none.
+    slack_ns: what is left of `affordable_wait_ns` while it waits for its turn. A client before 0.11.0 sends none.
     """
 
     id: bytes
@@ -68,7 +68,7 @@ class Step(msgspec.Struct, array_like=True, frozen=True):
     wait_ns: int = POLL_NS
     more: list[tuple[Sql, Stamp | None]] = []
     mode: Mode = Mode.DEFERRED
-    patience_ns: int = 0
+    slack_ns: int = 0
 
 
 class Reply(msgspec.Struct, array_like=True, frozen=True):

@@ -93,7 +93,7 @@ def backend_of(database: SqlCalls) -> Backend:
 class Attempt:
     """One command, with its steps. It has no effect unless `commit` is called. Raises RaftError.
 
-    mode: its next message tells the leader of a change. patient_until_ns: see `patience_of`.
+    mode: its next message tells the leader of a change. patient_until_ns: see `affordable_wait_ns`.
     """
 
     def __init__(self, database: SqlCalls, has_foreign_keys: bool, mode: Mode, patient_until_ns: int) -> None:
@@ -135,8 +135,8 @@ class Attempt:
                 raise locked()
             if reply.token is None and now_ns() >= until_ns + ANSWER_S * 1e9:
                 raise without_effect(Lost("the leader has not begun it in time"))
-            wait_ns, patience_ns = self._wait_ns(until_ns), self._patient_until_ns - now_ns()
-            step = Step(self._id, self._token, self._number, "ask", wait_ns=wait_ns, patience_ns=patience_ns)
+            wait_ns, slack_ns = self._wait_ns(until_ns), self._patient_until_ns - now_ns()
+            step = Step(self._id, self._token, self._number, "ask", wait_ns=wait_ns, slack_ns=slack_ns)
         self._token, self.may_violate_keys = reply.token, reply.may_violate_keys
         if reply.expects_signs and not self._sends_signs:
             self._sends_signs = True
@@ -159,10 +159,8 @@ class Attempt:
 
     def _next_step(self, statements: list[_Stamped], wait_ns: int) -> Step:
         (sql, stamp), *more = _fitting(statements) if len(statements) > 1 else statements
-        number, patience_ns = self._number + 1, self._patient_until_ns - self.backend.clock.now_ns()
-        return Step(
-            self._id, self._token, number, "execute", sql, stamp, wait_ns, more, self.mode, patience_ns
-        )
+        number, slack_ns = self._number + 1, self._patient_until_ns - self.backend.clock.now_ns()
+        return Step(self._id, self._token, number, "execute", sql, stamp, wait_ns, more, self.mode, slack_ns)
 
     async def _reply_to(self, step: Step, answer_s: float) -> Reply:
         outcome, self._unusual = self._unusual, NOT_SENT

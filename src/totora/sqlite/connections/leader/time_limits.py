@@ -15,7 +15,7 @@ from ....raft.session.proposals import PROPOSALS_IN_FLIGHT_MAX
 from ....raft.state.supervision.work import Work
 from ....raft.wire.object_entries import name_of_call
 from ..database import TRANSACT
-from ..steps import REMEDY_OF_PAUSE, Mode, patience_of
+from ..steps import REMEDY_OF_PAUSE, Mode, affordable_wait_ns
 
 PAUSE_NS: Final = 2_000_000_000
 """A shorter pause counts as work. That is well below the usual timeout of the other writers."""
@@ -76,8 +76,8 @@ class TimeLimits:
         """Whether it has worked beyond its limit. A pause counts only once it has turned out to be short."""
         return self._now_ns() - self._pause_ns - self._began_ns >= self._limit()[0]
 
-    def loss_in_pause(self, patiences_ns: Iterable[int]) -> str:
-        """Why it must give way now; empty: it need not. patiences_ns: how much longer each waiting writer can wait."""
+    def loss_in_pause(self, slacks_ns: Iterable[int]) -> str:
+        """Why it must give way now; empty: it need not. slacks_ns: how much longer each waiting writer can wait."""
         if not self.is_in_long_pause:
             return ""
         if self._now_ns() - self._began_ns >= self._limit()[0]:
@@ -85,12 +85,12 @@ class TimeLimits:
         if self._mode() == Mode.MIGRATION and self._pause_ns < MIGRATION_PAUSE_NS:
             return ""
         holds_lock = self.has_written or self._mode() >= Mode.IMMEDIATE
-        if all(holds_lock and each > 0 for each in patiences_ns):
+        if all(holds_lock and each > 0 for each in slacks_ns):
             return ""
         return f"it was idle for {self._pause_ns / 1e9:.0f} s while others waited ({REMEDY_OF_PAUSE})"
 
 
-def patiences_of_calls(works: Iterable[Work], now_ns: int) -> Iterator[int]:
+def slacks_of_calls(works: Iterable[Work], now_ns: int) -> Iterator[int]:
     """How much longer the single writes and the methods in the leader's queue can wait; 0 if that is unknown."""
     in_flight = Counter[int]()
     for work in works:
@@ -102,7 +102,7 @@ def patiences_of_calls(works: Iterable[Work], now_ns: int) -> Iterator[int]:
                 continue  # The timeout of that command says nothing. The steps of its transaction have the real one.
             if waited_ns < timeout_ns:
                 # Other proposals carry only the longest timeout of their client.
-                yield patience_of(timeout_ns) - waited_ns if proposal.is_divisible else 0
+                yield affordable_wait_ns(timeout_ns) - waited_ns if proposal.is_divisible else 0
         # A client that has no room for another proposal may be holding calls back; see `Proposals._may_join`.
         in_flight[work.client] += min(proposal.count, 2)
         if in_flight[work.client] + 1 >= PROPOSALS_IN_FLIGHT_MAX:

@@ -1,0 +1,75 @@
+"""A block that ends normally has committed, and it keeps its lock while the others can wait. See `blocks`."""
+
+from contextlib import contextmanager
+
+import pytest
+from sqlalchemy import StaticPool, create_engine, exc, text
+from sqlalchemy.orm import DeclarativeBase, Mapped, Session, mapped_column
+
+from tests.machinery.levels import by_level
+from tests.sqlite.connections.blocks import Sqlite3, compare_all
+from totora.sqlite.connections.client.connection import Connection
+
+
+class Base(DeclarativeBase):
+    pass
+
+
+class Note(Base):
+    __tablename__ = "notes"
+    id: Mapped[int] = mapped_column(primary_key=True)
+    text: Mapped[str]
+
+
+class Core:
+    errors = (exc.SQLAlchemyError,)
+    actions = ()
+
+    def __init__(self, connection):
+        url = "sqlite+totora://" if isinstance(connection, Connection) else "sqlite://"
+        self.engine = create_engine(url, creator=lambda: connection, poolclass=StaticPool)
+
+    def connect(self):
+        return self.engine.connect()
+
+    @contextmanager
+    def outer(self, is_immediate, on_commit):
+        with self.connect() as self.db, self.db.begin():
+            self.db.execute(text("BEGIN IMMEDIATE" if is_immediate else "BEGIN"))
+            yield
+        on_commit()
+
+    def inner(self, variant):
+        return self.db.begin_nested()
+
+    def insert(self, text):
+        self.db.execute(Note.__table__.insert().values(text=text))
+
+    def count(self):
+        return self.db.scalar(text("SELECT count(*) FROM notes"))
+
+
+class Orm(Core):
+    @contextmanager
+    def outer(self, is_immediate, on_commit):
+        """After any failed flush outside of a savepoint, `Session.begin` ends silently. The guide advises `commit`."""
+        self.is_flushing_all = False
+        with super().outer(is_immediate, on_commit):
+            yield
+            if self.is_flushing_all:
+                self.db.commit()
+
+    def connect(self):
+        return Session(self.engine)
+
+    def insert(self, text):
+        self.db.add(Note(text=text))
+        self.is_flushing_all |= not self.db.in_nested_transaction()
+        self.db.flush()
+        self.is_flushing_all = False
+
+
+@pytest.mark.ci
+@pytest.mark.parametrize("kind", [Sqlite3, Core, Orm])
+def test_random_blocks_have_the_effect_that_they_have_on_a_file(kind):
+    compare_all(kind, range(by_level(quick=4, ci=12)))
