@@ -60,6 +60,14 @@ def test_development_node_keeps_its_rows(project, page):
     )
 
 
+def test_only_its_variable_selects_the_plain_file(project, page):
+    with (project.folder / "shop/settings.py").open("a") as settings:
+        settings.write(block(page, "py", "PLAIN_SQLITE"))
+    assert "no cluster is configured" in project.run("TOTORA_NODES= python manage.py migrate", code=1)
+    project.run("PLAIN_SQLITE=1 python manage.py migrate contenttypes")
+    assert select(project.folder / "dev.sqlite3", "SELECT * FROM django_migrations")
+
+
 def test_project_moves_in_survives_a_host_and_leaves(project, page):
     nodes = with_free_ports(NODES).replace("10.0.0.", "127.77.0.")
 

@@ -106,7 +106,9 @@ def test_development_node_has_the_rows_of_the_file():
     page = with_free_ports(guide("connections"))
     follow(page, "Tosca")
     Path("show.py").write_text("import web\nprint(web.engine.url, web.guest_of(1))")
-    assert "sqlite+totora:// Ann" in follow(page.replace("uvicorn web:app", "python show.py"), "--dev")
+    assert "sqlite+totora://?timeout=20 Ann" in follow(
+        page.replace("uvicorn web:app", "python show.py"), "--dev"
+    )
 
 
 def test_tests_of_the_guide_pass():

@@ -4,6 +4,7 @@ from alembic import context
 from models import Base, engine
 
 with engine.begin() as connection:
+    connection.exec_driver_sql("PRAGMA totora_migration = ON")
     connection.exec_driver_sql("BEGIN IMMEDIATE")
     context.configure(connection, target_metadata=Base.metadata, render_as_batch=True)
     context.run_migrations()
