@@ -146,7 +146,7 @@ def cluster(folder, *options, on_start=lambda pids: None):
 
 @pytest.fixture(scope="module")
 def nodes(tmp_path_factory):
-    with cluster(tmp_path_factory.mktemp("limits")) as functions:
+    with cluster(tmp_path_factory.mktemp("limits"), "--command-timeout=900") as functions:
         yield functions
 
 
