@@ -5,6 +5,7 @@ import random
 import sqlite3
 import tracemalloc
 from contextlib import closing
+from functools import partial
 
 import pytest
 
@@ -15,14 +16,17 @@ from tests.sqlite.connections.play import append, appending, numbers, play
 from tests.sqlite.existing import select, totora
 from tests.sqlite.files import damage_rows
 from totora import Node, Settings
+from totora.raft.client.backup import back_up
 from totora.raft.core import versions
 from totora.raft.core.rules import Rule
 from totora.raft.core.version_numbers import library_of
 from totora.raft.session import pacing
+from totora.raft.storage.backup import BackupWriter
 from totora.raft.wire import recorded
 from totora.raft.wire.large_records import AfterPieces, EncodedSteps, decode_with_steps
 from totora.raft.wire.recorded import FORMAT, Recorded, Step, with_texts
-from totora.sim.sqlite_connections import execute, read
+from totora.sim.env.disk import MemoryDisk
+from totora.sim.sqlite_connections import TABLES, execute, read
 from totora.sqlite import SqlDatabase
 from totora.sqlite.connections.steps import encode
 from totora.sqlite.methods import record
@@ -105,6 +109,13 @@ async def snapshot(world, leader, follower):
     await leader.running.snapshot()
 
 
+async def backup(world, leader, follower):
+    ports, writer = world.client_ports(world.fork()), partial(BackupWriter, MemoryDisk(), "backup")
+    details = (await back_up([follower.address], ports, writer, 30)).details
+    assert details.checkpoint.last_included_index > leader.raft.role.pieces[0]
+    assert not details.warning
+
+
 async def transfer(world, leader, follower):
     await leader.running.transfer(follower.id)
 
@@ -117,6 +128,7 @@ EVENTS = {
     "transfer": transfer,
     "new member": join,
     "snapshot": snapshot,
+    "backup": backup,
 }
 
 
@@ -137,6 +149,25 @@ def test_event_between_pieces_leaves_the_whole_transaction_once(event, count, pa
         for host in members(world):
             await rebuild(host)
             assert await numbers(host.machine) == [1, 2]
+        await require_rows(world, ROWS)
+
+
+@pytest.mark.ci
+def test_version_can_rise_between_pieces(pace):
+    tables = f"{TABLES[0]}; CREATE TABLE children (parent)"
+    former = type("Lines", (SqlDatabase,), {"tables": tables})
+    later = type("Lines", (SqlDatabase,), {"tables": tables, "migrations": {2: "CREATE TABLE more (a)"}})
+
+    @play(former, **SMALL)
+    async def _(world, client, last, upgraded):
+        world.machine = later
+        await crash(*(host for host in members(world) if host is not last))
+        await (await world.elected_among(*world.nodes)).running.transfer(upgraded.id)
+        commit = await stopped_after(3, world, pace, upgraded.machine)
+        await crash(last)
+        await world.until(lambda: upgraded.machine.applied_version() == 2)
+        pace.allowed = Pace.allowed
+        await commit
         await require_rows(world, ROWS)
 
 

@@ -164,7 +164,9 @@ def test_time_limit_names_its_statement():
         assert (statements_before(late.value), await numbers(leader.machine)) == (3, [])
 
 
-def test_statements_without_a_transaction_stop_before_their_record_is_full():
+def test_statements_without_a_transaction_stop_before_their_record_is_full(monkeypatch):
+    monkeypatch.setattr("totora.sqlite.connections.leader.execution.RECORD_BYTES_MAX", 8_000)
+
     @play(batch_max_bytes=4_096, entry_max_bytes=4_096)
     async def _(world, client, leader, follower):
         answers = await begin(follower.machine).execute_alone(*appends(200))

@@ -19,7 +19,7 @@ from typing import Final, NamedTuple, Protocol
 from msgspec.structs import replace
 
 from ...raft.core.batch import HEADER_BYTES, join_payloads
-from ...raft.core.events import EffectsProposed, Proposed, ProposedTogether
+from ...raft.core.events import EffectsProposed, Proposed, ProposedTogether, UpgradeEnded
 from ...raft.core.messages import RefusalReason
 from ...raft.core.proposals import is_appended
 from ...raft.core.roles import Leader
@@ -428,4 +428,6 @@ class Proposer(Observer):
     def _void_pieces(self) -> None:
         """Append an entry if the log ends with pieces that were given up, because no node can save its state until then."""
         if self._pieces is None and 0 < self._last_piece_index == self._state.log.last_index:
+            # An upgrade would refuse that entry, and its trial would wait for it. The upgrade begins again afterwards.
+            self._context.engine.upgrade(UpgradeEnded())
             self._context.engine.keep_time()
