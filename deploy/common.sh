@@ -94,7 +94,10 @@ copy_release() {
 }
 
 # migrate FOLDER: runs MIGRATE once, with the code and the packages of that release.
-migrate() { on "$FIRST" "as-service -C $1 sh -c 'eval \"\$MIGRATE\"'"; }
+migrate() {
+    [[ -z $MIGRATE || -e migrated ]] || applied_migrations >migrated
+    on "$FIRST" "as-service -C $1 sh -c 'eval \"\$MIGRATE\"'"
+}
 
 # A checksum of the migrations that Django or Alembic has recorded. It is empty with other tools.
 applied_migrations() {
@@ -106,12 +109,12 @@ applied_migrations() {
 }
 
 # A new member repeats all migrations after the newest snapshot. But each snapshot shortens the history for --at.
-# So the file migrated remembers the migrations that the last one contains.
+# So the file migrated remembers the migrations that need none, also across a deploy that has stopped.
 snapshot_if_migrated() {
     local applied snapshot="totora snapshot --timeout 3600"
     [ -n "$MIGRATE" ] || return 0
     applied=$(applied_migrations)
-    if [[ -n $applied && -e migrated && $applied = "$(cat migrated)" ]]; then return; fi
+    if [[ -n $applied && $applied = "$(cat migrated)" ]]; then return; fi
     echo "Taking a snapshot on each host."
     if on "$FIRST" "as-service $snapshot"; then
         echo "$applied" >migrated

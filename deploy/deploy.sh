@@ -14,6 +14,7 @@ for id in $IDS; do
     [[ $answer != *"last voter with the original rows"* ]] || fail "$answer"
 done
 configure "$FIRST"
+echo "Taking a backup."
 on "$FIRST" totora-backup
 migrate "/srv/releases/$release"
 ./switch.sh "$release"

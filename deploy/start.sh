@@ -91,7 +91,7 @@ done
 wait_until_ready $IDS
 migrate /srv/shop
 wait_while_busy
-# Until a node has two snapshots, it gives a new member its whole log. A file becomes the first snapshot.
-[ "$file" != --empty ] || snapshot_if_migrated
+snapshot_if_migrated
+echo "Taking a backup."
 on "$FIRST" "totora-backup; as-service totora status"
 [ ! -e rows ] || printf '\nCheck that production had these numbers of rows:\n%s\n' "$(cat rows)"

@@ -99,7 +99,7 @@ class Host:
     def run(self, commands: str) -> str:
         """Run one command after the other, and return their output. There is no systemd, and only one user."""
         out = ""
-        if_active = r"if systemctl is-active --quiet web; then\n(.*\n)fi\n"
+        if_active = r"if systemctl is-active --quiet web; then\n((?: .*\n)+)fi\n"
         commands = re.sub(if_active, "" if self._service is None else r"\1", commands)
         for line in commands.replace("\\\n", "").splitlines():
             if line.startswith("systemctl "):

@@ -23,12 +23,12 @@ DOWN = "nothing listens there"
 STAND_INS = r"""
 date() { echo "$(<clock)"; }
 sleep() { echo $(($(<clock) + 20)) >clock; }
-# Line N of the file problems-ID is the answer after N pauses, once the file began exists.
+# Line N of the file problems-ID or problems-status is the answer after N pauses, once the file began exists.
 totora() {
-    local problems=()
-    [[ $1 != health || ! -e began || ! -e problems-$host ]] || mapfile -t problems <"problems-$host"
+    local problems=() file=problems-${1/health/$host}
+    [[ ! -e began || ! -e $file ]] || mapfile -t problems <"$file"
     local problem=${problems[$(<clock) / 20]-}
-    [ -z "$problem" ] || { echo "totora health: $problem" >&2; return 1; }
+    [ -z "$problem" ] || { echo "totora $1: $problem" >&2; return 1; }
 }
 systemctl() { [ "$1" != start ] || [ "$TRIGGER" != "restart of $host" ] || touch began; }
 sync() { :; }
@@ -51,6 +51,7 @@ ssh() {
         *"totora health"*) totora health ;;
         *"totora restore"*) adopt ;;
         *"totora sql"*) command=${command##* }; cat "${command%\'}" ;;
+        *MIGRATE*) [ ! -e pending ] || mv pending django_migrations ;;
         *"totora snapshot"*) [ ! -e full ] ;;
         *restart-web*) bash -c "$(sed 's,/etc/totora,.,; s,/usr/local/lib/totora,host,' host/restart-web)" ;;
     esac
@@ -117,10 +118,11 @@ def desk(tmp_path):
 
 
 def test_nodes_use_the_words_that_mean_busy():
-    (words,) = re.findall(r"^BUSY='(.*)'", (DEPLOY / "host/waiting.sh").read_text(), re.MULTILINE)
-    files = "raft/node/node.py", "monitoring/health.py"
+    words = re.findall(r"^BUSY=.*?'[|]?(.*)'", (DEPLOY / "host/waiting.sh").read_text(), re.MULTILINE)
+    files = "raft/node/node.py", "monitoring/health.py", "raft/client/stopping.py"
     source = "".join((ROOT / "src/totora" / name).read_text() for name in files)
-    assert [each for each in words.split("|") if each not in source] == []
+    source = source.replace("{'entry' if missing == 1 else 'entries'} behind", "entry behind, entries behind")
+    assert [each for each in "|".join(words).split("|") if each not in source] == []
 
 
 @pytest.mark.parametrize(
@@ -140,6 +142,19 @@ def test_script_waits_for_a_busy_node_and_says_so(command, trigger, next_step, d
     printed = desk.run(command, {2: [BUILDING] * 4 + [APPLYING] * 4 + [COMPARING] * 4}, trigger)
     assert all(words in printed for words in ("200 s so far", BUILDING, APPLYING, COMPARING))
     assert next_step is None or desk.times_of(next_step)[0] == 240
+
+
+def test_restart_waits_for_followers_that_have_become_busy_since_the_first_check(desk):
+    refusals = "it is 1 entry behind", "it is 2 entries behind", "its state is being compared"
+    answers = [each for each in refusals for _ in range(4)]
+    answers.insert(2, "timed out")
+    assert "entry behind" in desk.run("./deploy.sh 2", {"status": answers})
+    assert desk.times_of("2 set -e; restart-web") == [260]
+
+
+def test_restart_stays_refused_while_another_host_is_down(desk):
+    printed = desk.run("./switch.sh 2", {"status": ["node 3: connection refused"] * 5}, code=1)
+    assert printed.endswith("connection refused\nswitch.sh: stopped at host 1\n")
 
 
 def test_first_host_may_lack_a_leader_while_the_others_build_their_files(desk):
@@ -202,13 +217,19 @@ def takes_snapshot(desk, command="./deploy.sh 2"):
 @pytest.mark.parametrize("table", ["django_migrations", "alembic_version"])
 def test_only_a_deploy_with_a_migration_takes_a_snapshot(table, desk):
     desk.write(table, "1")
-    assert takes_snapshot(desk, "./start.sh --empty")
     assert not takes_snapshot(desk)
     desk.write(table, "2")
     desk.write("full", "")
     assert "a snapshot has failed" in desk.run("./deploy.sh 2")
     (desk.folder / "full").unlink()
     assert [takes_snapshot(desk), takes_snapshot(desk)] == [True, False]
+
+
+@pytest.mark.parametrize(("source", "migrates"), [("--empty", True), ("final.db", True), ("final.db", False)])
+def test_first_start_takes_a_snapshot_if_it_migrates(source, migrates, desk):
+    desk.write("django_migrations", "" if source == "--empty" else "1")
+    desk.write("pending", "2" if migrates else "1")
+    assert takes_snapshot(desk, f"./start.sh {source}") == migrates
 
 
 @pytest.mark.parametrize("tool", ["", "./migrate"])
