@@ -3,9 +3,11 @@
     python -m bench.large_site [--megabytes 100,1000] [--rows 100000]
 
 Each megabyte of the forum has 1,000 posts, 2,000 votes and 100 topics. A run needs up to 15 times that size on the disk. All
-settings have their defaults. Django's jobs also run on the file. The others are compared with SQLite's backup of the file.
+settings have their defaults. Django's jobs also run on the file. The others are compared with the quickest of three copies
+of the file with SQLite's backup. They include the start of Python, which makes their growth look smaller.
 
-Prints a JSON line for each job and size, and exits with 1 if a job fails. Names that begin with file_ are of the plain file.
+Prints a JSON line for each job and size, and exits with 1 if a job or a read fails.
+Names that begin with file_ are of the plain file.
 
     seconds       the job itself. Adoption is that of one host, and a restore includes the start of its node
     all_nodes_s   until the followers have repeated it too. All nodes share this machine
@@ -130,7 +132,8 @@ def use(file: Path, nodes: Nodes, rows: int) -> Results:
         yield name, figures | {f"file_{key}": value for key, value in plain.items()}
 
 
-def operate(folder: Path, nodes: Nodes) -> Results:
+def operate(file: Path, nodes: Nodes, posts: int) -> Results:
+    folder = file.parent
     with measuring(nodes) as figures:
         nodes.totora("backup", folder / "backup")
     yield "backup", figures
@@ -147,37 +150,42 @@ def operate(folder: Path, nodes: Nodes) -> Results:
     yield "new member", figures
 
     nodes.kill_all()
-    with Nodes(folder / "restored", 1) as new, measuring(new) as figures:
-        new.totora_for(
-            [1], "restore", folder / "backup", "--data", "{data}", "--address", new.addresses[1], "--write"
-        )
-        new.run(1)
+    with Nodes(folder / "restored", 1) as new:
+        node = "--id", 1, "--data", new.data(1), "--address", new.addresses[1]
+        with measuring(new) as figures:
+            new.totora("restore", folder / "backup", *node, "--write")
+            new.run(1)
+        if run_job(file, new, "count_posts")["rows"] != posts:
+            raise RuntimeError("the restored node lacks posts")
     yield "restore", figures
 
 
 def measure(folder: Path, megabytes: int, rows: int) -> Results:
-    file = folder / "site.db"
-    run_job(file, None, "fill", megabytes * POSTS_PER_MB)
-    copy = measure_copy(file)
+    file, posts = folder / "site.db", megabytes * POSTS_PER_MB
+    run_job(file, None, "fill", posts)
+    copy = min((measure_copy(file) for _ in range(3)), key=lambda each: each["file_seconds"])
     with Nodes(folder / "cluster", 3) as nodes:
         yield from ((name, figures | copy) for name, figures in move(file, nodes))
         yield from use(file, nodes, rows)
-        yield from ((name, figures | copy) for name, figures in operate(folder, nodes))
+        yield from ((name, figures | copy) for name, figures in operate(file, nodes, posts))
 
 
-def main(arguments: list[str] | None = None) -> None:
+def main(arguments: list[str] | None = None) -> int:
     parser = argument_parser(__doc__, folder=True)
     parser.add_argument("--megabytes", type=numbers, default=[100, 1_000], help="the sizes of the file")
     parser.add_argument("--rows", type=int, default=100_000, help="how many posts the data migration saves")
     options = parser.parse_args(arguments)
     first_ratios: dict[str, float] = {}
+    failed_reads = 0.0
     for megabytes in options.megabytes:
         with scratch(options.folder) as folder:
             for name, figures in measure(folder.resolve(), megabytes, options.rows):
                 ratio = figures["seconds"] / figures["file_seconds"]
                 growth = ratio / first_ratios.setdefault(name, ratio)
                 emit(job=name, megabytes=megabytes, ratio=ratio, growth=growth, **figures)
+                failed_reads += figures.get("failed_reads", 0)
+    return int(failed_reads > 0)
 
 
 if __name__ == "__main__":
-    main()
+    sys.exit(main())

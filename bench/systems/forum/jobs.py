@@ -63,6 +63,10 @@ def fill(posts: int) -> Figures:
     return {}
 
 
+def count_posts() -> Figures:
+    return {"rows": apps.get_model("forum.Post").objects.count()}
+
+
 def iterate() -> Figures:
     return {"rows": sum(1 for _ in apps.get_model("forum.Post").objects.iterator())}
 
@@ -129,7 +133,7 @@ def main(file: str, name: str, *numbers: str) -> None:
         INSTALLED_APPS=["bench.systems.forum"],
     )
     django.setup()
-    jobs: tuple[Callable[..., Figures], ...] = fill, iterate, migrate_data, rebuild, read
+    jobs: tuple[Callable[..., Figures], ...] = fill, count_posts, iterate, migrate_data, rebuild, read
     job = next(each for each in jobs if each.__name__ == name)
     connection.ensure_connection()
     began_s = time.monotonic()
