@@ -190,6 +190,8 @@ class Rule(IntEnum):
 
     LARGE_RECORDS = 13
     """The record of a connection's transaction can exceed a batch, and is then appended in pieces."""
+    SQLITE_FALSE_NULLS = 13
+    """ADD COLUMN does not fail because SQLite 3.45.1 reports a NULL that no row has."""
 
 
 RULES: Final[int] = max(Rule).value

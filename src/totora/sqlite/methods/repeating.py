@@ -123,7 +123,11 @@ class RepeatingConnection(CommandConnection):
 
         rowcount = rowid = None
         try:
-            for _ in run() if is_plain else self._with_settings_tables(statement, run):
+            if statement.first_word == "alter":
+                cursor = self._without_false_nulls(run)
+            else:
+                cursor = run() if is_plain else self._with_settings_tables(statement, run)
+            for _ in cursor:
                 pass
             rowcount, rowid = self._own_cursor.rowcount, self._own_cursor.lastrowid
         except sqlite3.Error as error:
