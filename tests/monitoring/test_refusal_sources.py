@@ -16,6 +16,7 @@ COUNTED_AS = {
         "raft/node/requests/statements.py",
         "raft/state/replica/snapshots.py",
         "raft/state/apply/reading.py",
+        "raft/state/stored/file_checker.py",
     ],
     "deadline": ["raft/session/expiry.py"],
     "etcd_request": [

@@ -2,6 +2,7 @@
 
 import pytest
 
+from tests.machinery import probe
 from tests.machinery.sqlite_versions import NEW, OLD, versioned_start
 from tests.sqlite.words import Words, add, words
 from totora import Settings
@@ -32,6 +33,8 @@ def test_rebuild_after_an_upgrade_gives_the_same_rows(monkeypatch, then):
 
         for _ in range(2):
             await run_with(OLD)
+            # The remedy for this is a rebuild, so it must not prevent the snapshot.
+            probe.replica(host.running).auditor.audit.record_check("an index is damaged", lambda: None)
             await host.stop()
         assert count("snapshotted") == 0
         last = OLD if then == "going back" else NEW

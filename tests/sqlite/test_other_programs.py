@@ -457,6 +457,15 @@ def test_comparison_finds_a_damaged_index(machine, leader, remedy, tmp_path):
     run(machine, scenario)
 
 
+def test_file_with_a_problem_at_its_opening_is_checked_too(tmp_path, monkeypatch):
+    async def scenario(world):
+        host, _ = await start_with_damaged_index(world, tmp_path)
+        assert "missing from index" in await check_file(world, host)
+
+    monkeypatch.setattr("totora.sqlite.store.check_file", lambda _: "a row is wrong")
+    run(Recorded, scenario)
+
+
 def test_check_that_cannot_finish_fails_and_hides_no_damage(tmp_path, monkeypatch):
     def fail(*_):
         raise sqlite3.OperationalError("database or disk is full")
