@@ -7,15 +7,23 @@ set -euo pipefail
 release=${1-}
 require_release "$release"
 
+# Other refusals do not count, because the new release may end them.
+require_originals() {
+    local id answer
+    for id in $IDS; do
+        answer=$(on "$id" "as-service totora status --can-stop $id --timeout 10" 2>&1) || true
+        [[ $answer != *"last voter with the original rows"* ]] || fail "$answer"
+    done
+}
+
 wait_while_busy
-# Otherwise switch.sh would refuse this only after the migration. Other refusals may end with the new release.
-for id in $IDS; do
-    answer=$(on "$id" "as-service totora status --can-stop $id --timeout 10" 2>&1) || true
-    [[ $answer != *"last voter with the original rows"* ]] || fail "$answer"
-done
+require_originals
 configure "$FIRST"
 echo "Taking a backup."
 on "$FIRST" totora-backup
 migrate "/srv/releases/$release"
+# With mixed versions of SQLite, the migration itself needs a comparison. If that fails, switch.sh names the remedy.
+wait_while_busy
+(require_originals) 2>/dev/null || on "$FIRST" "as-service totora compare" || true
 ./switch.sh "$release"
 snapshot_if_migrated

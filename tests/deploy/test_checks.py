@@ -62,25 +62,37 @@ def test_night_finds_a_damaged_index_and_a_lost_host(tmp_path):
     assert len(list(tmp_path.glob("*.backup"))) == 1
 
 
-@pytest.mark.parametrize("is_last", [True, False], ids=["last original", "another refusal"])
-def test_deploy_migrates_unless_a_node_is_the_last_with_the_original_rows(tmp_path, is_last):
+@pytest.mark.parametrize(
+    ("is_last", "when", "steps"),
+    [
+        (True, "true", []),
+        (True, "test -e migrated", ["migrate", "compare", "switch"]),
+        (False, "true", ["migrate", "switch"]),
+    ],
+    ids=["last original", "only after the migration", "another refusal"],
+)
+def test_deploy_migrates_unless_a_node_is_the_last_with_the_original_rows(tmp_path, is_last, when, steps):
     voters = [replace(status(id, "follower", 1), has_foreign_values=id != 3) for id in (1, 2, 3)]
     why = _why_last_original(3, voters) if is_last else "node 2: its command has failed"
     folder = shutil.copytree(DEPLOY, tmp_path / "cluster")
     (folder / "environment").write_text(FOR_DJANGO)
+    (folder / "switch.sh").write_text("#!/bin/sh\necho switch")
     with (folder / "common.sh").open("a") as common:
         common.write("""
-            on() { case $2 in *"--can-stop 3"*) echo "$WHY" >&2; return 1;; *.complete*) echo yes;; esac; }
+            on() {
+                case $2 in
+                *"--can-stop 3"*) if $WHEN; then echo "$WHY" >&2; return 1; fi;;
+                *"totora compare") echo compare;;
+                *.complete*) echo yes;;
+                esac
+            }
             configure() { :; }
-            migrate() { touch migrated; exit; }
+            migrate() { echo migrate | tee migrated; }
+            snapshot_if_migrated() { :; }
         """)
+    variables = environment(WHY=why, WHEN=when)
     ended = subprocess.run(
-        ["./deploy.sh", "2"],
-        cwd=folder,
-        env=environment(WHY=why),
-        capture_output=True,
-        text=True,
-        check=False,
+        ["./deploy.sh", "2"], cwd=folder, env=variables, capture_output=True, text=True, check=False
     )
-    assert (ended.returncode, why in ended.stderr) == (is_last, is_last)
-    assert (folder / "migrated").exists() != is_last
+    assert (ended.returncode, why in ended.stderr) == (not steps, not steps)
+    assert re.findall(r"^\w+$", ended.stdout, re.MULTILINE) == steps

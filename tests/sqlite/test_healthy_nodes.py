@@ -5,13 +5,14 @@ import re
 import shutil
 import sqlite3
 import subprocess
+import sys
 from contextlib import closing
 
 import pytest
 
 from support.waiting import HANG_S
 from tests.cli.shell import TOTORA
-from tests.machinery.pages import block, guide
+from tests.machinery.pages import ROOT, block, guide
 from tests.sqlite.machines import UP_TO
 from tests.sqlite.real_versions import ADD_TAX, MARKS, NEW, Shop, with_sqlite
 
@@ -57,6 +58,7 @@ HARMLESS = {
     "comparing": lambda shop: shop.must("compare"),
     "checking": lambda shop: [shop.must(f"check-file --id {id}") for id in shop.members],
     "taking backups": back_up,
+    "adding a constraint": lambda shop: shop.sql("ALTER TABLE orders ADD COLUMN stock CHECK (stock >= 0)"),
 }
 
 
@@ -66,6 +68,10 @@ def test_harmless_things_at_all_nodes_cause_no_rebuild_halt_or_changed_row(shop)
         shop.require_orders()
         assert not any(shop.file(id).with_name("former").exists() for id in shop.members), name
         assert not any(each.replaced for each in shop.statuses().values()), name
+    shop.until(
+        "each node has taken a snapshot by itself",
+        lambda: all(list(shop.data(id).glob("*.snapshot")) for id in shop.members),
+    )
 
 
 def test_steps_for_a_new_operating_system_keep_the_rows_also_in_a_rebuild(shop):
@@ -78,10 +84,6 @@ def test_steps_for_a_new_operating_system_keep_the_rows_also_in_a_rebuild(shop):
     shop.order()  # The writers stop after this.
     follow("totora backup")
     shop.upgrade(*shop.members)
-    shop.until(
-        "each node has taken a snapshot",
-        lambda: all(list(shop.data(id).glob("*.snapshot")) for id in shop.members),
-    )
     follow("totora status")
     with shop.stopped(*shop.members):
         for id in shop.members:
@@ -101,10 +103,48 @@ def test_upgrade_under_writes_keeps_the_last_node_with_the_original_rows(shop):
         shop.order()  # Their next copy waits for a minute.
         return re.search("last voter with the original rows.*", shop.totora("status --can-stop 1")[1])
 
-    shop.run_commands(shop.until("the stop is refused", refusal)[0])
+    first, otherwise = shop.until("the stop is refused", refusal)[0].split("If that fails")
+    if not shop.totora(re.search("`totora (.*)`", first)[1])[0]:
+        shop.run_commands(otherwise)
     shop.must(f"status --can-stop 1 --timeout {HANG_S}")
     shop.upgrade(1)
     shop.require_orders()
+
+
+ADD_COLUMNS = """
+import pathlib, sys
+from tests.sqlite.machines import Anything, run
+
+machine = Anything()
+machine.open(pathlib.Path(sys.argv[1]))
+print(*map(repr, run(machine, *sys.argv[2:])), sep="\\n")
+machine.close()
+"""
+
+
+@pytest.mark.parametrize("option", ["", "STRICT"])
+def test_false_report_changes_no_outcome_of_a_later_column(tmp_path, option):
+    """An UPDATE gives the rows the form that they have after a restore, which causes no false report."""
+    columns = (
+        *("a INT CHECK (id < 500)", "a INT AS (nullif(id, 500)) NOT NULL"),
+        *(
+            "a INT CHECK (id < 500 OR json('x' || id))",
+            "a INT CHECK (a >= 0)",
+            "b INT AS (iif(id < 500, 1, 'x'))",
+        ),
+    )
+
+    def outcomes(step):
+        (folder := tmp_path / step.split()[0]).mkdir()
+        fill = f"INSERT INTO orders {UP_TO.format(500)} SELECT n FROM up"
+        steps = f"CREATE TABLE orders (id INT) {option}", fill, ADD_TAX, step
+        added = (f"ALTER TABLE orders ADD COLUMN {each}" for each in columns)
+        words = sys.executable, "-c", ADD_COLUMNS, folder, *steps, *added
+        return subprocess.check_output(words, cwd=ROOT, env=with_sqlite(NEW), text=True).splitlines()
+
+    found = outcomes("SELECT 1 WHERE 0")
+    assert found == outcomes("UPDATE orders SET tax = tax")
+    assert [each == "[]" for each in found[:8]] == [True] * 4 + [False] * 3 + [True], found
 
 
 def redefine(before, after):

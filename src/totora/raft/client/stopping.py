@@ -80,7 +80,8 @@ def _why_last_original(id: NodeId, voters: list[NodeStatus]) -> str | None:
     # deploy.sh looks for the first words.
     return (
         "it is the last voter with the original rows, because the others have computed theirs with another SQLite: "
-        f"stop the writers, run {' and '.join(repairs)}, and give all nodes the same SQLite before you write again"
+        f"stop the writers, and run `totora compare`. If that fails, run {' and '.join(repairs)}. "
+        "Give all nodes the same SQLite before you write again"
     )
 
 
