@@ -66,7 +66,9 @@ def test_pause_lasts_while_a_writer_has_three_seconds_and_half_of_its_timeout(wr
             paused = await appending(holder, 1)
             await world.sleep(2.5)
             assert wait_s == await duration_s(world, WRITERS[writer](database, timeout_s))
-            with pytest.raises(sqlite3.OperationalError, match=r"^database is locked.*`timeout`"):
+            with pytest.raises(
+                sqlite3.OperationalError, match=r"^database is locked.*others waited.*`timeout`"
+            ):
                 await paused.commit()
 
 
@@ -110,6 +112,16 @@ def test_pause_ends_for_the_first_writer_that_cannot_wait_but_not_for_those_that
         await world.sleep(2)
         assert await duration_s(world, append(database, 4, timeout_s=5)) == 2
         await patient
+
+
+@pytest.mark.parametrize("pause_s", [2, 2.01])
+def test_each_pause_that_restarts_the_time_limit_also_gives_way(pause_s):
+    @play(**ON_SLOW_CLUSTER)
+    async def _(world, client, leader, follower):
+        looping = run(world, follower.machine, "BEGIN", WRITE, 0.03, *[WRITE, pause_s] * 10)
+        await world.sleep(0.5)
+        await append(leader.machine, 2, timeout_s=5)
+        looping.cancel()
 
 
 def test_pause_ends_if_a_client_may_be_holding_calls_back():

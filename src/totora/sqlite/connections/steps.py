@@ -30,7 +30,7 @@ Token: TypeAlias = tuple[int, int]
 RESERVE_NS: Final = 3_000_000_000
 """What a writer keeps of its timeout. That is enough to wait for one further transaction until it counts as paused."""
 
-REMEDY_OF_PAUSE: Final = "for a longer pause, use BEGIN IMMEDIATE, and raise the `timeout` of all writers"
+REMEDY_OF_PAUSE: Final = "for a longer pause, raise the `timeout` of all writers"
 
 
 def affordable_wait_ns(timeout_ns: int) -> int:

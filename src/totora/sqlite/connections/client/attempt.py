@@ -203,6 +203,8 @@ class Attempt:
 
     async def commit(self, answer_s: float) -> None:
         """Only the committed entry tells the outcome. Raises Lost, and OutcomeUnknown."""
+        if self._outcome.done() and self._outcome.exception() is None:
+            raise Lost((await self._ask_for_ending(answer_s)).loss or _UNEXPLAINED)
         self._require_command()
         self._has_ended = True
         request = self._send(
@@ -216,13 +218,13 @@ class Attempt:
         if error is not None and not isinstance(error, NotAppended | InvalidRequest):
             raise error if isinstance(error, OutcomeUnknown) else OutcomeUnknown(str(error))
         if error is not None or not self._outcome.result():
-            has_vanished = not _was_refused(request) and await self._has_leader_vanished(answer_s)
+            has_vanished = not _was_refused(request) and (await self._ask_for_ending(answer_s)).has_vanished
             raise Lost(error or _UNEXPLAINED, has_vanished)
 
-    async def _has_leader_vanished(self, answer_s: float) -> bool:
-        """Only the next leader knows whether there was a handover."""
+    async def _ask_for_ending(self, answer_s: float) -> Reply:
+        """Only the leader knows why the turn has ended, and whether there was a handover."""
         step = Step(self._id, self._token, self._number + 1, "ask")
-        return decode_reply(await self._send(step, answer_s)).has_vanished
+        return decode_reply(await self._send(step, answer_s))
 
     async def _wait_for_outcome(self, answer_s: float) -> None:
         """Wait while the cluster answers, because only its entry can be missing then. Its node may be applying that."""

@@ -44,9 +44,8 @@ class TimeLimits:
         self._paused_ns = self._now_ns()
 
     def end_pause(self) -> None:
-        if (
-            self.is_in_long_pause
-        ):  # If it had lost its turn meanwhile, its repetition would get a new limit too.
+        # If it had lost its turn meanwhile, its repetition would get a new limit too.
+        if self.is_in_long_pause:
             self._began_ns = self._now_ns()
         self._paused_ns = None
 
@@ -87,7 +86,8 @@ class TimeLimits:
         holds_lock = self.has_written or self._mode() >= Mode.IMMEDIATE
         if all(holds_lock and each > 0 for each in slacks_ns):
             return ""
-        return f"it was idle for {self._pause_ns / 1e9:.0f} s while others waited ({REMEDY_OF_PAUSE})"
+        remedy = REMEDY_OF_PAUSE if holds_lock else f"{REMEDY_OF_PAUSE}, and use BEGIN IMMEDIATE"
+        return f"it was idle for {self._pause_ns / 1e9:.0f} s while others waited ({remedy})"
 
 
 def slacks_of_calls(works: Iterable[Work], now_ns: int) -> Iterator[int]:
