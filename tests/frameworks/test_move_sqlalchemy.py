@@ -118,6 +118,15 @@ def test_tests_of_the_guide_pass():
     assert "2 passed" in shell(["bash", "-c", f"DATABASE_URL=sqlite+totora:// {pytest_command}"])
 
 
+def test_alembic_leaves_no_marked_connection_in_the_pool():
+    Path("migrate.py").write_text(
+        "import alembic.config, models\nfrom totora.sqlite.default import service\n"
+        "with service.testing():\n    alembic.config.main(['upgrade', 'head'])\n"
+        "    print('mark', models.engine.connect().exec_driver_sql('PRAGMA totora_migration').scalar())"
+    )
+    assert "mark 0" in shell(["bash", "-c", "DATABASE_URL='sqlite+totora://?timeout=60' python migrate.py"])
+
+
 def test_failed_revision_changes_nothing_on_a_development_node():
     Path("migrations/versions/wrong.py").write_text(
         "from alembic import op\nrevision, down_revision = 'wrong', 'first'\n"
