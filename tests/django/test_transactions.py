@@ -79,8 +79,12 @@ def test_outer_block_raises_a_caught_loss_unless_it_would_roll_back_with_a_file_
             with atomic():
                 pass
 
-    def with_unrelated_error():
+    def as_later_error():
         in_savepoint()
+        with suppress(KeyError), atomic(savepoint=False):
+            raise KeyError("a retry loop has given up")
+
+    def with_unrelated_error():
         with suppress(KeyError), atomic(savepoint=False):
             raise KeyError
 
@@ -89,6 +93,7 @@ def test_outer_block_raises_a_caught_loss_unless_it_would_roll_back_with_a_file_
         raise KeyError
 
     expected = dict.fromkeys((in_savepoint, without_savepoint, as_own_error, with_inner_rollback), OperationalError)
+    expected |= {as_later_error: OperationalError}
     expected |= {with_rollback: None, with_unrelated_error: None, with_uncaught_error: KeyError}
     for go_on, error in [*expected.items(), *reversed(expected.items())]:
         cause = "another writer" if error is OperationalError else None

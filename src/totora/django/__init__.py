@@ -4,7 +4,6 @@
 - `checks`: the system checks of the backend.
 - `creation`: the temporary node of a project's tests.
 - `functions`: Django's SQL functions, bounded so that none can stop a node.
-- `losses`: keeps `atomic` from hiding the loss of a transaction.
 - `nodes`: the service of a Django project's nodes.
 """
 

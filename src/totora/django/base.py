@@ -27,7 +27,6 @@ from ..sqlite.connections.client.cursor import Cursor
 from ..sqlite.connections.client.pragmas import MIGRATION
 from .checks import NO_FILE, second_alias
 from .creation import TEST_TIMEOUT_S, DatabaseCreation, database_of_process
-from .losses import RollbackFlag
 from .nodes import SqlDatabase, database
 
 
@@ -129,7 +128,9 @@ class DatabaseWrapper(base.DatabaseWrapper):
     connection: Any = None
 
     def __init__(self, *arguments: Any, **options: Any) -> None:
-        self._rollback_flag = RollbackFlag()
+        self._needs_rollback = False
+        self._accepted_loss: Exception | None = None
+        """One after which the program itself has asked for the rollback."""
         self._is_migrating = False
         super().__init__(*arguments, **options)
         self.settings_dict["NAME"] = self.settings_dict.get("NAME") or NO_FILE
@@ -147,9 +148,8 @@ class DatabaseWrapper(base.DatabaseWrapper):
         connection = chosen.connect(**defaults | conn_params)
         for command in filter(str.strip, ("PRAGMA foreign_keys = ON", *self.init_commands)):
             connection.execute(command)
-        if (
-            self._is_migrating
-        ):  # For example, `loaddata` closes the connection of a migration that is not atomic.
+        # For example, `loaddata` closes the connection of a migration that is not atomic.
+        if self._is_migrating:
             connection.execute(f"PRAGMA {MIGRATION} = ON")
         return connection
 
@@ -177,21 +177,27 @@ class DatabaseWrapper(base.DatabaseWrapper):
 
     @property
     def needs_rollback(self) -> bool:
-        return self._rollback_flag.is_set
+        """Once a statement has reported the loss of the transaction, only `set_rollback` can set this.
+
+        With it, the outermost `atomic` would roll back and end normally. Without it, that block tries to commit, which
+        raises the cause. A lost transaction needs no such flag, because each of its statements fails anyway.
+        """
+        return self._needs_rollback
 
     @needs_rollback.setter
     def needs_rollback(self, value: bool) -> None:
-        self._rollback_flag.assign(value, self._loss())
+        if not value or self._loss() in (None, self._accepted_loss):
+            self._needs_rollback = value
 
     def _loss(self) -> Exception | None:
         return None if self.connection is None else self.connection._loss
 
     def set_rollback(self, rollback: bool) -> None:
-        self._rollback_flag.accepted = self._loss() if rollback else None
+        self._accepted_loss = self._loss() if rollback else None
         super().set_rollback(rollback)
 
     def savepoint_rollback(self, sid: str) -> None:
-        self._rollback_flag.accepted = None  # A rollback that the program has asked for ends at this block.
+        self._accepted_loss = None  # A rollback that the program has asked for ends at this block.
         super().savepoint_rollback(sid)
 
     # -- migrations

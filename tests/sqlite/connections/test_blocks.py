@@ -3,7 +3,7 @@
 from contextlib import contextmanager
 
 import pytest
-from sqlalchemy import StaticPool, create_engine, exc, text
+from sqlalchemy import StaticPool, create_engine, event, exc, text
 from sqlalchemy.orm import DeclarativeBase, Mapped, Session, mapped_column
 
 from tests.machinery.levels import by_level
@@ -28,16 +28,19 @@ class Core:
     def __init__(self, connection):
         url = "sqlite+totora://" if isinstance(connection, Connection) else "sqlite://"
         self.engine = create_engine(url, creator=lambda: connection, poolclass=StaticPool)
+        event.listen(self.engine, "commit", lambda _: self.commits.append(True))
 
     def connect(self):
         return self.engine.connect()
 
     @contextmanager
     def outer(self, is_immediate, on_commit):
+        self.commits = []  # Also with a file, a session ends without one after a caught violation.
         with self.connect() as self.db, self.db.begin():
             self.db.execute(text("BEGIN IMMEDIATE" if is_immediate else "BEGIN"))
             yield
-        on_commit()
+        if self.commits:
+            on_commit()
 
     def inner(self, variant):
         return self.db.begin_nested()
@@ -50,23 +53,12 @@ class Core:
 
 
 class Orm(Core):
-    @contextmanager
-    def outer(self, is_immediate, on_commit):
-        """After any failed flush outside of a savepoint, `Session.begin` ends silently. The guide advises `commit`."""
-        self.is_flushing_all = False
-        with super().outer(is_immediate, on_commit):
-            yield
-            if self.is_flushing_all:
-                self.db.commit()
-
     def connect(self):
         return Session(self.engine)
 
     def insert(self, text):
         self.db.add(Note(text=text))
-        self.is_flushing_all |= not self.db.in_nested_transaction()
         self.db.flush()
-        self.is_flushing_all = False
 
 
 @pytest.mark.ci

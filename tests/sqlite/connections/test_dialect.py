@@ -2,7 +2,7 @@
 
 import asyncio
 import sqlite3
-from contextlib import closing
+from contextlib import closing, nullcontext
 
 import pytest
 from sqlalchemy import MetaData, create_engine, event, exc, inspect, select, text
@@ -234,6 +234,30 @@ def test_failed_commit_leaves_a_usable_pool(cluster):
             connection.commit()
     with engine.begin() as connection:
         connection.execute(text("INSERT INTO notes (text) VALUES ('later')"))
+    assert texts(simulated) == ["other", "later"]
+
+
+@pytest.mark.parametrize("ending", ["normal", "rollback", "own error"])
+@pytest.mark.parametrize("flush", [Session.flush, Session.begin_nested])
+def test_block_of_a_session_raises_a_loss_that_a_flush_has_found(cluster, flush, ending):
+    expected = {
+        "normal": pytest.raises(exc.PendingRollbackError, match="another writer"),
+        "own error": pytest.raises(KeyError),
+    }
+    with Session(simulated_engine()) as session:
+        with expected.get(ending, nullcontext()), session.begin():
+            session.execute(text("INSERT INTO notes (text) VALUES ('lost')"))
+            with simulated.connect() as other:
+                other.execute("INSERT INTO notes (text) VALUES ('other')")
+            session.add(Note(text="pending"))
+            with pytest.raises(exc.OperationalError, match="another writer"):
+                flush(session)
+            if ending == "rollback":
+                session.rollback()
+            elif ending == "own error":
+                raise KeyError
+        with session.begin():
+            session.add(Note(text="later"))
     assert texts(simulated) == ["other", "later"]
 
 
