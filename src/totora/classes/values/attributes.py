@@ -22,7 +22,7 @@ from ...raft.schema.defaults import encode_default
 from ...raft.schema.generics import arguments, filled_in
 from ...raft.schema.hints import custom_types, refused, resolved, unresolved, unsupported
 from ...raft.schema.models import encode
-from ...raft.schema.schema_reader import schema_of
+from ...raft.schema.schema_reader import schema_of, with_remedy
 from ...raft.schema.translation import FromStored, ToStored
 from ...raft.schema.type_info import format_type, has_models
 from ...raft.schema.wide_values import WIDE_ERRORS, encode_wide, wide_pieces
@@ -147,7 +147,7 @@ class Attribute:
         if isinstance(error, msgspec.ValidationError) and not has_default:
             # The empty value is invalid, such as a typed dictionary without its fields.
             return f"{self.label} has no initial value: assign one in the class"
-        return f"{self.label} cannot be kept in a snapshot: {error}"
+        return f"{self.label} cannot be kept in a snapshot: {with_remedy(error)}"
 
     def _problem(self, hint: Any, restored: Any) -> str | None:
         if wrong := unsupported(hint):
