@@ -1,7 +1,14 @@
 """The simulator reports a snapshot that later commands change, and a `restore` that keeps a part of the former state."""
 
 import gzip
+import sqlite3
+import threading
 import time
+import weakref
+from collections import OrderedDict, deque
+from contextlib import nullcontext
+from functools import partial
+from types import SimpleNamespace
 
 import pytest
 from msgspec.json import decode, encode
@@ -210,3 +217,126 @@ def test_snapshots_of_the_node_cause_no_report(machine):
             cluster.apply(name)
             cluster.call(lambda node: node.snapshot())
         cluster.restart().apply("e")
+
+
+class Rows(Names):
+    """Its state is in an object whose attributes show nothing."""
+
+    def __init__(self):
+        self.items = sqlite3.connect(":memory:", isolation_level=None)
+        weakref.finalize(self, self.items.close)
+        self.items.execute("CREATE TABLE t (name PRIMARY KEY)")
+
+    def apply(self, name: str) -> None:
+        self.items.execute("REPLACE INTO t VALUES (?)", (name,))
+
+    def query(self, _: None) -> None:
+        pass
+
+    def parts(self):
+        return map(encode, self.items.execute("SELECT name FROM t"))
+
+    def merge(self, parts):
+        self.items.executemany("REPLACE INTO t VALUES (?)", map(decode, parts))
+
+    def snapshot(self):
+        return list(self.parts())
+
+    def restore(self, parts):
+        self.items.execute("DELETE FROM t")
+        self.merge(parts)
+
+
+class Cached(Names):
+    count = None
+
+    def apply(self, name: str) -> int:
+        self.count = None
+        return super().apply(name)
+
+    def query(self, _: None) -> int:
+        if self.count is None:
+            self.count = len(self.items)
+        return self.count
+
+
+class ClearedCache(Cached):
+    def restore(self, parts):
+        self.count = None
+        super().restore(parts)
+
+
+class Held(Names):
+    def __init__(self):
+        self.items, self.holders = {}, deque()
+
+    def apply(self, name: str) -> None:
+        self.holders = deque(name if name == "b" else "")
+
+
+class Reordered(LazyNames):
+    def __init__(self):
+        self.items = OrderedDict.fromkeys("abcd", 1)
+
+    def apply(self, name: str) -> None:
+        self.items.move_to_end(name)
+
+
+class Locked(Stamped):
+    def __init__(self):
+        self.items, self.lock = {}, threading.Lock()
+
+
+class Observed(Names):
+    """All its instances write to one list of the test."""
+
+    def __init__(self, seen):
+        self.items, self.spy = {}, SimpleNamespace(seen=seen)
+
+    def apply(self, name: str) -> None:
+        self.spy.seen.append(name)
+
+
+class YieldedBuffer(Names):
+    def __init__(self):
+        self.items = bytearray()
+
+    def apply(self, name: str) -> None:
+        self.items += name.encode()
+
+    def snapshot(self):
+        yield self.items
+
+    def restore(self, parts):
+        self.items = bytearray(next(parts))
+
+
+HIDDEN_STATES = {
+    "rows": (Rows, None),
+    "lazy rows": (type("LazyRows", (Rows,), {"snapshot": Rows.parts}), CHANGED),
+    "merged rows": (type("MergedRows", (Rows,), {"restore": Rows.merge}), KEPT),
+    "lock": (Locked, None),
+    "kept cache": (Cached, r"former state at \.count"),
+    "cleared cache": (ClearedCache, None),
+    "field that is empty at the end": (Held, r"former state at \.holders"),
+    "order": (Reordered, "later commands change a snapshot.*mutated during iteration"),
+    "shared with the test": (partial(Observed, []), None),
+    "yielded buffer": (YieldedBuffer, None),
+}
+
+
+@pytest.mark.parametrize("name", HIDDEN_STATES)
+def test_state_that_a_restored_machine_does_not_show(name):
+    machine, report = HIDDEN_STATES[name]
+    expected = nullcontext() if report is None else pytest.raises(Divergence, match=report)
+    with expected, Cluster(1, machine=machine) as cluster:
+        cluster.start()
+        for command in "abcd":
+            cluster.query(None)
+            cluster.apply(command)
+
+
+def test_report_is_short_for_a_long_list():
+    with pytest.raises(Divergence, match=KEPT) as raised:
+        play(machine_of("list", "list", MERGING["never cleared"]), range(40))
+    assert len(str(raised.value)) < 500

@@ -110,6 +110,11 @@ def _no_parts(machine: object, found: str) -> ConfigurationError:
     )
 
 
+def _without_buffer(part: object) -> object:
+    """A command, or the next part, may change a buffer."""
+    return bytes(part) if isinstance(part, bytearray | memoryview) else part
+
+
 def _finished(machine: object, name: str, result: object) -> object:
     """The result of one of the methods that may be generators."""
     if not isinstance(result, GeneratorType):
@@ -118,5 +123,5 @@ def _finished(machine: object, name: str, result: object) -> object:
     items = cast("Iterator[object]", result)
     if may_be_generator(getattr(machine, name)):
         # Its body has not even begun, so each of its items would belong to a later state.
-        return iter(list(items))
+        return iter(list(map(_without_buffer, items) if name == "snapshot" else items))
     return items  # The method has run, and has returned the generator of another function.

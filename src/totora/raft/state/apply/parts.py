@@ -108,9 +108,8 @@ class CustomCapture(PlainCapture):
         self._is_frozen = FROZEN_COUNT.get() != frozen_count
         is_list = type(parts) in _LISTS
         self.may_change = not (is_list or self._is_frozen)
-        self._unread = checked_parts(
-            machine, list(parts) if is_list else parts
-        )  # The list may be the state itself.
+        # A list may be the state itself.
+        self._unread = checked_parts(machine, list(parts) if is_list else parts)
         self._ahead: deque[bytes] = deque()
         self._ahead_bytes = 0
         self._left_ns = AHEAD_NS
