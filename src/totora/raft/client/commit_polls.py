@@ -6,15 +6,11 @@ from collections.abc import Callable
 from functools import partial
 from typing import Final
 
-from ...errors import (
-    RaftError,
-)
+from ...errors import RaftError
 from ...ports import Clock
 from ...types import FAR_NS, LogIndex
 from ..api.commits import WATCHERS_MAX, Watchers
-from ..wire.client import (
-    AwaitCommit,
-)
+from ..wire.client import AwaitCommit
 from .pending import PendingRequest, RequestQueue
 
 POLL_NS: Final = 750_000_000

@@ -7,9 +7,7 @@ from functools import partial
 from typing import Final
 
 from ...config import Settings
-from ...errors import (
-    Overloaded,
-)
+from ...errors import Overloaded
 from ...ports import Ports
 from ...types import LogIndex
 from ..api.ranges import RangeGroup

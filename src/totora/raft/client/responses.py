@@ -5,11 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final
 
-from ...errors import (
-    OutcomeUnknown,
-    ProtocolError,
-    Unavailable,
-)
+from ...errors import OutcomeUnknown, ProtocolError, Unavailable
 from ...ports import Clock
 from ...types import LogIndex
 from ..core.messages import ProposeAccepted, ProposeRejected, StatementAnswered

@@ -8,11 +8,7 @@ from ...ports import Clock, Timer
 from ...types import FAR_NS, LogIndex
 from ..core.messages import Propose
 from ..wire import codec
-from ..wire.client import (
-    AskMachine,
-    AwaitCommit,
-    SubscribeResults,
-)
+from ..wire.client import AskMachine, AwaitCommit, SubscribeResults
 from ..wire.entries import EntryCodec
 from .client_stream import ClientEnd
 from .commit_polls import POLL_NS
@@ -127,9 +123,8 @@ class Sender:
             calls = self._requests.proposals.outgoing_rest(now)
         else:
             calls = self._requests.proposals.outgoing(now, self._requests.commit_index)
-        if (
-            self._requests.renewals.waiting or self._requests.renewals.in_flight
-        ):  # A move may wait for a slow command.
+        # A move may wait for a slow command.
+        if self._requests.renewals.waiting or self._requests.renewals.in_flight:
             calls += self._requests.renewals.outgoing(now, self._requests.commit_index)
         for call in calls:
             end.write(codec.encode(call))
