@@ -6,6 +6,7 @@ import json
 import os
 import subprocess
 import sys
+from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from functools import partial
@@ -34,7 +35,8 @@ class Nodes(Processes):
 
     def __init__(self, folder: Path, count: int) -> None:
         folder.mkdir()
-        super().__init__(folder, partial(subprocess.Popen[bytes], env=environment(folder)))
+        spawn: Callable[..., Any] = partial(subprocess.Popen, env=environment(folder))
+        super().__init__(folder, spawn)
         self.folder = folder
         self.addresses = {id: format_address(each) for id, each in free_addresses(count).items()}
         self.listed = ",".join(f"{id}={each}" for id, each in self.addresses.items())
