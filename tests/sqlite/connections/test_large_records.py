@@ -16,6 +16,8 @@ from tests.sqlite.connections.play import append, appending, numbers, play
 from tests.sqlite.existing import select, totora
 from tests.sqlite.files import damage_rows
 from totora import Node, Settings
+from totora.cli.inspection.effect_text import effect_text
+from totora.cli.inspection.statements import record_in
 from totora.raft.client.backup import back_up
 from totora.raft.core import versions
 from totora.raft.core.rules import Rule
@@ -344,3 +346,5 @@ def test_entry_is_refused_without_all_its_steps():
     for incomplete in payload, AfterPieces(payload, EncodedSteps([step])):
         with pytest.raises(ValueError, match="incomplete"):
             decode_with_steps(incomplete)
+        (shown,) = record_in(incomplete).changes()  # A compaction may have removed the first pieces.
+        assert "no longer" in effect_text(shown)

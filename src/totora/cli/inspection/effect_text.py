@@ -33,6 +33,7 @@ def effect_text(effect: Effect) -> str:
 _TEXTS: Final = {
     "sql": "{sql} {value}",
     "failed sql": "violated a constraint: {sql} {value}",
+    "compacted sql": "the log no longer has the statements of this transaction",
     "write": "{place} = {value}",
     "delete": "deleted {place}",
     "clear": "cleared {place}",

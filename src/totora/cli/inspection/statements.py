@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator
 from typing import Any, Final
 
 import msgspec
 
 from ...raft.wire.large_records import decode_with_steps
-from ...raft.wire.recorded import Recorded, Step, with_texts
+from ...raft.wire.recorded import decode_recorded, with_texts
 from ...raft.wire.source_lines import without_marks
 from .calls import Call
 from .effect_text import Effect
@@ -18,10 +18,10 @@ from .values import decode_untyped
 class ShownRecord:
     """The `CallEffects` of such a call."""
 
-    def __init__(self, entry: Recorded, steps: Iterable[Step]) -> None:
-        self._entry: Final = entry
-        self._steps: Final = steps
-        self.call: Final = entry.call
+    def __init__(self, data: bytes) -> None:
+        self._data: Final = data
+        self._entry: Final = decode_recorded(data)
+        self.call: Final = self._entry.call
 
     def outcome(self, call: Call | None) -> dict[str, Any]:
         entry = self._entry
@@ -36,7 +36,12 @@ class ShownRecord:
         return {"result": decode_untyped(entry.result)}
 
     def changes(self) -> Iterator[Effect]:
-        for sql, step in with_texts(self._steps):
+        try:
+            _, steps = decode_with_steps(self._data)
+        except ValueError:  # The log begins between its pieces.
+            yield {"kind": "compacted sql"}
+            return
+        for sql, step in with_texts(steps):
             kind = "failed sql" if step.rowcount is None else "sql"
             yield {"kind": kind, "sql": sql, "value": decode_untyped(msgspec.msgpack.encode(step.parameters))}
 
@@ -44,6 +49,6 @@ class ShownRecord:
 def record_in(data: bytes) -> ShownRecord | None:
     """None: it is another kind of entry."""
     try:
-        return ShownRecord(*decode_with_steps(data)) if data else None
+        return ShownRecord(data) if data else None
     except (ValueError, RecursionError):
         return None
