@@ -25,6 +25,11 @@ PROGRAM = """
         found.update(name="found")
     assert groups.filter(pk__in=[each.pk for each in found]).update(name="found") == 1
 
+    wide = [Group(name=f"{number:50000}") for number in range(340)]
+    with pytest.raises(django.db.DataError, match="a message holds"):
+        groups.bulk_create(wide)
+    groups.bulk_create(wide, batch_size=100)
+
     with pytest.raises(django.db.DataError, match="substr"):
         cursor.execute("SELECT zeroblob(17000000)")
     assert cursor.execute("SELECT substr(zeroblob(17000000), 16999999)").fetchall() == [(bytes(2),)]

@@ -8,6 +8,7 @@ from contextlib import closing
 from types import SimpleNamespace
 
 import pytest
+from sqlalchemy.util import await_only, greenlet_spawn
 
 from tests.sqlite.connections.play import append, appending, begin, numbers, play
 from tests.sqlite.connections.test_outcomes import kill, stop, transfer
@@ -17,9 +18,11 @@ from totora.sim import Cluster
 from totora.sim.sqlite_connections import SMALL_PIECES, execute, read, rows_of
 from totora.sqlite import SqlDatabase
 from totora.sqlite.connections import result_files
+from totora.sqlite.connections.client import decoding
 from totora.sqlite.connections.client.attempt import backend_of
+from totora.sqlite.connections.client.link import Link
 from totora.sqlite.connections.leader.kept_results import KEPT_NS, KeptResults
-from totora.sqlite.connections.statements import Sql, decode_large
+from totora.sqlite.connections.statements import Answer, Sql, decode_large, is_large
 from totora.sqlite.connections.steps import Fetch, encode
 from totora.sqlite.db.python_functions import Declaration
 
@@ -100,18 +103,58 @@ def test_lost_node_repeats_the_read(event, select, files):
         assert len(set(values)) == 1
 
 
-@pytest.mark.parametrize("earlier_reads", range(3))
-def test_new_client_moves_to_the_leader_only_after_its_fetching(earlier_reads, files):
+@pytest.mark.parametrize("earlier_reads", range(6))
+def test_new_client_moves_to_the_leader_only_between_its_reads(earlier_reads, monkeypatch):
+    kept, keep = [], KeptResults._keep
+    monkeypatch.setattr(KeptResults, "_keep", lambda self, *file: (kept.append(self), keep(self, *file)))
+
     @play(Pieced)
     async def _(world, client, leader, follower):
+        def read_in_turn(link):
+            for text in earlier_reads * ["SELECT 1"] + 3 * [LARGE]:
+                link.read(Sql(text, [[]]), timeout_s=5).checked()
+
+        def block(awaitable):
+            result = await_only(awaitable)
+            if isinstance(result, bytes) and is_large(result):
+                await_only(world.sleep(0.1))  # The caller's thread is slow to begin its fetching.
+            return result
+
         for _ in range(4):  # Each begins at a random node.
-            database = await client()
-            for _ in range(earlier_reads):
-                await read(database, "SELECT 1")
-            assert await read(database, LARGE) == ROWS
-            await world.sleep(1)
-            assert not files
+            kept.clear()
+            await greenlet_spawn(read_in_turn, Link(database := await client(), block))
+            assert len(kept) == 3
             assert backend_of(database)._connection.stage.is_leader
+
+
+@pytest.mark.parametrize("count", [0, 1, 2, 15, 16, 33, 65_536])
+def test_long_message_is_decoded_in_groups(count, monkeypatch):
+    monkeypatch.setattr(decoding, "DECODED_BYTES_MAX", 100)
+    rows = [(number, "é" * (number % 9), bytes(200 * (number == 1))) for number in range(count)]
+    answer = decoding.answer_in(encode(Answer(("a", "b", "c" * 100), rows, 3, 4, definitions=["d"])))
+    assert (rows_of(answer), answer.rowcount, answer.last_rowid, answer.definitions) == (rows, 3, 4, ["d"])
+    assert all(0 < len(group) < 20 for group in answer.groups())
+
+
+def test_transaction_is_repeated_after_a_read_without_room(monkeypatch):
+    monkeypatch.setattr(result_files, "FILES_BYTES_MAX", 0)
+
+    @play(Pieced)
+    async def _(world, client, leader, follower):
+        transaction = await appending(await client(), 1)
+        with pytest.raises(sqlite3.OperationalError, match="temporary file"):
+            await execute(transaction, LARGE)
+        await transfer(world, leader, follower)
+        await transaction.commit()
+        assert await numbers(leader.machine) == [1]
+
+
+def test_client_keeps_its_file_in_tmpdir(tmp_path, monkeypatch):
+    monkeypatch.setenv("TMPDIR", str(tmp_path))
+
+    @play(Pieced)
+    async def _(world, client, leader, follower):
+        assert (await execute(begin(leader.machine), LARGE)).file._directory == str(tmp_path)
 
 
 def test_read_whose_file_is_always_lost_fails_as_locked(monkeypatch):

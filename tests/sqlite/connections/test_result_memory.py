@@ -70,6 +70,8 @@ def peaks_in(status):
     [
         *((name, 50_000, 2_000) for name in PROGRAMS),
         ("read", 1_000_000, 10),
+        ("read", 900_000, 10),  # These two fit into a message.
+        ("transaction with types", 250_000, 30),
         ("read", 10, 16_000_000),
         ("transaction with types", 40, 4_000_000),
     ],

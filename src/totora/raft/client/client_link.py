@@ -131,14 +131,15 @@ class ClientLink:
         finally:
             self._connection.keeps_node = False
 
-    def delay_move(self) -> Callable[[], None]:
-        """Do not move to the leader until the returned function is called, because the present node keeps a result."""
+    def delay_move(self, *, even_if_due: bool) -> Callable[[], None]:
+        """Do not move to the leader until the returned function is called. Any thread may call both.
 
-        def end() -> None:
-            self._sender.move_delays -= 1
-
-        self._sender.move_delays += 1
-        return end
+        even_if_due: False for frequent requests, which would put a move off for ever.
+        """
+        token = object()
+        if even_if_due or not self._connection.can_move:
+            self._sender.move_delays.add(token)
+        return partial(self._sender.move_delays.discard, token)
 
     async def close(self) -> None:
         """Give every request an outcome, and disconnect."""

@@ -397,10 +397,10 @@ class ClusterConnection:
 
     @property
     def can_move(self) -> bool:
-        """Whether the leader has accepted a second stream, or the client must return."""
+        """Whether the leader has accepted a second stream, or the client must return. Any thread may ask."""
         stage = self.stage
         if isinstance(stage, Serving):
-            return isinstance(stage.move, DiallingLeader) and stage.move.end.welcome is not None
+            return isinstance(move := stage.move, DiallingLeader) and move.end.welcome is not None
         return isinstance(stage, Returning)
 
     def move(self) -> None:

@@ -54,7 +54,7 @@ class Sender:
         self._held_until_ns = FAR_NS
         self.is_flush_scheduled = False
         self.is_open = False
-        self.move_delays = 0
+        self.move_delays: Final = set[object]()
         """See `ClientLink.delay_move`."""
 
     def attempt_ns(self, left_ns: int) -> int:

@@ -47,9 +47,9 @@ class Overflow(NamedTuple):
     keep: Callable[[bytes, ResultFile], None]
 
 
-def too_many_rows(limit_bytes: int) -> str:
+def too_many_rows(limit_bytes: int, case: str = "") -> str:
     return (
-        f"a result holds {limit_bytes:,} bytes, but these rows have more: "
+        f"a result holds {limit_bytes:,} bytes{case}, but these rows have more: "
         "return fewer columns, or fewer rows at a time with WHERE or LIMIT"
     )
 
@@ -107,7 +107,7 @@ class Rows:
 
     def _write(self) -> _Output:
         if self._overflow is None:
-            self._refuse(too_many_rows(ENCODED_BYTES_MAX))
+            self._refuse(too_many_rows(ENCODED_BYTES_MAX, " if its statement writes"))
         self._output = output = self._output or _Output(self._overflow)
         for count, data in self._groups:
             output.append(group_head(count, len(data)))

@@ -17,8 +17,9 @@ from ....raft.client.client_link import ClientLink
 from ....raft.system.worker import ThreadWorker, on_worker
 from ...db.kept_rows import Row
 from ..result_files import NoRoomForResult, ResultFile
-from ..statements import Answer, decode_answer, decode_large, is_large, no_room
+from ..statements import Answer, decode_large, is_large, no_room
 from ..steps import Fetch, encode
+from .decoding import answer_in
 from .errors import Lost
 
 T = TypeVar("T")
@@ -36,6 +37,11 @@ class FetchedAnswer(Answer, kw_only=True):
 
     def groups(self) -> Iterator[list[Row]]:
         return self.file.groups()
+
+
+def delay_move(backend: Backend | None, *, even_if_due: bool) -> Callable[[], None]:
+    """A client that moved to the leader would execute its read again there. See `ClientLink.delay_move`."""
+    return backend.delay_move(even_if_due=even_if_due) if isinstance(backend, ClientLink) else lambda: None
 
 
 async def fetched_read(
@@ -58,9 +64,15 @@ async def fetched(backend: Backend, encoded: bytes, answer_s: float, transaction
     answer_s: the timeout for each piece. transaction: see `Fetch`.
     """
     if not is_large(encoded):
-        return decode_answer(encoded)
+        return answer_in(encoded)
     large = decode_large(encoded)
-    allow_move = backend.delay_move() if isinstance(backend, ClientLink) and not transaction else lambda: None
+    # The file of a transaction is at the leader, which each node can reach.
+    allow_move = delay_move(None if transaction else backend, even_if_due=True)
+    released = asyncio.Event()
+
+    def end(_: object) -> None:
+        allow_move()
+        released.set()
 
     def ask(offset: int | None, respond: Callable[[bytes | RaftError], None]) -> None:
         backend.run_statement(encode(Fetch(large.digest, offset, transaction)), answer_s, respond)
@@ -68,17 +80,18 @@ async def fetched(backend: Backend, encoded: bytes, answer_s: float, transaction
     try:
         file = await _copy(lambda offset: asked(partial(ask, offset)), large.size_bytes)
     except NoRoomForResult as error:
-        return Answer(last_rowid=large.last_rowid, failure=no_room("the client", error))
+        return Answer(
+            last_rowid=large.last_rowid,
+            failure=no_room("the client, whose TMPDIR can name another disk", error),
+        )
     except InvalidRequest as error:
         raise Lost("a node of an earlier release has replaced the one with its rows") from error
     finally:
         try:
-            ask(None, lambda _: allow_move())
-        except (
-            RaftError,
-            RuntimeError,
-        ):  # The client is overloaded or closed, so the node's file must expire.
-            allow_move()
+            ask(None, end)
+        except (RaftError, RuntimeError) as error:
+            end(error)  # The client is overloaded or closed, so the node's file must expire.
+    await released.wait()  # A move that is due then precedes the next read.
     return FetchedAnswer(large.names, last_rowid=large.last_rowid, definitions=large.definitions, file=file)
 
 

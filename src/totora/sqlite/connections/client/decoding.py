@@ -1,0 +1,61 @@
+"""Decodes the rows of a long message a group at a time, because short rows need 30 times their size as objects."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Any, Final
+
+import msgspec
+from msgspec.structs import asdict
+
+from ....raft.schema.depth import array_head
+from ...db.kept_rows import Row
+from ..statements import Answer, decode_answer
+
+DECODED_BYTES_MAX: Final = 256 << 10
+"""Of the encoded rows of a group, unless it has only one."""
+
+_COUNT_BYTES: Final = {0xDC: 2, 0xDD: 4}
+"""In MessagePack, these bytes begin an array, and its length follows. A short one has it in the low bits of its first byte."""
+
+
+class _First(msgspec.Struct, array_like=True):
+    """The decoder skips the other items."""
+
+    item: msgspec.Raw
+
+
+_DECODE_FIELDS: Final = msgspec.msgpack.Decoder(list[msgspec.Raw]).decode
+_DECODE_FIRST: Final = msgspec.msgpack.Decoder(_First).decode
+_DECODE_ROWS: Final = msgspec.msgpack.Decoder(list[Row]).decode
+
+
+class _LongAnswer(Answer, kw_only=True):
+    """Its rows are in this encoded array, and not in `rows`."""
+
+    array: Any
+
+    def groups(self) -> Iterator[list[Row]]:
+        data = memoryview(self.array)
+        start = 1 + _COUNT_BYTES.get(data[0], 0)
+        return _groups_in(data[start:], int.from_bytes(data[1:start]) if start > 1 else data[0] & 0x0F)
+
+
+def answer_in(encoded: bytes) -> Answer:
+    """Read its rows with `groups`."""
+    if len(encoded) <= DECODED_BYTES_MAX:
+        return decode_answer(encoded)
+    names, rows, *others = _DECODE_FIELDS(encoded)
+    return _LongAnswer(**asdict(decode_answer(msgspec.msgpack.encode((names, (), *others)))), array=rows)
+
+
+def _groups_in(rows: memoryview, count: int) -> Iterator[list[Row]]:
+    if count > 1 and len(rows) > DECODED_BYTES_MAX:
+        # msgspec cannot stop within an array. But with these heads, half of the rows are one item, whose size it tells.
+        half = count // 2
+        heads = array_head(1 + count - half) + array_head(half)
+        middle = len(_DECODE_FIRST(heads + rows).item) - len(array_head(half))
+        yield from _groups_in(rows[:middle], half)
+        yield from _groups_in(rows[middle:], count - half)
+    elif count:
+        yield _DECODE_ROWS(array_head(count) + rows)
