@@ -266,12 +266,36 @@ class ClearedCache(Cached):
         super().restore(parts)
 
 
-class Held(Names):
+class Scratch(Names):
+    """Each command begins its list anew, so what `restore` leaves there cannot change an answer."""
+
     def __init__(self):
-        self.items, self.holders = {}, deque()
+        self.items, self.scratch = {}, deque()
 
     def apply(self, name: str) -> None:
-        self.holders = deque(name if name == "b" else "")
+        self.scratch = deque(name if name == "b" else "")
+
+
+class WithoutLock(Names):
+    def __init__(self):
+        self.items, self.lock = {}, threading.Lock()
+
+    def __getstate__(self):
+        return {"items": self.items}
+
+
+class RestoredInPlace(Names):
+    """The order of its dictionary, and so its snapshot, depends on the former state."""
+
+    def __init__(self):
+        self.items, self.lock = {}, threading.Lock()
+
+    def snapshot(self):
+        yield encode(dict(reversed(self.items.items())))
+
+    def restore(self, parts):
+        items = decode(next(parts))
+        self.items = {name: 0 for name in self.items if name in items} | items
 
 
 class Reordered(LazyNames):
@@ -316,9 +340,10 @@ HIDDEN_STATES = {
     "lazy rows": (type("LazyRows", (Rows,), {"snapshot": Rows.parts}), CHANGED),
     "merged rows": (type("MergedRows", (Rows,), {"restore": Rows.merge}), KEPT),
     "lock": (Locked, None),
-    "kept cache": (Cached, r"former state at \.count"),
     "cleared cache": (ClearedCache, None),
-    "field that is empty at the end": (Held, r"former state at \.holders"),
+    "scratch list": (Scratch, None),
+    "own __getstate__": (WithoutLock, None),
+    "restored in place": (RestoredInPlace, None),
     "order": (Reordered, "later commands change a snapshot.*mutated during iteration"),
     "shared with the test": (partial(Observed, []), None),
     "yielded buffer": (YieldedBuffer, None),
@@ -334,6 +359,13 @@ def test_state_that_a_restored_machine_does_not_show(name):
         for command in "abcd":
             cluster.query(None)
             cluster.apply(command)
+
+
+def test_field_that_restore_never_sets_is_reported_at_the_end():
+    report = r"\.count.*correct snapshot\(\) or restore"
+    with pytest.raises(Divergence, match=report), Cluster(1, machine=Cached) as cluster:  # noqa: PT012
+        cluster.start().apply("a")
+        cluster.query(None)
 
 
 def test_report_is_short_for_a_long_list():

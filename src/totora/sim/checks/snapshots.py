@@ -1,15 +1,17 @@
 """Finds two mistakes of a machine in memory: a snapshot that later commands change, and a `restore` that merges.
 
 A short run rarely shows them by itself. So each replica leaves a snapshot unread while it executes commands. It only
-collects bytes and copies, which are tried on new machines when the replicas are compared.
+collects bytes, which are tried on new machines when the replicas are compared.
+
+Correct machines must get no report. So this compares only machines that the user's own constructor and `restore` have
+made, and never by the bytes of their snapshots, which may differ for equal states.
 """
 
 from __future__ import annotations
 
+import sqlite3
 from collections.abc import Callable, Iterator
 from contextlib import suppress
-from copy import deepcopy
-from functools import partial
 from typing import Any, Final, NamedTuple, TypeAlias
 
 from ...raft.machine.hooks import begin_snapshot
@@ -19,14 +21,11 @@ from .values import Plain, difference, fields_of, plain
 Parts: TypeAlias = list[bytes]
 
 Restore: TypeAlias = Callable[..., Any]
-"""Makes a machine, and restores the given snapshots into it, one after the other. `former=` first sets these fields."""
+"""Makes a machine, and restores the given snapshots into it, one after the other."""
 
 SAMPLED_COMMANDS: Final = 64
 SAMPLED_BYTES: Final = 256 << 10
 """A snapshot begins before each command up to about these totals, and then after each power of two."""
-
-COPIED_BYTES: Final = 32 << 10
-"""The same total for copies of the fields, which are slower."""
 
 PLACE_CHARACTERS_MAX: Final = 200
 
@@ -51,33 +50,16 @@ class _Changed(NamedTuple):
     late: Parts | Exception
 
 
-class _Copy(NamedTuple):
-    """memo: that of `deepcopy`, which has the `id` of each mutable object in the original."""
-
-    value: object
-    memo: dict[int, Any]
-
-
-def _copy_of(value: object) -> _Copy | None:
-    """None: Python cannot see all of its content, as with a connection to SQLite."""
-    memo: dict[int, Any] = {}
-    with suppress(Exception):
-        return _Copy(deepcopy(value, memo), memo)
-    return None
-
-
 class Samples:
     """The snapshots of one class and version, by their numbers of commands. latest: None: all of them are checked."""
 
     def __init__(self) -> None:
         self.states: dict[int, Parts] = {}
-        self.fields: dict[int, dict[str, _Copy]] = {}
-        """Those that commands and queries had changed in some of these states. A cache is in no snapshot."""
         self.changed: dict[int, _Changed] = {}
         self.latest: Parts | None = None
 
     def find_mistake(self, restore: Restore) -> str | None:
-        """A sentence with the field and the remedy. Equal states may have different bytes, so this compares machines."""
+        """A sentence with the field and the remedy. None: there is no mistake."""
         if self.latest is None:
             return None
         for count, changed in self.changed.items():
@@ -85,10 +67,6 @@ class Samples:
                 return f"later commands change a snapshot that began after {count} commands, at {where}: {_USE_A_COPY}"
         if (mistake := _restore_mistake(restore, [*self.states.values(), self.latest])) is not None:
             return f"restore() {mistake}: {_REPLACE}"
-        for count, fields in self.fields.items():
-            if (where := _untouched_place(restore, self.states[count], fields)) is not None:
-                return f"restore() keeps a part of the former state at {where}: {_REPLACE}"
-        self.fields.clear()
         self.changed.clear()
         self.states = dict(sorted(self.states.items())[:1])
         self.latest = None
@@ -104,7 +82,6 @@ class Sampler:
     def __init__(self, machine: Any) -> None:
         self._machine = machine
         self._size_bytes = 0
-        self._first_fields: dict[str, Plain] | None = None
         self._open: tuple[Samples, int, Parts, Iterator[bytes]] | None = None
 
     def before_command(self, samples: Samples, count: int) -> None:
@@ -120,17 +97,8 @@ class Sampler:
             self._size_bytes = sum(map(len, before))
             if is_due:
                 samples.states[count] = before
-                self._copy_fields(samples, count)
             with suppress(Exception):  # See `read_snapshot`.
                 self._open = samples, count, before, begin_snapshot(self._machine)
-
-    def _copy_fields(self, samples: Samples, count: int) -> None:
-        fields = fields_of(self._machine)
-        if self._first_fields is None:
-            self._first_fields = {name: plain(value) for name, value in fields.items()}
-        elif count not in samples.fields and (count - 1) * self._size_bytes <= COPIED_BYTES:
-            changed = [name for name, value in fields.items() if plain(value) != self._first_fields.get(name)]
-            samples.fields[count] = {name: copy for name in changed if (copy := _copy_of(fields[name]))}
 
     def finish(self) -> Parts | None:
         """Read the open snapshot, if there is one, and return a new one."""
@@ -152,17 +120,17 @@ class Sampler:
         return after
 
 
-def _restored(restore: Restore, *snapshots: Parts, **options: Any) -> Any:
+def _restored(restore: Restore, *snapshots: Parts) -> Any:
     """The machine, or the error of its `restore`."""
     try:
-        return restore(*snapshots, **options)
+        return restore(*snapshots)
     except Exception as error:
         return error
 
 
 def _difference_from_new(restore: Restore, parts: Parts, machine: Any) -> str | None:
     """Where this machine differs from a new one with these parts. None also if even two new ones differ."""
-    for view in plain, partial(_hidden_content, restore):
+    for view in plain, _rows:
         expected = view(restore(parts))
         where = difference(expected, view(machine))
         if where and not difference(expected, view(restore(parts))):
@@ -170,28 +138,14 @@ def _difference_from_new(restore: Restore, parts: Parts, machine: Any) -> str | 
     return None
 
 
-def _hidden_content(restore: Restore, machine: Any) -> Plain:
-    """A snapshot stands for the fields that `plain` cannot see. A new machine takes it, so its bytes show no history."""
-    hidden = [f".{name}" for name, value in fields_of(machine).items() if _copy_of(value) is None]
-    if not hidden or (parts := read_snapshot(machine)) is None:
-        return None
-    return {" or ".join(hidden): repr(sorted(read_snapshot(_restored(restore, parts)) or ()))}
-
-
-def _untouched_place(restore: Restore, parts: Parts, fields: dict[str, _Copy]) -> str | None:
-    """A field of a running machine that its snapshot lacks, and that `restore` does not reset."""
-    if not fields or isinstance(new := _restored(restore, parts), Exception):
-        return None
-    for name, former in fields.items():
-        value = getattr(new, name, None)
-        if plain(value) == plain(former.value):
-            continue
-        if (copy := _copy_of(value)) is None or copy.memo.keys() & former.memo.keys():
-            continue  # What all machines share, such as a list of the test, is no state.
-        used = _restored(restore, parts, former={name: deepcopy(former.value)})
-        if not isinstance(used, Exception) and (where := _difference_from_new(restore, parts, used)):
-            return where
-    return None
+def _rows(machine: Any) -> Plain:
+    """The content of its connections to SQLite, which `plain` cannot see."""
+    rows: dict[str, Plain] = {}
+    for name, value in fields_of(machine).items():
+        if isinstance(value, sqlite3.Connection):
+            with suppress(Exception):  # It may be closed, or have a row factory with which a dump fails.
+                rows[f".{name}"] = sorted(value.iterdump())
+    return rows
 
 
 def _is_restorable(restore: Restore, parts: Parts) -> bool:
