@@ -21,6 +21,10 @@ class Words(SqliteMachine):
         self.db.execute("CREATE INDEX newer ON words (word || recent())")
 
     @command
+    def add_portable_index(self) -> None:
+        self.db.execute("CREATE INDEX small ON words (lower(word))")
+
+    @command
     def drop_index(self) -> None:
         self.db.execute("DROP INDEX newer")
 

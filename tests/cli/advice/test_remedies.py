@@ -318,6 +318,42 @@ def only_node_is_damaged_and_then_deleted(site):
     return ["will", "later"]
 
 
+def rebuild_from_damaged_row(site):
+    """Node 1 saves such a row in a snapshot, and builds its file from that. Returns the advice of its check."""
+    site.write("will")
+    site.call("add_portable_index")
+    site.must(f"backup {site.folder}/good.backup")
+    site.must("check-file --id 1")
+    site.write("later")
+    site.settle()
+    with site.stopped(1):  # The page of the table comes before that of its index.
+        site.file(1).write_bytes(site.file(1).read_bytes().replace(b"will", b"wilt", 1))
+    site.settle()
+    site.must("snapshot --id 1")
+    advice = site.refusal("check-file --id 1")
+    site.rebuild(1)
+    site.settle()
+    site.must("check-file --id 1")
+    with closing(sqlite3.connect(site.file(1))) as db:
+        assert ("wilt",) in db.execute("SELECT word FROM words").fetchall()
+    return advice
+
+
+@case("and repair the node if it differs")
+def snapshot_has_a_damaged_row(site):
+    site.refusal(re.search(r"Run `totora (.*?)`", rebuild_from_damaged_row(site))[1])
+    site.run_commands(site.status_says("`totora repair --id 1`"))
+    site.rebuild(1)  # The damaged snapshot must not come back.
+    return ["will", "later"]
+
+
+@case("restore a backup from before the damage", size=1)
+def snapshot_of_the_only_node_has_a_damaged_row(site):
+    rebuild_from_damaged_row(site)
+    restore_only_node(site, site.folder / "good.backup")
+    return ["will"]
+
+
 # -- every node executes the commands
 
 
