@@ -24,6 +24,9 @@ on "$FIRST" totora-backup
 migrate "/srv/releases/$release"
 # With mixed versions of SQLite, the migration itself needs a comparison. If that fails, switch.sh names the remedy.
 wait_while_busy
-(require_originals) 2>/dev/null || on "$FIRST" "as-service totora compare" || true
+if ! (require_originals) 2>/dev/null; then
+    echo "Comparing the nodes."
+    on "$FIRST" "as-service totora compare --timeout 3600" || true
+fi
 ./switch.sh "$release"
 snapshot_if_migrated

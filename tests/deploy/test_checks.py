@@ -82,7 +82,7 @@ def test_deploy_migrates_unless_a_node_is_the_last_with_the_original_rows(tmp_pa
             on() {
                 case $2 in
                 *"--can-stop 3"*) if $WHEN; then echo "$WHY" >&2; return 1; fi;;
-                *"totora compare") echo compare;;
+                *"totora compare"*) echo compare;;
                 *.complete*) echo yes;;
                 esac
             }

@@ -460,7 +460,8 @@ def test_comparison_finds_a_damaged_index(machine, leader, remedy, tmp_path):
 def test_file_with_a_problem_at_its_opening_is_checked_too(tmp_path, monkeypatch):
     async def scenario(world):
         host, _ = await start_with_damaged_index(world, tmp_path)
-        assert "missing from index" in await check_file(world, host)
+        assert "missing from index" in (await check_file(world, host)).partition("a row is wrong")[2]
+        assert "a row is wrong" in await check_file(world, world.hosts[2])
 
     monkeypatch.setattr("totora.sqlite.store.check_file", lambda _: "a row is wrong")
     run(Recorded, scenario)

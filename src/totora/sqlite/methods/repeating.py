@@ -124,6 +124,7 @@ class RepeatingConnection(CommandConnection):
         rowcount = rowid = None
         try:
             if statement.first_word == "alter":
+                # This needs no rule: the false error is no SQLITE_CONSTRAINT, so no leader has recorded it.
                 cursor = self._without_false_nulls(run)
             else:
                 cursor = run() if is_plain else self._with_settings_tables(statement, run)

@@ -38,7 +38,11 @@ class FileChecker:
     @property
     def failure(self) -> str | None:
         """Why the present file has failed its last check or that at its opening. None: it has not."""
-        return self._data.problem or self._auditor.audit.failed_check
+        # The problem comes first, because a rebuild needs a usable snapshot.
+        problem, failed_check = self._data.problem, self._auditor.audit.failed_check
+        if problem and failed_check:
+            return f"{problem}. Do that first. Also, {failed_check}"
+        return problem or failed_check
 
     def request(self, resolve: _Resolve) -> None:
         """resolve: gets the failure of the next check that begins; None: it has passed."""
@@ -94,9 +98,11 @@ class FileChecker:
 
     def _answer(self, number: int, count: int) -> None:
         """number: see `FileCheck`. count: of the requests that are older than this check."""
-        auditor, failure = self._auditor, self._auditor.audit.failed_check
+        auditor, failure = self._auditor, self.failure
         words = failure and f"has data that failed its check: {failure}"
-        auditor.file_check = replace(auditor.file_check, done=number, failure=words or "")
+        # A problem at the opening alone must not prevent the comparison of the rows.
+        reported = auditor.audit.failed_check and words
+        auditor.file_check = replace(auditor.file_check, done=number, failure=reported or "")
         answered, self._waiting = self._waiting[:count], self._waiting[count:]
         self._is_checking = False
         for resolve in answered:
