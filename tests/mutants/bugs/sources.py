@@ -110,7 +110,7 @@ BUGS: Final = (
     _bug(
         "varying_bytes_are_no_change",
         "A deploy explains other bytes of a snapshot, also after a command of the new release.",
-        [(Auditor._is_changed.fget, "isinstance(self.replay.stage, OnTrial)", "False")],
+        [(Auditor.is_changed.fget, "isinstance(self.replay.stage, OnTrial)", "False")],
         "test_varying_bytes_raise_no_alarm_after_a_command_of_the_new_release",
     ),
     _bug(

@@ -178,8 +178,7 @@ class StoredRuntime(MachineRuntime):
         self._failures.tick()
         self._rebuilder.tick()
         self._checker.tick()
-        if self._data.problem is None:  # Otherwise it might replace a usable snapshot by an unusable one.
-            self._engine_snapshot.tick()
+        self._engine_snapshot.tick()
         self._long_calls.tick()
         self._log_overdue_queries()
         self.replica.checkpoints.remove_overtaken()

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 import sqlite3
-from collections.abc import Callable
+from collections.abc import Generator
 from contextlib import closing
 from functools import cache, partial
 from typing import Final
@@ -29,19 +29,18 @@ def check_pages(connection: sqlite3.Connection, pragma: str) -> str:
     """The first problem that `quick_check` or `integrity_check` finds, or "ok". Raises sqlite3.Error and MemoryError."""
     ((report,),) = connection.execute(f"PRAGMA {pragma}(1)").fetchall()
     if report.startswith(NULL_REPORT):
-        report = first_true_report(connection, pragma) or "ok"
+        with closing(true_reports(connection, pragma)) as reports:
+            report = next(reports, "ok")
     if _NO_MEMORY.search(report):  # SQLite lists that among the damaged pages.
         raise MemoryError("SQLite has no memory to read a page")
     return str(report)
 
 
-def first_true_report(
-    connection: sqlite3.Connection, pragma: str, is_wanted: Callable[[str], bool] = bool
-) -> str | None:
+def true_reports(connection: sqlite3.Connection, pragma: str) -> Generator[str]:
     """Any number of false ones may come first. Only a check of the whole file can continue after 100 reports."""
     is_false = cache(partial(_is_false, connection))
     with closing(connection.execute(f"{OWN}PRAGMA {pragma}({_ALL_REPORTS})")) as rows:
-        return next((each for (each,) in rows if is_wanted(each) and not is_false(each)), None)
+        yield from (each for (each,) in rows if not is_false(each))
 
 
 def _is_false(connection: sqlite3.Connection, report: str) -> bool:

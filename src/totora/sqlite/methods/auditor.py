@@ -68,13 +68,9 @@ class RecordedAuditor(StoredAuditor):
         return self.audit.has_history
 
     @property
-    def has_foreign_values(self) -> bool:
-        """See `NodeStatus`. It is true before the file has such a value, and also after a restart."""
+    def is_changed(self) -> bool:
+        """See `NodeStatus.has_foreign_values`. It is true before the file has such a value, and also after a restart."""
         return not self._history.has_vote
-
-    @property
-    def _is_changed(self) -> bool:
-        return self.has_foreign_values
 
     @property
     def _halt(self) -> Halt | None:
@@ -249,7 +245,7 @@ class RecordedAuditor(StoredAuditor):
             return None if need is None else need._replace(claim=replace(need.claim, needs_original=True))
         may_repair = self._halt_repairs < HALT_REPAIRS_MAX and not self.repair.restore_has_failed
         need = Need(Claim("contradicted", halt.index, needs_original=True))
-        return need if self._is_changed and may_repair else None
+        return need if self.is_changed and may_repair else None
 
     @property
     def _is_pausing(self) -> bool:

@@ -281,7 +281,7 @@ class Auditor:
     def _await_state(self, index: LogIndex, mismatch: Contradicted) -> None:
         self.replay.stage = mismatch
         if not isinstance(mismatch, Stuck):
-            self._provenance.contradicted(is_changed=self._is_changed)
+            self._provenance.contradicted(is_changed=self.is_changed)
             self.audit.write()
         self.reports.disputed_index = index
         self.reports.forget()
@@ -397,10 +397,10 @@ class Auditor:
         point_index = self.comparer.point_index
         is_comparing = self._context.saver.is_busy and point_index > self.last_comparison[0]
         judged_index = point_index if is_comparing else self._progress.applied_index
-        return Provenance(self._is_changed, self.audit.copied_from, judged_index, self._halt)
+        return Provenance(self.is_changed, self.audit.copied_from, judged_index, self._halt)
 
     @property
-    def _is_changed(self) -> bool:
+    def is_changed(self) -> bool:
         if isinstance(self.replay.stage, OnTrial):
             return True  # Only a changed program has a trial, and its bytes may differ in each process.
         return self._provenance.is_changed(is_replay=self.comparer.is_replayed or self.replay.has_mismatch)

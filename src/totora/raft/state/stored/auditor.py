@@ -276,9 +276,9 @@ class StoredAuditor(Auditor):
         return replace(report, data=data)
 
     @property
-    def _is_changed(self) -> bool:
+    def is_changed(self) -> bool:
         """A copy has the replay flag of its source, and the change that caused it."""
-        return (self._history.is_inherited and not self.audit.is_unexplained) or super()._is_changed
+        return (self._history.is_inherited and not self.audit.is_unexplained) or super().is_changed
 
     @property
     def _first_index(self) -> LogIndex:

@@ -33,6 +33,8 @@ class FileChecker:
         self._jobs: Final = Jobs(local, context.guard)
         self._thread: Final = None if calls is None else calls.new()
         self._waiting: list[_Resolve] = []
+        self._served: list[_Resolve] = []
+        """The requests that are older than the present check, which answers them."""
         self._is_checking = False
 
     @property
@@ -46,7 +48,7 @@ class FileChecker:
 
     def request(self, resolve: _Resolve) -> None:
         """resolve: gets the failure of the next check that begins; None: it has passed."""
-        if len(self._waiting) >= WAITING_MAX:
+        if len(self._waiting) + len(self._served) >= WAITING_MAX:
             resolve(Overloaded(WAITING_MAX, "checks of the file"))
         else:
             self._waiting.append(resolve)
@@ -58,15 +60,13 @@ class FileChecker:
         leader = self._auditor.reports.latest.get(context.raft.leader_id or 0)
         wanted = own.wanted or (leader and leader.data and leader.data.check and leader.data.check.wanted)
         number = wanted or own.done
-        if self._waiting or number != own.done:
+        if self._waiting or self._served or number != own.done:
             self._is_checking = True
-            answer = partial(self._answer, number, len(self._waiting))
-            check = partial(self._check, context.progress.restore_count, answer)
+            self._served, self._waiting = self._served + self._waiting, []
+            check = partial(self._check, context.progress.restore_count, number)
             self._jobs.submit(self._data.new_damage_check, check, uses_version=False)
 
-    def _check(
-        self, restore_count: int, answer: Callable[[], None], find: Callable[[], str | None] | None
-    ) -> None:
+    def _check(self, restore_count: int, number: int, find: Callable[[], str | None] | None) -> None:
         """find: None: the file is being replaced."""
         context, audit = self._context, self._auditor.audit
         failure = audit.failed_check
@@ -89,21 +89,21 @@ class FileChecker:
                 return
             if failure is not None:
                 context.log("error", "data_check_failed", why=failure)
-            audit.record_check(failure, answer)
+            audit.record_check(failure, partial(self._answer, number))
 
         if self._thread is None:
             context.keeper.submit(work, partial(context.guard, end))
         elif self._thread.run(work, 0, partial(context.guard, end)):
             end()
 
-    def _answer(self, number: int, count: int) -> None:
-        """number: see `FileCheck`. count: of the requests that are older than this check."""
+    def _answer(self, number: int) -> None:
+        """number: see `FileCheck`."""
         auditor, failure = self._auditor, self.failure
         words = failure and f"has data that failed its check: {failure}"
         # A problem at the opening alone must not prevent the comparison of the rows.
         reported = auditor.audit.failed_check and words
         auditor.file_check = replace(auditor.file_check, done=number, failure=reported or "")
-        answered, self._waiting = self._waiting[:count], self._waiting[count:]
+        answered, self._served = self._served, []
         self._is_checking = False
         for resolve in answered:
             resolve(words and f"node {self._context.raft.id} {words}")
