@@ -48,7 +48,7 @@ compare_all(Django, range({by_level(quick=5, ci=12)}))
 """)
 
 
-def test_outer_block_raises_a_caught_loss_unless_it_would_roll_back_with_a_file_too():
+def test_outer_block_raises_a_caught_loss_unless_it_is_to_roll_back():
     program = """
     def in_savepoint():
         with suppress(DatabaseError), atomic():

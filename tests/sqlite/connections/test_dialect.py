@@ -2,7 +2,7 @@
 
 import asyncio
 import sqlite3
-from contextlib import closing, nullcontext
+from contextlib import closing, nullcontext, suppress
 
 import pytest
 from sqlalchemy import MetaData, create_engine, event, exc, inspect, select, text
@@ -259,6 +259,44 @@ def test_block_of_a_session_raises_a_loss_that_a_flush_has_found(cluster, flush,
         with session.begin():
             session.add(Note(text="later"))
     assert texts(simulated) == ["other", "later"]
+
+
+def catch_failed_flush(session):
+    session.execute(text("INSERT INTO notes (text) VALUES ('lost')"))
+    insert_other()
+    session.add(Note(text="pending"))
+    with suppress(Exception):
+        session.flush()
+
+
+def insert_other():
+    with simulated.connect() as other:
+        other.execute("INSERT INTO notes (text) SELECT 'other ' || count(*) FROM notes")
+
+
+def test_block_raises_a_loss_whose_error_the_program_has_replaced(cluster):
+    engine = simulated_engine()
+    event.listen(engine, "handle_error", lambda _: RuntimeError("replaced"))
+    with (
+        pytest.raises(exc.PendingRollbackError, match="replaced"),
+        Session(engine) as session,
+        session.begin(),
+    ):
+        catch_failed_flush(session)
+
+
+def test_session_of_a_connection_logs_a_loss_and_raises_it_with_the_advice(cluster, caplog):
+    engine = simulated_engine()
+    with engine.begin() as connection, Session(connection) as session:
+        catch_failed_flush(session)
+    assert 'join_transaction_mode="create_savepoint"' in caplog.text
+    with (
+        pytest.raises(exc.OperationalError, match="another writer"),
+        engine.begin() as connection,
+        Session(connection, join_transaction_mode="create_savepoint") as session,
+    ):
+        catch_failed_flush(session)
+    assert texts(simulated) == ["other 0", "other 1"]
 
 
 def with_async_engine(scenario):

@@ -54,6 +54,10 @@ EVENTS: Final[Mapping[str, str]] = {
     "snapshotted": "took a snapshot of {size_bytes:,} bytes up to entry {index:,}",
     "snapshot_installed": "installed a snapshot of {size_bytes:,} bytes up to entry {index:,} from another node",
     "snapshot_failed": "could not take a snapshot at entry {index:,}: {cause}",
+    "session_lost_transaction": (
+        "a failed flush has rolled back the lost transaction of a session's connection ({why}). If the program catches "
+        'that error, `with engine.begin()` ends without its rows: give the session join_transaction_mode="create_savepoint"'
+    ),
     "snapshot_is_lazy": (
         "executes commands between the parts of snapshot(), because they are too large or slow to read at once. So the "
         "parts must come from a copy of the state: if they do not, use `yield` in snapshot() itself, or Buckets.frozen()"

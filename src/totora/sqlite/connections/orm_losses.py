@@ -1,0 +1,52 @@
+"""Keeps a session of SQLAlchemy from hiding a lost transaction.
+
+A failed flush rolls its transaction back. If the program catches that error, its block ends normally, without a commit.
+Programs may replace or wrap errors, so only the connection is asked whether its transaction was lost.
+"""
+
+from __future__ import annotations
+
+import logging
+from typing import Any, Final
+from weakref import WeakKeyDictionary
+
+from sqlalchemy import Connection, event
+from sqlalchemy.orm import Session, SessionTransaction
+
+from ...raft.system.log_messages import log_event
+
+_LOSS: Final = "totora_loss"
+"""A key in the `info` of a pooled connection. Its value says why the transaction of its last rollback was lost."""
+
+_connection_infos: Final = WeakKeyDictionary[SessionTransaction, dict[str, Any]]()
+
+
+def before_rollback(pooled: Any) -> None:
+    """Remember a loss of this connection, because its rollback forgets it."""
+    if (loss := pooled.dbapi_connection._loss) is not None:
+        pooled.info[_LOSS] = str(loss)
+
+
+def _after_begin(_: Session, transaction: SessionTransaction, connection: Connection) -> None:
+    if connection.dialect.driver == "totora":
+        connection.info.pop(_LOSS, None)
+        _connection_infos[transaction] = connection.info
+
+
+def _after_rollback(session: Session, _: SessionTransaction) -> None:
+    root = session.get_transaction()
+    if root is None:  # The program itself has ended it.
+        return
+    loss = _connection_infos.get(root, {}).pop(_LOSS, None)
+    if loss is None:
+        return
+    # No event tells the end of a block from `rollback()`, so this replaces a private method, which a test watches.
+    # The block then tries to commit, and SQLAlchemy raises the error of the flush as a PendingRollbackError.
+    vars(root).update(_transaction_is_active=lambda: session.get_transaction() is root)
+    if isinstance(session.bind, Connection):
+        # The transaction of `engine.begin()` has neither such an event nor a method that could be replaced.
+        log_event(logging.ERROR, "session_lost_transaction", {"why": loss})
+
+
+event.listen(Session, "after_begin", _after_begin)
+event.listen(Session, "after_soft_rollback", _after_rollback)
