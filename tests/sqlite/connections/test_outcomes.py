@@ -17,13 +17,14 @@ from totora.sqlite import SqlDatabase
 
 
 @pytest.mark.ci
-@pytest.mark.parametrize("seed", range(by_level(quick=2, ci=4)))
-def test_concurrent_transactions_have_a_serial_history_under_faults(seed):
-    cluster = ConnectedCluster(seed)
+@pytest.mark.parametrize("seed", range(by_level(quick=1, ci=2)))
+@pytest.mark.parametrize("has_pieces", [False, True])
+def test_concurrent_transactions_have_a_serial_history_under_faults(has_pieces, seed):
+    cluster = ConnectedCluster(2 * seed + has_pieces)  # Its odd seeds use small pieces.
     cluster.run()
     assert cluster.counts["committed"] > 3
     assert cluster.counts["written as a command"] > 0
-    assert bool(cluster.counts["in pieces"]) == (seed % 2 == 1)
+    assert bool(cluster.counts["in pieces"]) == has_pieces
 
 
 async def kill(world, leader, follower):
