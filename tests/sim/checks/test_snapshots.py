@@ -220,12 +220,12 @@ def test_snapshots_of_the_node_cause_no_report(machine):
 
 
 class Rows(Names):
-    """Its state is in an object whose attributes show nothing."""
+    """The internal tables of its full-text index depend on the former state."""
 
     def __init__(self):
         self.items = sqlite3.connect(":memory:", isolation_level=None)
         weakref.finalize(self, self.items.close)
-        self.items.execute("CREATE TABLE t (name PRIMARY KEY)")
+        self.items.execute("CREATE VIRTUAL TABLE t USING fts5(name)")
 
     def apply(self, name: str) -> None:
         self.items.execute("REPLACE INTO t VALUES (?)", (name,))
@@ -233,18 +233,12 @@ class Rows(Names):
     def query(self, _: None) -> None:
         pass
 
-    def parts(self):
-        return map(encode, self.items.execute("SELECT name FROM t"))
-
-    def merge(self, parts):
-        self.items.executemany("REPLACE INTO t VALUES (?)", map(decode, parts))
-
     def snapshot(self):
-        return list(self.parts())
+        return list(map(encode, self.items.execute("SELECT name FROM t")))
 
     def restore(self, parts):
         self.items.execute("DELETE FROM t")
-        self.merge(parts)
+        self.items.executemany("REPLACE INTO t VALUES (?)", map(decode, parts))
 
 
 class Cached(Names):
@@ -337,8 +331,6 @@ class YieldedBuffer(Names):
 
 HIDDEN_STATES = {
     "rows": (Rows, None),
-    "lazy rows": (type("LazyRows", (Rows,), {"snapshot": Rows.parts}), CHANGED),
-    "merged rows": (type("MergedRows", (Rows,), {"restore": Rows.merge}), KEPT),
     "lock": (Locked, None),
     "cleared cache": (ClearedCache, None),
     "scratch list": (Scratch, None),

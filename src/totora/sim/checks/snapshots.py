@@ -9,14 +9,13 @@ made, and never by the bytes of their snapshots, which may differ for equal stat
 
 from __future__ import annotations
 
-import sqlite3
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 from typing import Any, Final, NamedTuple, TypeAlias
 
 from ...raft.machine.hooks import begin_snapshot
 from ..determinism.guard import unguarded
-from .values import Plain, difference, fields_of, plain
+from .values import Plain, difference, plain
 
 Parts: TypeAlias = list[bytes]
 
@@ -130,22 +129,11 @@ def _restored(restore: Restore, *snapshots: Parts) -> Any:
 
 def _difference_from_new(restore: Restore, parts: Parts, machine: Any) -> str | None:
     """Where this machine differs from a new one with these parts. None also if even two new ones differ."""
-    for view in plain, _rows:
-        expected = view(restore(parts))
-        where = difference(expected, view(machine))
-        if where and not difference(expected, view(restore(parts))):
-            return where if len(where) <= PLACE_CHARACTERS_MAX else f"{where[:PLACE_CHARACTERS_MAX]}..."
-    return None
-
-
-def _rows(machine: Any) -> Plain:
-    """The content of its connections to SQLite, which `plain` cannot see."""
-    rows: dict[str, Plain] = {}
-    for name, value in fields_of(machine).items():
-        if isinstance(value, sqlite3.Connection):
-            with suppress(Exception):  # It may be closed, or have a row factory with which a dump fails.
-                rows[f".{name}"] = sorted(value.iterdump())
-    return rows
+    expected = plain(restore(parts))
+    where = difference(expected, plain(machine))
+    if where is None or difference(expected, plain(restore(parts))):
+        return None
+    return where if len(where) <= PLACE_CHARACTERS_MAX else f"{where[:PLACE_CHARACTERS_MAX]}..."
 
 
 def _is_restorable(restore: Restore, parts: Parts) -> bool:

@@ -100,7 +100,7 @@ def _inner(value: Any, above: tuple[int, ...] = ()) -> dict[str, Any]:
         case Sequence():
             return {f"[{index}]": each for index, each in enumerate(value)}
         case _:
-            return {f".{name}": each for name, each in fields_of(value).items()}
+            return {f".{name}": each for name, each in _fields(value).items()}
 
 
 def classes_of(root: Any) -> Plain:
@@ -126,7 +126,7 @@ def classes_of(root: Any) -> Plain:
     return found
 
 
-def fields_of(value: Any) -> dict[str, Any]:
+def _fields(value: Any) -> dict[str, Any]:
     if isinstance(value, msgspec.Struct):
         return msgspec.structs.asdict(value)
     kind: Any = type(value)
