@@ -56,6 +56,7 @@ class Step(msgspec.Struct, array_like=True, frozen=True):
     wait_ns: for the answer, at most `POLL_NS`.
     more: the next statements, with their stamps. The leader executes as many as it chooses, and one of 0.9.0 none.
         It stops after an error. In a first execution, each gets the `last_rowid` of the answer before it.
+    mode: a leader before 0.11.0 ignores it, so there a migration has the limits of any other transaction.
     slack_ns: what is left of `affordable_wait_ns` while it waits for its turn. A client before 0.11.0 sends none.
     """
 
