@@ -5,6 +5,8 @@ member in any case, and saves both states with its own program:
 
     a member offers its state -> the checksum of the replay, at that entry or later -> the repair
     -> the checksum of the copy, at the same entry
+
+If no member offers its state, there is no trial, and other bytes count as another state.
 """
 
 from __future__ import annotations

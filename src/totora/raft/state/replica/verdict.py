@@ -147,7 +147,8 @@ def choose_sources(
         if claim.cause == "unconfirmed":
             return True
         if claim.cause == "outvoted":
-            # The verdict has shown two holders, but the members may have begun to differ since.
+            # Two holders have outvoted this node, so one of them suffices while the others are absent.
+            # But the members may have begun to differ since.
             is_undisputed = not any(peer in opponents or each.diverged for peer, each in others.items())
             has_majority = has_quorum(configuration, holders[source].__contains__)
             return is_undisputed or (has_majority and not reports[source].diverged)
