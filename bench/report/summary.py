@@ -14,6 +14,7 @@ from bench.systems.shop.worker import RIVALS
 __all__ = ["BUSY", "LIBRARIES", "Comparison", "MainFigures", "headline", "main_figures", "opening"]
 
 BUSY: Final = str(Load("node", 16, 1024))
+ONE_CALLER: Final = str(Load("node", 16, 1))
 MIX: Final = "answers {} mixed reads and writes per second"
 LIBRARIES: Final = ("etcd's raft", "hashicorp/raft", "PySyncObj")
 AFTER_POWER_FAILURE: Final = "If a host loses power, the others wait for the election timeout of 1 to 2 s."
@@ -74,13 +75,15 @@ def _sentence(samples: Samples, subject: str, text: str, end: str = ".") -> str:
 
 
 def _log(results: Results, subject: str, end: str = ".") -> str:
-    """The rate depends on how the log is called, so both ways stand together."""
+    """The rate depends on how the log is called, so both ways and the latency of one caller stand together."""
     proposed, sent = (
         results["compare"].samples("per_s", system=name, load=BUSY) for name in ("totora", "channels")
     )
     text = "commits {} small entries per second from 1,024 tasks that await `propose` at the leader"
     channels = _sentence(sent, "Through the channels, it", "commits {}, with as many in flight")
-    return f"{_sentence(proposed, subject, text, end)} {channels}"
+    latency = results["compare"].samples("p50_ms", system="totora", load=ONE_CALLER)
+    alone = _sentence(latency, "The median latency of a single caller", "is {} ms for each entry")
+    return f"{_sentence(proposed, subject, text, end)} {channels} {alone}"
 
 
 def _other_databases(figure: Comparison) -> str:
