@@ -3,7 +3,7 @@
 - `acknowledge`: tells nodes that an operator has seen the differences that they have found.
 - `append`: appends lines of text in their order, many at a time.
 - `backup`: copies a cluster to a file, and makes a new cluster from one.
-- `call`: runs a command or a query of your objects.
+- `call`: runs a command or a query of your service.
 - `certs`: creates a CA, and creates and renews the certificates of nodes and clients.
 - `check_file`: has a running node check its SQLite file.
 - `check_history`: checks whether a history of operations is linearizable.
@@ -51,7 +51,7 @@ __all__ = ["totora"]
 
 GROUPS: Final = {
     "Run your program": {
-        "run": "Run a node for your objects, and your web server.",
+        "run": "Run a node for your service, and your web server.",
         "demo": "Run a failover demo with three nodes.",
         "certs": "Create and renew certificates for TLS.",
     },
@@ -61,11 +61,13 @@ GROUPS: Final = {
         "finalize": "Make a held release final, or retry a migration.",
     },
     "Read and correct data": {
-        "state": "Show the state of your objects, now or after any entry.",
         "log": "Print the calls or other entries of the log.",
-        "call": "Run a command or a query of your objects.",
+        "call": "Run a command or a query of your service.",
         "sql": "Read and correct rows with SQL.",
         "export": "Write your data as JSON Lines, or as a SQLite file.",
+    },
+    "Read and correct the objects of your classes": {
+        "state": "Show the state of your objects, now or after any entry.",
         "import": "Write the records in a file to the cluster.",
         "undo": "Take back what some commands have written.",
         "timers": "List and cancel pending timers.",
@@ -121,16 +123,21 @@ _MODULES: Final = {
 }
 """The modules of some commands. All others have a module of their own name in this package."""
 
-_HELP: Final = """Replicate your Python objects, a log of text, or keys, locks and jobs.
+_HELP: Final = """Run and operate a Raft cluster. It replicates the SQLite database of a Django or SQLAlchemy
+application, your own state machine, transactional classes, or a log.
 
 \b
-totora run MODULE:NAME --dev         run a node for your own objects
+totora run MODULE:NAME --dev         run one node for development
 totora demo                          kill a leader, lose no data
 export TOTORA_NODES=1=127.0.0.1:7001,2=127.0.0.1:7002,3=127.0.0.1:7003
 totora run MODULE:NAME --id 1 --data data/1   and likewise 2 and 3
 totora status                        show the state of each node
-totora state --objects MODULE:NAME   show the state of your objects
 totora backup FILE                   copy everything committed to a file
+
+\b
+MODULE:NAME is your own Service, or one of these:
+  totora.django:service              for Django
+  totora.sqlite.default:service      for SQLAlchemy and sqlite3
 """
 
 _ENDING: Final = """\b
