@@ -253,3 +253,21 @@ def test_reference_explains_every_metric() -> None:
     listed = re.findall(r"^\| `(totora_\w+?)(?:_total|_info)?`", with_tables("monitoring.md"), re.MULTILINE)
     assert "totora_up" in defined
     assert set(listed) == defined
+
+
+STANDARD_TERMS: Final = {
+    "backup.md": ("disaster recovery", "point-in-time recovery"),
+    "guarantees.md": ("fsync", "network partition", "read consistency", "readindex"),
+    "how-it-works.md": ("high availability", "quorum", "split brain"),
+    "members.md": ("membership",),
+    "requests.md": ("no quorum",),
+    "security.md": ("mtls",),
+    "upgrading-totora.md": ("downgrade", "rolling upgrade"),
+}
+
+
+@pytest.mark.parametrize("page", STANDARD_TERMS)
+def test_guide_has_the_terms_that_readers_search_for(page: str) -> None:
+    """The search of the site finds no paraphrase."""
+    text = " ".join((ROOT / "docs" / "guide" / page).read_text().lower().split())
+    assert [term for term in STANDARD_TERMS[page] if term not in text] == []
