@@ -17,6 +17,12 @@ DEV_CLOCK: Final = "TOTORA_DEV_CLOCK"
 DEV_NODES: Final = "TOTORA_DEV_NODES"
 """The node of `totora run --dev` or of a test. For a `Service`, it replaces all other configuration."""
 
+LOCAL_DATA: Final = "TOTORA_LOCAL_DATA"
+"""The data directory of this host's node, for `read="local"`. Empty: there is none, which needs no warning.
+
+That node has a socket for local reads only if it gets the variable too. `totora run` sets it for both.
+"""
+
 REPLACED_ARGUMENTS: Final = "TOTORA_REPLACED_ARGUMENTS"
 """The `repr` of the arguments that `totora run` has merged with its options into the other variables.
 

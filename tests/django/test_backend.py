@@ -38,6 +38,9 @@ def test_checks_warn_only_of_atomic_requests_with_this_engine():
     plain = {"ENGINE": "django.db.backends.sqlite3", "NAME": ":memory:", "ATOMIC_REQUESTS": True}
     warned = run("call_command('check')", default=ENGINE | {"ATOMIC_REQUESTS": True}, other=plain)
     assert re.findall(r"\((totora.\w+)\).*\['(\w+)'\]", warned) == [("totora.W001", "default")]
+    advised = ENGINE | {"ATOMIC_REQUESTS": True, "OPTIONS": {"read": "local"}}
+    assert "'read': 'local'" in warned
+    assert "W001" not in run("call_command('check')", default=advised)
 
 
 @pytest.mark.ci

@@ -38,6 +38,7 @@ from totora.monitoring import Monitor
 from totora.raft.node.health import delays, faults
 from totora.raft.storage.snapshots import SnapshotFiles
 from totora.raft.system.disk import RealFile
+from totora.sqlite import SqlDatabase
 from totora.types import BEHIND, format_address
 
 pytestmark = pytest.mark.ci
@@ -258,6 +259,17 @@ async def sqlite_does_not_accept_a_file(site, monkeypatch):
     for id in site.addresses:
         site.nodes[id] = Node(
             id, site.addresses, machine=Ledger(), data_dir=site.folder / f"sql{id}", settings=QUICK
+        )
+        await site.nodes[id].start()
+
+
+@causes("WalHeld", says="that a reader holds")
+async def worker_holds_the_wal(site, monkeypatch):
+    monkeypatch.setattr("totora.sqlite.connections.local.confirmer.Confirmer._is_wal_held", True)
+    await site.stop(*site.addresses)
+    for id in site.addresses:
+        site.nodes[id] = Node(
+            id, site.addresses, machine=SqlDatabase(), data_dir=site.folder / f"sql{id}", settings=QUICK
         )
         await site.nodes[id].start()
 

@@ -27,6 +27,7 @@ ALERTS = {
     "DiskFull": "disk_short",
     "CertificateExpires": "certificate_not_renewed",
     "DataCheckFailed": "data_check_failed",
+    "WalHeld": "wal_held",
     "EtcdQuotaNear": "quota_near",
     "Diverged": "diverged repair_failed",
     "MigrationFailed": "migration_failed",
@@ -57,7 +58,7 @@ WITHOUT_ALERT = {
     "The caller gets an error.": "query_interrupted command_interrupted wal_limit_reached http_closed entry_passed_over",
     "It is advice for the developer, which a program that has always worked may get all the time.": """
         wake_missed many_lookups large_attribute possible_copy change_lost unsafe_command call_dropped error_not_received
-        lease_orphaned mirror_value_left_out snapshot_is_lazy
+        lease_orphaned mirror_value_left_out snapshot_is_lazy reads_not_local
     """,
     "It names a risk of an upgrade, and the harm has an alert.": "unmarked_conversion migration_not_tried replay_unverified",
     "The supervisor of the process notices it.": "not_notified not_closed log_dropped",

@@ -5,6 +5,7 @@
 - `creation`: the temporary node of a project's tests.
 - `functions`: Django's SQL functions, bounded so that none can stop a node.
 - `nodes`: the service of a Django project's nodes.
+- `requests`: the request that each thread serves, for local reads.
 """
 
 from .nodes import SqlDatabase, database, service

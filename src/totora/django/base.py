@@ -12,7 +12,7 @@ from collections.abc import Generator, Iterable, Mapping
 from contextlib import ExitStack, closing, contextmanager
 from functools import cache, cached_property
 from itertools import chain, islice
-from typing import Any, Self
+from typing import Any, Self, cast
 
 from django.core.exceptions import ImproperlyConfigured
 from django.db import Error
@@ -23,11 +23,13 @@ from django.utils.asyncio import async_unsafe
 
 from ..environment import DEV_NODES, ClusterConfig, variable_of
 from ..errors import ConfigurationError
+from ..sqlite.connections.client.connection import Connection
 from ..sqlite.connections.client.cursor import Cursor
 from ..sqlite.connections.client.pragmas import MIGRATION
 from .checks import NO_FILE, second_alias
 from .creation import TEST_TIMEOUT_S, DatabaseCreation, database_of_process
 from .nodes import SqlDatabase, database
+from .requests import current_request
 
 
 class FormatCursor(Cursor):
@@ -146,6 +148,7 @@ class DatabaseWrapper(base.DatabaseWrapper):
         chosen = database_of_process()
         defaults: dict[str, Any] = {} if chosen is database else {"timeout": TEST_TIMEOUT_S}
         connection = chosen.connect(**defaults | conn_params)
+        cast(Connection, connection).follow_requests(current_request)
         for command in filter(str.strip, ("PRAGMA foreign_keys = ON", *self.init_commands)):
             connection.execute(command)
         # For example, `loaddata` closes the connection of a migration that is not atomic.

@@ -37,14 +37,21 @@ def check_settings(**_: object) -> list[Any]:
         checks.Warning(
             f"With ATOMIC_REQUESTS in DATABASES[{alias!r}], the whole cluster serves one page at a time, because it "
             "runs one transaction at a time, also if that only reads.",
-            hint="Remove that setting, and use transaction.atomic() in the views that write.",
+            hint="Add 'read': 'local' to its OPTIONS, without a transaction_mode, so that GET requests run side by side. "
+            "Or remove that setting, and use transaction.atomic() in the views that write.",
             id="totora.W001",
         )
         for alias in _aliases()
         if connections.settings[alias]["ATOMIC_REQUESTS"]
+        and not _uses_snapshots(connections.settings[alias]["OPTIONS"])
     ]
     problem = second_alias()
     return [checks.Error(problem, id="totora.E001"), *warnings] if problem else warnings
+
+
+def _uses_snapshots(options: Any) -> bool:
+    mode = str(options.get("transaction_mode") or "DEFERRED")
+    return options.get("read") == "local" and mode.upper() == "DEFERRED"
 
 
 def check_former_file(**_: object) -> list[Any]:

@@ -10,6 +10,7 @@ from random import Random
 import pytest
 
 from tests.machinery.levels import by_level
+from tests.sqlite.connections.local.hosts import begin_request, running_host
 from totora.sim import Cluster
 from totora.sqlite import SqlDatabase
 
@@ -199,23 +200,38 @@ def content(db):
         return [db.execute(f"SELECT rowid, * FROM {table}").fetchall() for table in ("items", "parts")]
 
 
+def compare(database, read, seed, detect_types, tmp_path, monkeypatch):
+    monkeypatch.setitem(sqlite3.converters, "MARKED", lambda value: ("marked", value))
+    random = Random(f"{seed} {detect_types}")
+    file = tmp_path / "plain.db"
+    with (
+        closing(sqlite3.connect(file, detect_types=detect_types, cached_statements=0)) as plain,
+        closing(database.connect(detect_types=detect_types, read=read)) as ours,
+    ):
+        begin_request(ours, uses_snapshots=True)
+        cursors = [each.executescript(SCHEMA) for each in (plain, ours)]
+        done = []
+        for text, step in new_program(random, by_level(quick=100, ci=200)):
+            done.append(text)
+            expected = outcome_of(step, plain, cursors[0])
+            assert outcome_of(step, ours, cursors[1]) == expected, done[-6:]
+        cursors[0].close()
+    assert content(database.connect()) == content(sqlite3.connect(file))
+
+
 @pytest.mark.parametrize("detect_types", by_level(quick=[3], ci=range(4)))
 @pytest.mark.parametrize("seed", range(by_level(quick=1, ci=5)))
 def test_program_has_the_outcomes_that_it_has_with_sqlite3(seed, detect_types, tmp_path, monkeypatch):
-    monkeypatch.setitem(sqlite3.converters, "MARKED", lambda value: ("marked", value))
-    random = Random(f"{seed} {detect_types}")
     with Cluster(1, machine=SqlDatabase) as cluster:
-        database = cluster.start().settle().attach(SqlDatabase())
-        file = tmp_path / "plain.db"
-        with (
-            closing(sqlite3.connect(file, detect_types=detect_types, cached_statements=0)) as plain,
-            closing(database.connect(detect_types=detect_types)) as ours,
-        ):
-            cursors = [each.executescript(SCHEMA) for each in (plain, ours)]
-            done = []
-            for text, step in new_program(random, by_level(quick=100, ci=200)):
-                done.append(text)
-                expected = outcome_of(step, plain, cursors[0])
-                assert outcome_of(step, ours, cursors[1]) == expected, done[-6:]
-            cursors[0].close()
-        assert content(database.connect()) == content(sqlite3.connect(file))
+        compare(
+            cluster.start().settle().attach(SqlDatabase()), None, seed, detect_types, tmp_path, monkeypatch
+        )
+
+
+@pytest.mark.ci
+@pytest.mark.parametrize("detect_types", by_level(quick=[3], ci=range(4)))
+@pytest.mark.parametrize("seed", range(by_level(quick=1, ci=5)))
+def test_program_has_these_outcomes_with_local_reads(seed, detect_types, tmp_path, monkeypatch):
+    with running_host(tmp_path) as host:
+        compare(host.database, "local", seed, detect_types, tmp_path, monkeypatch)
+        assert any(text.startswith("SELECT") for text in host.local)

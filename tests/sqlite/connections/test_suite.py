@@ -27,14 +27,22 @@ PARTS = {"reflection": ("Reflection", 350), "statements": ("not Reflection", 600
 @pytest.mark.ci
 @pytest.mark.parametrize("part", PARTS)
 @pytest.mark.parametrize("driver", ["totora", "totora_async"])
-def test_suite_of_sqlalchemy_passes(driver, part, tmp_path):
+@pytest.mark.parametrize("query", ["", "?read=local"], ids=["leader", "local"])
+def test_suite_of_sqlalchemy_passes(query, driver, part, tmp_path):
     selection, least = PARTS[part]
     (tmp_path / "setup.cfg").write_text(CONFIGURATION)
     (tmp_path / "test_all.py").write_text("from sqlalchemy.testing.suite import *\n")
     command = [sys.executable, "-m", "pytest", "-q", "--tb=short", "-p", "no:cacheprovider", "-k", selection]
-    command += ["-p", "sqlalchemy.testing.plugin.pytestplugin", "-p", PLUGIN, f"--dburi=sqlite+{driver}://"]
+    command += [
+        "-p",
+        "sqlalchemy.testing.plugin.pytestplugin",
+        "-p",
+        PLUGIN,
+        f"--dburi=sqlite+{driver}://{query}",
+    ]
     environment = {**os.environ, "PYTHONPATH": str(ROOT), "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"}
     done = subprocess.run(command, cwd=tmp_path, env=environment, capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stdout[-10_000:] + done.stderr[-2_000:]
     summary = done.stdout.splitlines()[-1]
     assert int(re.search(r"(\d+) passed", summary)[1]) >= least, summary
+    assert not query or int(re.search(r"(\d+) local reads", done.stdout)[1]) >= least

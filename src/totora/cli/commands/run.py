@@ -16,7 +16,7 @@ import click
 import msgspec
 
 from ...config import checked_nodes, is_loopback
-from ...environment import DEV_NODES, REPLACED_ARGUMENTS, ClusterConfig, variable_of
+from ...environment import DEV_NODES, LOCAL_DATA, REPLACED_ARGUMENTS, ClusterConfig, variable_of
 from ...errors import ConfigurationError
 from ...raft.machine.checking import checking_side
 from ...raft.machine.listing import required_plugin
@@ -138,7 +138,8 @@ def run(
         require_posix("supervising a COMMAND without --dev")
     is_reloaded = dev and service is not None  # Its parent has checked the directory.
     if options.data is not None and not is_reloaded:
-        _require_no_node_above(options.data / "dev" if dev else options.data)
+        _require_no_node_above(data := options.data / "dev" if dev else options.data)
+        os.environ[LOCAL_DATA] = os.path.abspath(data)
     if service is None:
         _run_reloader(options, command, grace_s)
     elif dev and (directory := DevDirectory.inherited()) is not None:
@@ -220,6 +221,8 @@ def _run_reloader(options: NodeOptions, command: Sequence[str], grace_s: float) 
             raise click.UsageError(f"--dev listens only on loopback, not on {host}")
     variables = dict.fromkeys((DEV_NODES, variable_of("nodes")), _format_nodes({1: address}))
     os.environ.update(variables)
+    if options.data is not None:
+        variables[LOCAL_DATA] = os.environ[LOCAL_DATA]
     with exiting_on_signal():
         raise SystemExit(running.run(partial(run_with_reloads, command, grace_s, variables), "in order"))
 

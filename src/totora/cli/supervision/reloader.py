@@ -19,7 +19,7 @@ from typing import Final
 
 import click
 
-from ...environment import DEV_CLOCK
+from ...environment import DEV_CLOCK, LOCAL_DATA
 from ...errors import ConfigurationError
 from ...raft.state.fingerprint.program import LIBRARIES
 from ...raft.system.breakpoints import SHARED_BYTES
@@ -104,10 +104,12 @@ async def run_with_reloads(command: Sequence[str], grace_s: float, variables: Ma
     with temporary_directory("totora-dev-") as path:
         (clock := Path(path, "clock")).write_bytes(bytes(SHARED_BYTES))
         os.environ[DEV_CLOCK] = str(clock)
-        async with aclosing(_Reloader(DevDirectory(Path(path)))) as reloader:
+        directory = DevDirectory(Path(path))
+        os.environ[LOCAL_DATA] = data = variables.get(LOCAL_DATA, str(directory.data))
+        async with aclosing(_Reloader(directory)) as reloader:
             code = await reloader.restart()
             if code is None:
-                line = command_that_sets({**variables, DEV_CLOCK: str(clock)})
+                line = command_that_sets({**variables, DEV_CLOCK: str(clock), LOCAL_DATA: data})
                 _print(f"to use this node in another terminal: {line}")
             while code is None:
                 # Clients refuse another cluster than their first one, so a reset also restarts the command.

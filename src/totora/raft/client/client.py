@@ -190,6 +190,14 @@ class Client(MachineApi[T, ResultT_co, QueryT_contra, AnswerT_co]):
     def _release_objects(self, objects: CallerObjects) -> None:
         objects.unguard_state()
 
+    @property
+    def _real_cluster_id(self) -> bytes | None:
+        """For any thread. None: it has reached no node yet, has ended, or has a simulated network or one of the program."""
+        link = self._link
+        if link is None or not link.is_open or not isinstance(self._open_ports.network, AsyncioNetwork):
+            return None
+        return link.cluster_id
+
     def _has_ended(self) -> bool:
         return self._link is None or not self._link.is_open
 

@@ -117,6 +117,10 @@ class ClientLink:
     def is_open(self) -> bool:
         return self._sender.is_open
 
+    @property
+    def cluster_id(self) -> bytes | None:
+        return self._connection.cluster_id
+
     def stay_at_node(self) -> None:
         """Send all further requests to the client's own node."""
         self._begin()

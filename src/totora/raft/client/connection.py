@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Mapping
+from contextlib import suppress
 from functools import partial
 from typing import Any, Final, Literal
 
@@ -113,6 +114,7 @@ class ClusterConnection:
         self._lost = lost
         self._refused = refused
         self._cluster_id: bytes | None = None
+        self._reported_cluster_id: bytes | None = None
         # Clients that start together do not all choose the same node.
         self._address_index = int(ports.random.random() * len(addresses))
         self._limits = Limits(addresses)
@@ -126,6 +128,11 @@ class ClusterConnection:
         """When the latest stream became usable; FAR_NS: an attempt has failed since."""
         self._reported_reason: str | None = None
         self._knows_leader = True
+
+    @property
+    def cluster_id(self) -> bytes | None:
+        """A node that has accepted this client before their cluster was formed tells it with its next status."""
+        return self._cluster_id or self._reported_cluster_id
 
     async def close(self) -> None:
         """Disconnect. Returns when the network has released the streams."""
@@ -382,6 +389,8 @@ class ClusterConnection:
         return isinstance(self.stage, Serving) and self.stage.move is None
 
     def _leader_reported(self, stage: Serving, status: NodeStatus) -> None:
+        with suppress(ValueError):
+            self._reported_cluster_id = bytes.fromhex(status.cluster_id or "") or None
         leader = status.leader
         stage.move = None
         stage.is_leader = leader == status.id

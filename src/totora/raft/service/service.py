@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING, Any, Final, Generic, Literal, NoReturn, ParamS
 from weakref import WeakSet
 
 from ...config import Settings, checked_nodes, is_loopback, with_execute_on
-from ...environment import DEV_CLOCK, DEV_NODES, ClusterConfig
+from ...environment import DEV_CLOCK, DEV_NODES, LOCAL_DATA, ClusterConfig
 from ...errors import ConfigurationError, NodeStopped
 from ...ports import Ports, StateMachine
 from ...stored import StoredMachine
@@ -407,6 +407,7 @@ class Service(Generic[CommandT, ResultT, QueryT, AnswerT]):
         with _without_event("volatile"):
             stack.enter_context(node)
         stack.enter_context(_variable(DEV_NODES, f"1={format_address(node.address)}"))
+        stack.enter_context(_variable(LOCAL_DATA, ""))
         pausing_ports = partial(breakpoints.ports, partial(real_ports, None, None))
         ports = pausing_ports if side is None else side.client_ports(node, breakpoints)
         self._test = ClusterConfig({1: node.address}), objects, ports

@@ -46,6 +46,7 @@ def _awake_source() -> Callable[[], int]:
 
 
 awake_ns: Final = _awake_source()
+now_ns: Final = _time_source()
 
 
 class _CallSoon(Protocol):

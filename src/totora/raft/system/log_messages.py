@@ -74,6 +74,8 @@ EVENTS: Final[Mapping[str, str]] = {
     "still_running": "has been executing {call} at entry {index} for {duration_s:.0f} s, now at {place}. {remedy}",
     "query_interrupted": "interrupted {call} after {duration_s:.1f} s, because its caller's timeout has passed: {place}",
     "wal_limit_reached": "interrupted the query {call}, because SQLite's WAL has reached its limit: make that query shorter",
+    "wal_held": "has a WAL of {size_bytes:,} bytes that a reader holds: continue or end any stopped worker on its host",
+    "reads_not_local": 'this process reads at the leader in spite of read="local", because {why}',
     "command_interrupted": "interrupted {call} after {duration_s:g} s, the limit of --command-timeout, so it has failed: {place}",
     "ended_in_command": "ended its last run while it executed {call}. If that happens twice with one call, the call fails",
     "release_needed": "transfers its leadership to node {peer}, because a call needs the release of that node",

@@ -90,7 +90,10 @@ class Changes:
         self._wal_name: Final = f"{path}-wal"
         self._shm_name: Final = f"{path}-shm"
         """Without this file, other programs would share neither locks nor `data_version` with the node."""
-        self._inodes: Final = tuple(os.stat(name).st_ino for name in (path, self._wal_name, self._shm_name))
+        self.inodes: Final = tuple(os.stat(name).st_ino for name in (path, self._wal_name, self._shm_name))
+        """Of the file, its WAL and the index of that."""
+        self.wal_bytes = 0
+        """At the last check."""
         self._written = self._look()
         """None: the node may be writing the file."""
         self._wal_bytes_min = 0
@@ -98,6 +101,10 @@ class Changes:
         self._data_version = 0
         """That of `_writer`. It changes with each commit of another connection."""
         self._found: FileChanged | None = None
+
+    @property
+    def has_changed(self) -> bool:
+        return self._found is not None
 
     def check_files(self) -> None:
         """SQLite would continue with files that were deleted or overwritten."""
@@ -110,14 +117,15 @@ class Changes:
             self._report("removed")
         except OSError as error:
             raise failure_of(self._path, error) from error
-        if (file.st_ino, wal.st_ino, shm.st_ino) != self._inodes:
-            is_wal_stale = file.st_ino != self._inodes[0] and wal.st_ino == self._inodes[1]
+        if (file.st_ino, wal.st_ino, shm.st_ino) != self.inodes:
+            is_wal_stale = file.st_ino != self.inodes[0] and wal.st_ino == self.inodes[1]
             self._report("replaced", is_wal_stale=is_wal_stale)
         has_other_time = written is not None and written.time_ns != file.st_mtime_ns
         if has_other_time and self._is_changed(written) and written is self._written:
             self._report("written to")
         if wal.st_size < self._wal_bytes_min:
             self._report("shortened")
+        self.wal_bytes = wal.st_size
         self._wal_bytes_min = min(wal.st_size, KEPT_WAL_BYTES)
 
     def begin_transaction(self, writer: sqlite3.Connection, other: sqlite3.Connection | None = None) -> None:

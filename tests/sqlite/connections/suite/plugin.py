@@ -2,16 +2,20 @@
 
 import re
 from contextlib import ExitStack
+from pathlib import Path
 
 import pytest
 from sqlalchemy.dialects import registry
 from sqlalchemy.testing import exclusions
 from sqlalchemy.testing.requirements import SuiteRequirements
 
-from totora.sqlite.default import service
+from tests.sqlite.connections.local.hosts import running_host
+from totora.sqlite import default
 
 # The suite chooses the kind of engine by the URL.
 registry.register("sqlite.totora_async", "totora.sqlite.connections.dialect", "AsyncDialect")
+
+HOST = pytest.StashKey()
 
 SUPPORTED = """
     autocommit check_constraint_reflection computed_columns computed_columns_reflect_persisted computed_columns_stored
@@ -63,8 +67,17 @@ for names, reason in UNSUPPORTED.items():
 @pytest.hookimpl(tryfirst=True)
 def pytest_configure(config):
     stack = ExitStack()
-    stack.enter_context(service.testing())
+    if any("read=local" in each for each in config.invocation_params.args):
+        host = config.stash[HOST] = stack.enter_context(running_host(Path.cwd()))
+        default.database = host.database
+    else:
+        stack.enter_context(default.service.testing())
     config.add_cleanup(stack.close)
+
+
+def pytest_terminal_summary(terminalreporter, config):
+    if HOST in config.stash:
+        terminalreporter.write_line(f"{len(config.stash[HOST].local)} local reads")
 
 
 @pytest.hookimpl(trylast=True)

@@ -31,6 +31,7 @@ Kind: TypeAlias = Literal[
     "disk_space",
     "certificate",
     "data_check",
+    "wal_held",
     "etcd_quota_near",
     "etcd_quota",
     "elections",

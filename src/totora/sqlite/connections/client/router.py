@@ -3,15 +3,16 @@
 from __future__ import annotations
 
 import sqlite3
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from functools import partial
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
 from ....errors import OutcomeUnknown
 from ...methods.recording import only_reads
 from ...schema import user_version
 from ...schema.own_tables import OWN_TABLES
 from ...schema.sql_text import statement_of, without_tables
+from ..local.freshness import Request, note_answer
 from ..statements import Answer, Sql, decode_answer, operational_error
 from ..steps import Mode
 from .attempt import ANSWER_S, SqlCalls
@@ -21,6 +22,9 @@ from .pragmas import Pragmas
 from .states import InTransaction
 from .transaction import Transaction
 
+if TYPE_CHECKING:
+    from ..local.route import LocalRoute
+
 _HIDDEN_TABLES: Final = (*sorted(OWN_TABLES), user_version.TABLE)
 
 
@@ -28,14 +32,23 @@ class Router:
     """The routes of one connection, whose lock its callers hold. It raises the errors of `Link`.
 
     last_rowid: `last_insert_rowid()` of the connection. Each statement carries it, because the nodes do not keep it.
+    is_local: whether it tries the file of this host first.
     """
 
-    def __init__(self, database: SqlCalls, link: Link, pragmas: Pragmas, functions: Functions) -> None:
+    def __init__(
+        self, database: SqlCalls, link: Link, pragmas: Pragmas, functions: Functions, *, is_local: bool
+    ) -> None:
         self._database: Final = database
         self._link: Final = link
         self._pragmas: Final = pragmas
         self._functions: Final = functions
         self.last_rowid = 0
+        self.current_request: Callable[[], Request | None] = lambda: None
+        self._local: LocalRoute | None = None
+        if is_local:
+            from ..local import route  # Importing it registers handlers for forks.
+
+            self._local = route.LocalRoute(link.cluster_id, database.db._functions)
 
     def execute(
         self, state: InTransaction | None, texts: Sequence[str], sets: list[Any], *, wants_types: bool = False
@@ -54,6 +67,27 @@ class Router:
         return list(map(self._functions.explained, texts, answers))
 
     def _route(self, state: InTransaction | None, statements: list[Sql]) -> list[Answer]:
+        if self._local is not None and (answer := self._try_locally(self._local, state, statements[0])):
+            return [answer]
+        try:
+            return self._send(state, statements)
+        finally:
+            note_answer()
+
+    def _try_locally(self, local: LocalRoute, state: InTransaction | None, sql: Sql) -> Answer | None:
+        request = self.current_request()
+        if state is None:
+            return None if sql.needs_turn else local.read(sql, request, self._link.run_blocking)
+        if state.transaction is None and request is not None and request.uses_snapshots:
+            state.snapshot = local.new_snapshot(request, self._transaction_of(state).note_local)
+        if (snapshot := state.snapshot) is None:
+            return None
+        if snapshot.request is request and state.mode == Mode.DEFERRED and (answer := snapshot.execute(sql)):
+            return answer
+        state.end_snapshot()
+        return None
+
+    def _send(self, state: InTransaction | None, statements: list[Sql]) -> list[Answer]:
         """Take the first route that fits: the open transaction, a read, one command, or a transaction of their own."""
         first, timeout_s = statements[0], self._pragmas.timeout_s
         if state is not None:
@@ -94,23 +128,30 @@ class Router:
             follows_loss=follows_loss,
         )
 
-    def _execute_within(self, state: InTransaction, statements: list[Sql]) -> list[Answer]:
+    def _transaction_of(self, state: InTransaction) -> Transaction:
         if state.transaction is None:
             state.transaction = self._new_transaction()
             state.transaction.raise_mode(state.mode)
-        state.transaction.timeout_s = self._pragmas.timeout_s
+        return state.transaction
+
+    def _execute_within(self, state: InTransaction, statements: list[Sql]) -> list[Answer]:
+        transaction = self._transaction_of(state)
+        transaction.timeout_s = self._pragmas.timeout_s
         interrupted = operational_error(
             "the transaction has had no effect: it was interrupted", "SQLITE_INTERRUPT"
         )
-        answers = state.wait(partial(self._link.execute, state.transaction, *statements), interrupted)
+        answers = state.wait(partial(self._link.execute, transaction, *statements), interrupted)
         state.doubt = None
         return answers
 
     def commit(self, state: InTransaction) -> None:
         """Commit its statements, if it has any. Its `doubt` stays, because the connection drops this state next."""
-        if state.transaction is not None:
+        if state.transaction is not None and state.snapshot is None:
             commit = partial(self._link.run, state.transaction.commit)
-            state.wait(commit, OutcomeUnknown("the commit was interrupted"))
+            try:
+                state.wait(commit, OutcomeUnknown("the commit was interrupted"))
+            finally:
+                note_answer()
 
     def sqlite_version(self) -> tuple[int, ...]:
         """The oldest of the members. It is read outside of any transaction, because the leader refuses the function."""

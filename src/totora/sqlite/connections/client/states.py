@@ -1,14 +1,19 @@
 """The states of a connection: idle, in a transaction, or closed."""
 
+from __future__ import annotations
+
 import sqlite3
 from collections.abc import Callable
 from dataclasses import dataclass, field
-from typing import Literal, TypeAlias, TypeVar
+from typing import TYPE_CHECKING, Literal, TypeAlias, TypeVar
 
 from ....errors import ConfigurationError, OutcomeUnknown
 from ....raft.system.process_identity import this_process
 from ..steps import Mode
 from .transaction import Transaction
+
+if TYPE_CHECKING:
+    from ..local.route import Snapshot
 
 T = TypeVar("T")
 
@@ -18,6 +23,7 @@ class InTransaction:
     """savepoints: their names, in lower case. None stands for BEGIN.
 
     transaction: it exists from the first statement on.
+    snapshot: it answers the statements until one needs the turn.
     doubt: why it cannot go on, if `transaction` does not know. Each use raises that until the rollback.
     """
 
@@ -25,6 +31,7 @@ class InTransaction:
     transaction: Transaction | None = None
     doubt: Exception | None = None
     mode: Mode = Mode.DEFERRED
+    snapshot: Snapshot | None = None
     _process: int = field(default_factory=this_process)
 
     @property
@@ -56,11 +63,17 @@ class InTransaction:
         """Roll back what is not committed, without waiting. A forked process must not end the turn of its parent."""
         if self.transaction is not None and self._process == this_process():
             self.transaction.rollback()
+            self.end_snapshot()
+
+    def end_snapshot(self) -> None:
+        snapshot, self.snapshot = self.snapshot, None
+        if snapshot is not None:
+            snapshot.close()
 
     def note_fork(self) -> None:
         """Continue in a forked process, which is possible only before the first statement."""
         if self.transaction is not None:
-            self.transaction = None
+            self.transaction = self.snapshot = None
             self.doubt = sqlite3.ProgrammingError(
                 "this transaction belongs to the parent process: call rollback(), or open another connection"
             )

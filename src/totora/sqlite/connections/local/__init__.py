@@ -1,0 +1,13 @@
+"""`read="local"`: a worker reads the file of its host's node itself (docs/design/local-reads.md).
+
+A *worker* is any process with such a connection. A *confirmation* is the node's answer that its file has every entry that was
+committed before the question. A read that *falls back* takes the way that it would take without the option.
+
+- `confirmer`: the node's side, which gives or refuses confirmations. A client never loads it.
+- `freshness`: which confirmation a read needs.
+- `node_socket`: the worker's end of the socket.
+- `pool`: the readers of a process, their time limits, and their end at a fork or in doubt.
+- `protocol`: the socket in the data directory, and its messages.
+- `reader`: a worker's connection to the file.
+- `route`: the local reads and snapshots of one connection.
+"""

@@ -1,0 +1,217 @@
+"""`Confirmer`: tells the workers of this host when the node's file is current. It never waits for one."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import socket
+import sqlite3
+from collections.abc import Callable, Iterator
+from contextlib import suppress
+from functools import partial
+from typing import Final
+
+from ....environment import LOCAL_DATA
+from ....errors import RaftError
+from ....ports import Ports
+from ....raft.node.health.faults import Fault
+from ....raft.node.requests.requests import Requests
+from ....raft.state.observers import Observer
+from ....raft.state.replica.context import Context
+from ....raft.system.disk import RealDisk
+from ....raft.system.files import remove_if_present
+from ....raft.system.forking import keep_socket_from_children
+from ....types import LogIndex
+from ...disk.changes import Changes
+from ...machine import SqliteMachine
+from ...store import WAL_BYTES_MAX
+from ..steps import encode
+from .protocol import CONFIRM, PROCESS, SOCKET_NAME, Greeting, open_socket
+
+WORKERS_MAX: Final = 1_024
+CONFIRM_S: Final = 1.0
+
+WAL_PAUSE_NS: Final = 5_000_000_000
+"""Reads that overlap keep SQLite from reusing the WAL. So they fall back for this time whenever a full one has grown."""
+HELD_WAL_BYTES: Final = 64 << 20
+"""If it grows by this much all the same, a reader holds it."""
+
+
+class Confirmer(Observer):
+    """It runs on the event loop. doubt: returns why the state must not be read, as words after "its node"; None: it may."""
+
+    def __init__(
+        self,
+        context: Context,
+        ports: Ports,
+        requests: Requests,
+        machine: SqliteMachine,
+        doubt: Callable[[], str | None],
+        *,
+        has_methods: bool,
+    ) -> None:
+        self._context, self._ports, self._requests = context, ports, requests
+        self._machine, self._doubt, self._has_methods = machine, doubt, has_methods
+        self.confirmations = 0
+        self._path = ""
+        self._listener: socket.socket | None = None
+        self._file: Changes | None = None
+        """The one with which all present workers were greeted."""
+        self._workers: Final[set[socket.socket]] = set()
+        self._asking: Final[dict[socket.socket, LogIndex | None]] = {}
+        """With the index that the file must reach, once the leader has told it."""
+        self._wal_bytes = self._paused_until_ns = 0
+        self._full_wal_bytes = 0
+        """Its size when it was first seen above its limit; 0: it is below."""
+
+    def start(self) -> None:
+        """The node runs without a socket if it cannot have one. Its workers then fall back, and log that."""
+        disk = self._ports.disk
+        with suppress(OSError):
+            if isinstance(disk, RealDisk) and os.path.samefile(disk.path, os.environ.get(LOCAL_DATA, "")):
+                self._loop = asyncio.get_running_loop()
+                self._path = os.path.abspath(os.path.join(disk.path, SOCKET_NAME))
+                self._listener = open_socket(disk.path, _listen)
+                self._watch_listener()
+
+    def stop(self) -> None:
+        if self._listener is not None:
+            for each in (*self._workers, self._listener):
+                self._close(each)
+            self._listener = None
+            with suppress(OSError):
+                os.unlink(self._path)
+
+    # -- doubts
+
+    def review(self) -> str | None:
+        """Withdraw all confirmations if the file must not be read, or is another one. Returns why it must not."""
+        if self._listener is None:
+            return "has stopped"
+        file = self._machine.__totora_file__()
+        if file is None or file.has_changed or self._context.progress.is_restoring:
+            refusal: str | None = "is replacing its file"
+        else:
+            refusal = self._review_wal(file.wal_bytes) or self._doubt()
+        if refusal is not None or file is not self._file:
+            self._file = file
+            for worker in list(self._workers):
+                self._close(worker)
+        return refusal
+
+    def _review_wal(self, size_bytes: int) -> str | None:
+        now_ns, was_held = self._context.clock.now_ns(), self._is_wal_held
+        if size_bytes <= WAL_BYTES_MAX:
+            self._full_wal_bytes = self._paused_until_ns = 0
+        elif size_bytes > self._wal_bytes:
+            self._full_wal_bytes = self._full_wal_bytes or size_bytes
+            self._paused_until_ns = now_ns + WAL_PAUSE_NS
+        self._wal_bytes = size_bytes
+        if self._is_wal_held and not was_held:
+            self._context.log("warning", "wal_held", size_bytes=size_bytes)
+        return "has a full WAL" if now_ns < self._paused_until_ns else None
+
+    @property
+    def _is_wal_held(self) -> bool:
+        return self.confirmations > 0 and 0 < self._full_wal_bytes <= self._wal_bytes - HELD_WAL_BYTES
+
+    def faults(self) -> Iterator[Fault]:
+        if self._is_wal_held:
+            remedy = "continue or end any stopped worker on its host"
+            yield Fault(
+                "wal_held", f"has a WAL of {self._wal_bytes >> 20:,} MiB that a reader holds: {remedy}"
+            )
+
+    # -- workers
+
+    def _watch_listener(self) -> None:
+        if (listener := self._listener) is not None:
+            self._loop.add_reader(listener.fileno(), self._context.guard, self._accept, listener)
+
+    def _accept(self, listener: socket.socket) -> None:
+        try:
+            worker, _ = listener.accept()
+        except OSError:  # Without a free descriptor, the listener would stay readable.
+            self._loop.remove_reader(listener.fileno())
+            self._context.clock.call_at(self._context.after_timeouts(1), self._watch_listener)
+            return
+        worker.setblocking(False)
+        keep_socket_from_children(worker)
+        greeting = self.review() or self._greeting()
+        with suppress(OSError):
+            worker.sendall(encode(greeting))
+            if isinstance(greeting, Greeting):
+                self._loop.add_reader(worker.fileno(), self._context.guard, self._receive, worker)
+                self._workers.add(worker)
+                return
+        worker.close()
+
+    def _greeting(self) -> Greeting | str:
+        assert self._file is not None, "`review` has found it"
+        raft = self._context.raft
+        if raft.cluster_id is None or raft.leader_id is None:
+            return "has no leader"
+        if len(self._workers) >= WORKERS_MAX or not self._ports.has_room():
+            return "has too many connections"
+        return Greeting(
+            raft.cluster_id,
+            PROCESS,
+            sqlite3.sqlite_version,
+            frozenset(self._machine.db._functions.functions),
+            self._file.inodes,
+            self._has_methods,
+            self._context.settings.command_timeout_ns,
+        )
+
+    def _receive(self, worker: socket.socket) -> None:
+        with suppress(OSError, RaftError):
+            # A worker has one question at a time.
+            if worker.recv(2) == CONFIRM and worker not in self._asking:
+                self._asking[worker] = None
+                self._requests.confirm_read(CONFIRM_S, partial(self._await_index, worker))
+                return
+        self._close(worker)
+
+    def _await_index(self, worker: socket.socket, index: LogIndex | RaftError) -> None:
+        if isinstance(index, RaftError) or worker not in self._asking:
+            self._close(worker)
+            return
+        progress = self._context.progress
+        self._asking[worker] = index = max(index, progress.former_index)
+        if index <= progress.applied_index:
+            self._confirm(worker)
+        else:
+            self.register()
+            self._context.applier.expedite(index)
+
+    @property
+    def has_work(self) -> bool:
+        return any(self._asking.values())
+
+    def applied(self, index: LogIndex, /) -> None:
+        for worker, awaited in list(self._asking.items()):
+            if awaited is not None and awaited <= index:
+                self._confirm(worker)
+
+    def _confirm(self, worker: socket.socket) -> None:
+        self.review()
+        if self._asking.pop(worker, None) is not None:
+            try:
+                worker.send(CONFIRM)
+                self.confirmations += 1
+            except OSError:
+                self._close(worker)
+
+    def _close(self, each: socket.socket) -> None:
+        self._workers.discard(each)
+        self._asking.pop(each, None)
+        if each.fileno() >= 0:
+            self._loop.remove_reader(each.fileno())
+            each.close()
+
+
+def _listen(listener: socket.socket, address: str) -> None:
+    remove_if_present(address)  # The node has the lock of the directory, so this is left from a crash.
+    listener.bind(address)
+    os.chmod(address, 0o600)  # Nobody can connect before `listen`.
+    listener.listen(WORKERS_MAX)

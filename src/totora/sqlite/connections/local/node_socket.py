@@ -1,0 +1,90 @@
+"""`NodeSocket`: a worker's end of the socket to its node. All threads of the process share it, and its confirmations."""
+
+from __future__ import annotations
+
+import select
+import socket
+import sys
+import threading
+from contextlib import ExitStack
+from typing import Final
+
+import msgspec
+
+from .freshness import Question, next_moment
+from .protocol import CONFIRM, GREETING_BYTES_MAX, Greeting, open_socket
+
+ANSWER_S: Final = 0.25
+"""A node that needs longer is late, and the leader would probably be faster."""
+
+_LATE: Final = "its node is late"
+
+
+class Unusable(Exception):
+    """The process cannot read the file now. The text says why."""
+
+
+class NodeSocket:
+    """Raises Unusable and OSError."""
+
+    def __init__(self, directory: str) -> None:
+        self.directory: Final = directory
+        self._confirmed = Question()
+        self._asking: Final = threading.Lock()
+        with ExitStack() as opened:
+            self._socket: Final = opened.enter_context(open_socket(directory, socket.socket.connect))
+            self.greeting: Final = self._receive_greeting()
+            opened.pop_all()
+
+    def _receive_greeting(self) -> Greeting:
+        try:
+            greeting: Greeting | str = msgspec.msgpack.decode(self._receive(), type=Greeting | str)
+        except msgspec.DecodeError:
+            raise Unusable("its node has another release of totora") from None
+        if isinstance(greeting, str):
+            raise Unusable(f"its node {greeting}")
+        return greeting
+
+    def confirm(self, first_read: int) -> None:
+        """Return once the file is current enough for a read of the request with this `first_read`."""
+        # The answers to methods bypass `note_answer`.
+        if self._confirmed.covers(first_read) and not self.greeting.has_methods:
+            return
+        arrival = next_moment()
+        # The holder may be the code that a signal handler has interrupted.
+        if not self._asking.acquire(timeout=2 * ANSWER_S):
+            raise Unusable(_LATE)
+        try:
+            # The threads that have waited for the lock share one question.
+            if self._confirmed.moment < arrival:
+                question = Question.now()
+                self._socket.send(CONFIRM)
+                self._receive()
+                self._confirmed = question
+        except BaseException:
+            self.close()  # A late answer must not count for the next question.
+            raise
+        finally:
+            self._asking.release()
+
+    def _receive(self) -> bytes:
+        if not self._poll(for_data=True):
+            raise Unusable(_LATE)
+        if not (data := self._socket.recv(GREETING_BYTES_MAX)):
+            raise Unusable("its node cannot confirm that its file is current")
+        return data
+
+    @property
+    def is_closed(self) -> bool:
+        """Whether either side has closed it, which withdraws all confirmations."""
+        return self._poll(for_data=False)
+
+    def _poll(self, *, for_data: bool) -> bool:
+        if sys.platform != "win32" and (descriptor := self._socket.fileno()) >= 0:
+            poll = select.poll()  # Threads cannot share one.
+            poll.register(descriptor, select.POLLIN if for_data else select.POLLHUP)
+            return bool(poll.poll(ANSWER_S * 1_000 if for_data else 0))
+        return True
+
+    def close(self) -> None:
+        self._socket.close()

@@ -1,0 +1,1 @@
+"""Reads on the file of the node of a host."""

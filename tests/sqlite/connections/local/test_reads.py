@@ -1,0 +1,332 @@
+"""Each guarantee of local reads, in a scenario that does not depend on time."""
+
+import asyncio
+import os
+import shutil
+import sqlite3
+import stat
+import threading
+from contextlib import closing, contextmanager, suppress
+
+import pytest
+from sqlalchemy import create_engine, text
+from sqlalchemy.ext.asyncio import create_async_engine
+
+from support.waiting import HANG_S, eventually_in_thread
+from tests.machinery import probe
+from tests.sqlite.connections.local.hosts import begin_request, running_host
+from totora import Service, TransferFailed, command
+from totora.sim import Cluster
+from totora.sqlite import SqlDatabase
+from totora.sqlite.connections.local import confirmer, freshness, node_socket, pool, protocol, reader
+
+READ = "SELECT n FROM t"
+COUNT = "WITH RECURSIVE c(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM c LIMIT {}) "
+
+
+@contextmanager
+def with_table(*arguments, **options):
+    with running_host(*arguments, **options) as host:
+        host.far = host.database.connect(timeout=HANG_S, isolation_level=None, detect_types=3)
+        host.far.executescript(
+            "CREATE TABLE t (n); INSERT INTO t VALUES (0); CREATE VIEW dice AS SELECT random()"
+        )
+        host.db = host.database.connect(timeout=HANG_S, isolation_level=None, detect_types=3, read="local")
+        with closing(host.db), closing(host.far):
+            yield host
+
+
+@pytest.fixture
+def host(tmp_path):
+    with with_table(tmp_path) as host:
+        await_local(host)
+        yield host
+
+
+def read(host, sql=READ):
+    host.local.clear()
+    return host.db.execute(sql).fetchone()[0], "local" if host.local else "leader"
+
+
+def await_local(host):
+    eventually_in_thread("reads are local", lambda: read(host)[1] == "local")
+
+
+def machine(host):
+    return probe.runtime(host.nodes[1]).machine
+
+
+def confirmations(host):
+    async def count():
+        return next(each for each in machine(host).metrics() if "confirmations" in each.name).samples[0].value
+
+    return host.nodes[1].wait(count)
+
+
+def reasons(host, caplog):
+    for _ in range(3 * pool.FAILURES_MAX):
+        assert read(host) == (0, "leader")
+    return [each.fields["why"] for each in caplog.records if each.event == "reads_not_local"]
+
+
+@pytest.fixture
+def lagging(tmp_path, monkeypatch):
+    """Node 1 follows, has confirmed a read of the present request, and then applies nothing."""
+    with with_table(tmp_path, 3) as host:
+        while host.nodes[2].status().role != "leader":
+            with suppress(TransferFailed):
+                host.nodes[2].wait(host.nodes[2].transfer, 2)
+        begin_request(host.db)
+        await_local(host)
+        monkeypatch.setattr(node_socket, "ANSWER_S", 0.5)
+        machine(host)._node.ports.machine_thread.submit(
+            (may_apply := threading.Event()).wait, lambda *_: None
+        )
+        try:
+            yield host
+        finally:
+            may_apply.set()
+            monkeypatch.undo()
+
+
+def test_only_a_later_read_of_a_request_misses_the_write_of_another_process(lagging):
+    known = freshness._last_answer
+    lagging.far.execute("UPDATE t SET n = 1")
+    freshness._last_answer = known
+    assert read(lagging) == (0, "local")
+    begin_request(lagging.db)
+    assert read(lagging) == (1, "leader")
+
+
+def test_request_sees_the_write_of_another_connection_of_its_process(lagging):
+    lagging.far.execute("UPDATE t SET n = 1")
+    assert read(lagging) == (1, "leader")
+
+
+def test_reads_share_a_confirmation_only_within_a_request_and_its_time(host, monkeypatch):
+    def asked():
+        before = confirmations(host)
+        assert [read(host) for _ in range(5)] == [(0, "local")] * 5
+        return confirmations(host) - before
+
+    assert asked() == 5
+    begin_request(host.db)
+    assert [asked(), asked()] == [1, 0]
+    host.far.executescript("BEGIN; UPDATE t SET n = 0")
+    assert asked() == 1
+    host.far.commit()
+    assert asked() == 1
+    with monkeypatch.context() as patch:
+        patch.setattr(freshness, "VALID_NS", 0)
+        assert asked() == 5
+
+
+class WithMethod(SqlDatabase):
+    @command
+    def add(self) -> None:
+        self.db.execute("UPDATE t SET n = n + 1")
+
+
+def test_read_after_a_method_has_a_new_confirmation(tmp_path):
+    with with_table(tmp_path, kind=WithMethod) as host:
+        begin_request(host.db)
+        await_local(host)
+        before = confirmations(host)
+        host.database.add.wait()
+        assert (read(host), confirmations(host)) == ((1, "local"), before + 1)
+
+
+def test_transaction_of_sqlalchemy_is_a_request(host, monkeypatch):
+    monkeypatch.setitem(globals(), "database", host.database)
+    url = f"sqlite+totora:///{__name__}:database?read=local"
+
+    def use(db):
+        before = confirmations(host), len(host.local)
+        for end in db.commit, db.rollback:
+            assert [db.scalar(text(READ)) for _ in range(5)] == [0] * 5
+            end()
+        assert (confirmations(host), len(host.local)) == (before[0] + 2, before[1] + 10)
+
+    async def use_in_task():
+        async with create_async_engine(url).connect() as db:
+            await db.run_sync(use)
+
+    with create_engine(url).connect() as db:
+        use(db)
+    asyncio.run(use_in_task())
+
+
+# -- snapshots
+
+
+def begin_snapshot(host):
+    begin_request(host.db, uses_snapshots=True)
+    host.db.execute("BEGIN")
+    host.db.execute("SAVEPOINT a")
+    assert read(host) == (0, "local")
+
+
+def test_snapshot_neither_waits_for_a_writer_nor_sees_it(host):
+    host.far.executescript("BEGIN; UPDATE t SET n = 1")
+    begin_snapshot(host)
+    host.far.commit()
+    assert read(host) == (0, "local")
+    host.db.commit()
+    assert read(host) == (1, "local")
+
+
+@pytest.mark.parametrize("sql", ["UPDATE t SET n = 5", "SELECT * FROM dice", "SELECT date('n' || 'ow')"])
+def test_snapshot_continues_in_a_turn_only_if_its_reads_are_unchanged(host, sql):
+    begin_snapshot(host)
+    host.db.execute(sql)
+    host.db.execute("ROLLBACK TO a")
+    assert read(host) == (0, "leader")
+    host.db.commit()
+    begin_snapshot(host)
+    host.far.execute("UPDATE t SET n = 1")
+    for step in (lambda: host.db.execute(sql)), host.db.commit:
+        with pytest.raises(sqlite3.OperationalError, match=r"database is locked.*GET or HEAD"):
+            step()
+    host.db.rollback()
+    assert read(host) == (1, "local")
+
+
+@pytest.mark.parametrize(
+    ("is_get", "script"), [(False, "BEGIN"), (True, "BEGIN IMMEDIATE"), (True, "BEGIN; UPDATE t SET n = n")]
+)
+def test_other_transactions_take_their_turn(host, is_get, script):
+    begin_request(host.db, uses_snapshots=is_get)
+    host.db.executescript(script)
+    assert read(host) == (0, "leader")
+
+
+def test_overdue_reads_free_the_file_and_continue_at_the_leader(host, monkeypatch):
+    begin_snapshot(host)
+    pool.POOL._lent.update(dict.fromkeys(pool.POOL._lent, 0))
+    eventually_in_thread("the snapshot is closed", lambda: not pool.POOL._lent)
+    assert read(host) == (0, "leader")
+    host.db.commit()
+    # Only the worker's connection has this function, so only there the statement has no end.
+    await_local(host)
+    pool.POOL._idle[-1]._connection.create_function("abs", 1, lambda _: -1)
+    monkeypatch.setattr(pool, "READ_SHARE", 0)
+    assert read(host, COUNT.format("abs(7)") + "SELECT count(*) FROM c") == (7, "leader")
+
+
+# -- falling back
+
+
+def test_both_ways_have_the_same_outcomes(host, monkeypatch):
+    def outcome(db, sql):
+        try:
+            return (cursor := db.execute(sql)).fetchall(), cursor.description
+        except Exception as error:
+            return repr(error)
+
+    monkeypatch.setitem(sqlite3.converters, "BAD", lambda _: 1 / 0)
+    for db in host.db, host.far:
+        db.execute("PRAGMA case_sensitive_like = ON")
+    columns = """* FROM totora_state|name FROM sqlite_master|sqlite_version()|changes()|wrong|1; SELECT 2|?|json('{')
+        |1 AS "a [bad]"|zeroblob(40000000)|CAST(x'ff' AS TEXT)|* FROM pragma_database_list|'a' LIKE 'A'|n FROM t"""
+    for script in "", "DROP TABLE t; CREATE TABLE t (n bad); INSERT INTO t VALUES (1)":
+        host.far.executescript(script)
+        for each in columns.split("|"):
+            assert outcome(host.db, f"SELECT {each}") == outcome(host.far, f"SELECT {each}"), each
+
+
+def test_result_beyond_a_message_comes_from_the_leader(host):
+    assert read(host, COUNT.format(18) + "SELECT i, zeroblob(1000000) FROM c") == (1, "leader")
+
+
+DOUBTS = {
+    "has halted": lambda runtime: (runtime.context.local, "halt_reason", "it cannot go on"),
+    "failed its check": lambda runtime: (runtime.replica.auditor.audit, "failed_check", "a page is wrong"),
+    "another SQLite": lambda runtime: (type(runtime.replica.auditor), "is_changed", True),
+    "may differ": lambda runtime: (type(runtime.replica.auditor), "may_differ", True),
+    "replacing its file": lambda runtime: (type(runtime._confirmer._file), "has_changed", True),
+    "too many connections": lambda _: (confirmer, "WORKERS_MAX", 0),
+    "same process": lambda _: (reader, "PROCESS", protocol.PROCESS),
+}
+
+
+@pytest.mark.parametrize("words", DOUBTS)
+def test_doubt_sends_reads_to_the_leader_and_is_logged_once(host, words, monkeypatch, caplog):
+    with monkeypatch.context() as patch:
+        patch.setattr(*DOUBTS[words](machine(host)))
+        pool.POOL.disconnect()
+        (reason,) = reasons(host, caplog)
+    assert words in reason
+    await_local(host)
+
+
+def test_doubt_withdraws_a_confirmation(host, monkeypatch):
+    begin_request(host.db)
+    await_local(host)
+    with monkeypatch.context() as patch:
+        patch.setattr(*DOUBTS["another SQLite"](machine(host)))
+        eventually_in_thread("the node closes the socket", lambda: not machine(host)._confirmer._workers)
+        confirmations(host)
+        assert read(host) == (0, "leader")
+
+
+def test_reads_follow_a_replaced_file(host):
+    file = host.data / "machine/state.sqlite"
+    os.replace(shutil.copy(file, host.data / "copy"), file)
+    eventually_in_thread("the file is set aside", file.with_name("former").exists)
+    host.far.execute("UPDATE t SET n = 1")
+    await_local(host)
+    assert read(host) == (1, "local")
+
+
+@pytest.mark.parametrize(("value", "count"), [(None, 1), ("missing", 1), ("", 0)])
+def test_host_without_a_node_uses_the_leader(host, value, count, monkeypatch, caplog):
+    with monkeypatch.context() as patch:
+        patch.delenv("TOTORA_LOCAL_DATA")
+        if value is not None:
+            patch.setenv("TOTORA_LOCAL_DATA", value and str(host.data / value))
+        pool.POOL.disconnect()
+        assert len(reasons(host, caplog)) == count
+
+
+def test_tests_never_read_the_file_of_their_host_and_log_nothing(host, caplog):
+    def use(database):
+        host.db = database.connect(read="local")
+        host.db.executescript("CREATE TABLE t (n); INSERT INTO t VALUES (0)")
+        assert not reasons(host, caplog)
+
+    with Service(machine=(database := SqlDatabase())).testing():
+        use(database)
+    with Cluster(1, machine=SqlDatabase) as cluster:
+        use(cluster.start().settle().attach(SqlDatabase()))
+
+
+# -- the node
+
+
+def test_socket_is_private_works_with_a_long_path_and_ends_with_its_node(tmp_path):
+    with with_table(tmp_path / ("long" * 40)) as host:
+        await_local(host)
+        assert stat.S_IMODE((host.data / "reads.sock").stat().st_mode) == 0o600
+    assert not (host.data / "reads.sock").exists()
+
+
+def test_node_starts_without_its_socket(tmp_path, monkeypatch):
+    monkeypatch.setattr(protocol, "SOCKET_NAME", "missing/reads.sock")
+    with with_table(tmp_path) as host:
+        assert read(host) == (0, "leader")
+
+
+def test_held_wal_is_a_fault_until_its_reader_ends(host, monkeypatch):
+    def faults_after_write():
+        host.far.execute("INSERT INTO t VALUES (zeroblob(200000))")
+        return str(host.nodes[1].status().faults)
+
+    monkeypatch.setattr(confirmer, "WAL_BYTES_MAX", 1 << 20)
+    monkeypatch.setattr(confirmer, "HELD_WAL_BYTES", 1 << 20)
+    monkeypatch.setattr("totora.sqlite.store.WAL_BYTES_MAX", 1 << 19)
+    host.far.execute(READ)
+    begin_snapshot(host)
+    eventually_in_thread("it is reported", lambda: "a reader holds" in faults_after_write())
+    host.db.rollback()
+    eventually_in_thread("it ends", lambda: "a reader holds" not in faults_after_write())
+    await_local(host)
