@@ -2,6 +2,7 @@
 
 import errno
 import json
+import signal
 import socket
 from pathlib import Path
 
@@ -146,3 +147,40 @@ def test_host_reports_that_it_stops_while_its_command_ends(node, address, tmp_pa
         finally:
             may_end.touch()
         assert process.wait(HANG_S) == 0
+
+
+@pytest.mark.parametrize(
+    ("number", "words"), [(signal.SIGTERM, "being stopped"), (signal.SIGURG, "being restarted")]
+)
+def test_command_serves_while_its_host_drains_until_ctrl_c(node, tmp_path, number, words):
+    http = format_address(free_addresses(1)[1])
+    script = "trap 'exit 3' TERM; trap 'touch alive' USR1; trap 'exit 0' INT; touch up; while :; do sleep 0.1; done"
+    options = "--supervised", "--settle", "0.1", "--http", http, "--drain", "3600", "--command-dir", tmp_path
+    with started("run", "state:service", *node, *options, "--", "sh", "-c", script) as process:
+        eventually_in_thread("it runs", (tmp_path / "up").exists)
+        process.send_signal(number)
+        eventually_in_thread("the host is unready", lambda: words in totora("health", http).err)
+        process.send_signal(signal.SIGUSR1)
+        eventually_in_thread("the command still runs", (tmp_path / "alive").exists)
+        process.send_signal(signal.SIGINT)
+        assert process.wait(HANG_S) == 0
+
+
+def test_sigurg_restarts_only_the_command_in_the_new_release(node, tmp_path):
+    link = tmp_path / "current"
+    for release in "12":
+        (tmp_path / release).mkdir()
+    link.symlink_to("1")
+    options = "--supervised", "--drain", "0.1", "--command-dir", link
+    with started(
+        "run", "state:service", *node, *options, "--", "sh", "-c", "touch up; exec sleep 600"
+    ) as process:
+        eventually_in_thread("release 1 runs", (tmp_path / "1/up").exists)
+        link.unlink()
+        link.symlink_to("2")
+        process.send_signal(signal.SIGURG)
+        eventually_in_thread("release 2 runs", (tmp_path / "2/up").exists)
+        process.terminate()
+        _, err = process.communicate(timeout=HANG_S)
+        assert process.wait() == 0
+    assert b"starts it again" not in err, "a planned restart is no failure"

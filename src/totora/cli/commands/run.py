@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import os
 import socket
-from collections.abc import Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
@@ -62,6 +62,9 @@ and answers the request of --probe.
 Options override the arguments of the Service, which override variables. This also applies in COMMAND.
 """
 
+DRAIN_S: Final = 4.0
+"""The balancer of deploy/haproxy.cfg needs two failed checks, one second apart."""
+
 _CLUSTER_OPTIONS: Final = ("node_id", "discover", "join", *ClusterConfig.__struct_fields__)
 
 
@@ -105,6 +108,23 @@ def _load(context: click.Context, parameter: click.Parameter, name: str) -> Serv
     help="How long COMMAND may take to end after SIGTERM before it is killed.",
 )
 @click.option(
+    "--drain",
+    "drain_s",
+    type=Seconds(),
+    metavar="SECONDS",
+    help="How long the host is unready before COMMAND gets SIGTERM, so that a load balancer stops using it. "
+    f"Default: {DRAIN_S:g} with --supervised and --http, otherwise no wait. Ctrl-C and --dev never wait.",
+)
+@click.option(
+    "--command-dir",
+    metavar="DIRECTORY",
+    envvar=variable_of("--command-dir"),
+    show_envvar=True,
+    callback=lambda context, option, path: path and os.path.abspath(path),
+    help="Start COMMAND in this directory, such as a link to the current release. "
+    "SIGURG then drains and restarts COMMAND, while the node keeps running. --dev ignores it.",
+)
+@click.option(
     "--settle",
     "settle_s",
     type=Seconds(),
@@ -126,6 +146,8 @@ def run(
     command: Sequence[str],
     dev: bool,
     grace_s: float,
+    drain_s: float | None,
+    command_dir: str | None,
     settle_s: float,
     probe: ServerProbe | None,
     **values: Any,
@@ -147,8 +169,16 @@ def run(
     elif options.data is None:
         raise click.UsageError("give --data DIRECTORY, or --dev for a temporary node")
     elif command:
-        run_command = partial(_run_command, service, command, grace_s, options)
-        server = ServerWatch(run_command, settle_s, probe, restarts=options.supervised)
+        if drain_s is None:
+            drain_s = DRAIN_S if options.supervised and options.http else 0.0
+        start = partial(run_server, command, grace_s=grace_s, drain_s=drain_s, directory=command_dir)
+        server = ServerWatch(
+            partial(_run_command, service, start, options),
+            settle_s,
+            probe,
+            restarts=options.supervised,
+            restart_drain_s=drain_s if command_dir else None,
+        )
         _runner(service, options)(service.settings, server, program=server.state)
     else:
         _runner(service, options)(service.settings)
@@ -182,12 +212,12 @@ def _runner(service: Service, options: NodeOptions) -> partial[NoReturn]:
 
 
 async def _run_command(
-    service: Service, command: Sequence[str], grace_s: float, options: NodeOptions, node: Node[Any]
+    service: Service, start: Callable[..., Awaitable[int]], options: NodeOptions, node: Node[Any]
 ) -> int:
     """Run the command as a client of the cluster."""
     config = _client_config(options, node.membership())
     variables = {**_variables(config), REPLACED_ARGUMENTS: repr(service.config)}
-    return await run_server(command, variables, grace_s, on_stop=node._faults.note_stop)
+    return await start(variables, on_stop=node._faults.note_stop)
 
 
 def _client_config(options: NodeOptions, membership: Membership) -> ClusterConfig:

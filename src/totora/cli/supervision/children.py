@@ -163,6 +163,8 @@ async def supervised(
     grace_s: float,
     *,
     last_grace_s: float | None = None,
+    drain_s: float = 0.0,
+    directory: str | None = None,
     gets_signals: bool = True,
     on_stop: Callable[[], None] = lambda: None,
 ) -> AsyncGenerator[Child]:
@@ -172,6 +174,8 @@ async def supervised(
     kind: the processes that a job has started continue if it ends by itself. Those of a server are stopped.
     grace_s: the time between SIGTERM and SIGKILL.
     last_grace_s: that time if this process dies. Default: `grace_s`.
+    drain_s: a server gets the SIGTERM of this process so much later.
+    directory: where it starts. Default: where this process has started.
     gets_signals: False: it gets neither the signals of this process nor those of the terminal.
     on_stop: is called when a signal begins the stop of a server. Ctrl-C does not, because the server may continue.
     """
@@ -182,8 +186,10 @@ async def supervised(
         if gets_signals:
             stack.enter_context(handling_signals(supervisor.FORWARDED, child.report_signal))
         others = set(supervisor.descendants()) if supervisor.adopt_orphans() else None
-        words = kind, str(grace_s), str(grace_s if last_grace_s is None else last_grace_s)
-        process = _start_supervisor(theirs.fileno(), words, command, variables, new_session=not gets_signals)
+        words = kind, str(grace_s), str(grace_s if last_grace_s is None else last_grace_s), str(drain_s)
+        process = _start_supervisor(
+            theirs.fileno(), words, command, variables, directory, new_session=not gets_signals
+        )
         theirs.close()
         _supervisors.add(process.pid)
         following = asyncio.create_task(child.follow(process, others))
@@ -202,6 +208,7 @@ def _start_supervisor(
     words: Sequence[str],
     command: Sequence[str],
     variables: Mapping[str, str],
+    directory: str | None,
     *,
     new_session: bool,
 ) -> subprocess.Popen[bytes]:
@@ -222,7 +229,7 @@ def _start_supervisor(
                 [*script, str(control), *words, ignored, blocked, limits, *command],
                 env=start.environment(variables),
                 pass_fds=(control, *start.open_descriptors()),
-                cwd=start.changed_directory(),
+                cwd=directory or start.changed_directory(),
                 umask=start.umask,
                 start_new_session=new_session,
             )
@@ -285,15 +292,19 @@ async def run_server(
     variables: Mapping[str, str],
     grace_s: float,
     *,
+    drain_s: float = 0.0,
+    directory: str | None = None,
     on_stop: Callable[[], None] = lambda: None,
 ) -> int:
     """Run a command whose first process gets the signals of this process, and return its exit code.
 
-    on_stop: see `supervised`.
+    drain_s, directory, on_stop: see `supervised`.
 
     Cancelling sends SIGTERM. Raises Failed if it cannot be started, or does not end within `grace_s` after a signal.
     """
-    async with supervised(command, variables, "server", grace_s, on_stop=on_stop) as child:
+    async with supervised(
+        command, variables, "server", grace_s, drain_s=drain_s, directory=directory, on_stop=on_stop
+    ) as child:
         outcome = await child.wait()
     if outcome.stop_signal and outcome.was_killed:
         raise Failed(f"{command[0]!r} did not end within {grace_s:g} s (--grace), and was killed")
@@ -302,7 +313,7 @@ async def run_server(
 
 
 @contextmanager
-def handling_signals(numbers: Iterable[int], handle: Callable[[int], None]) -> Generator[None]:
+def handling_signals(numbers: Iterable[int], handle: Callable[[int], object]) -> Generator[None]:
     """Unlike `loop.add_signal_handler`, this restores the former handlers, and does not wait until the loop is free."""
 
     loop = asyncio.get_running_loop()

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Awaitable, Callable
+import signal
+from collections.abc import Callable, Coroutine
 from typing import Any, Final
 
 from ...raft.node.health.program import ProgramState
@@ -13,6 +14,7 @@ from ...raft.system.log_messages import log_event
 from ..support import ctrl_c
 from ..support.exits import Failed
 from ..support.text import why
+from .children import first_of, handling_signals
 from .server_probe import ServerProbe
 from .server_start import ignoring_server_signals, until_ready
 
@@ -32,20 +34,24 @@ class ServerWatch:
     settle_s: the command works once it has run for this time. A wrong import ends a web server only after its start.
     probe: it must also answer this request; None: there is none. A failure ends neither the command nor the node.
     restarts: the node outlives the command, so that a broken release costs the cluster no voter.
+    restart_drain_s: after SIGURG, the host is unready for this time, and then the command restarts. None: it is ignored.
+        The usual signals belong to the command, and this one does not end an earlier release of totora.
     """
 
     def __init__(
         self,
-        run: Callable[[Node[Any]], Awaitable[int]],
+        run: Callable[[Node[Any]], Coroutine[Any, Any, int]],
         settle_s: float,
         probe: ServerProbe | None,
         *,
         restarts: bool,
+        restart_drain_s: float | None = None,
     ) -> None:
         self._run = run
         self._settle_s = settle_s
         self._probe = probe
         self._restarts = restarts
+        self._restart_drain_s = restart_drain_s
         self._pause_s = PAUSE_S_MIN
         self.state: Final = ProgramState()
 
@@ -61,21 +67,37 @@ class ServerWatch:
                         raise
                     cause = why(error)
                 else:
+                    if code is None and not ctrl_c.was_asked_to_stop():
+                        continue
                     if self._is_last_run():
-                        return code
+                        return code or 0
                     cause = f"it ended with the exit code {code}"
                 await self._pause(node, cause)
 
-    async def _run_once(self, node: Node[Any]) -> int:
+    async def _run_once(self, node: Node[Any]) -> int | None:
+        """Returns the exit code. None: the command was stopped for a restart."""
         if not self.state.failures:  # Otherwise the last failure tells an operator more.
             self.state.problem = f"its command has not run for {self._settle_s:g} s yet (--settle)"
         watching = asyncio.create_task(self._watch())
         try:
-            return await self._run(node)
+            if self._restart_drain_s is None:
+                return await self._run(node)
+            # In this order, so that no signal is lost after the command has entered its directory.
+            return await first_of(self._drain_on_request(watching, self._restart_drain_s), self._run(node))
         finally:
             watching.cancel()
             self.state.problem = "its command has ended"
             self.state.delay = None
+
+    async def _drain_on_request(self, watching: asyncio.Task[None], drain_s: float) -> None:
+        loop, requested = asyncio.get_running_loop(), asyncio.Event()
+        with handling_signals([signal.SIGURG], lambda _: loop.call_soon_threadsafe(requested.set)):
+            await requested.wait()
+        watching.cancel()
+        self.state.problem = (
+            "its command is being restarted"  # deploy/host/restart-server looks for these words.
+        )
+        await asyncio.sleep(drain_s)
 
     async def _watch(self) -> None:
         await asyncio.sleep(self._settle_s)

@@ -1,9 +1,10 @@
 """Runs a command for `totora lock`, `elect`, `once` or `run`, and stops all its processes when totora asks for it or dies.
 
-python supervisor.py CONTROL job|server GRACE LAST_GRACE IGNORED BLOCKED LIMITS COMMAND...
+python supervisor.py CONTROL job|server GRACE LAST_GRACE DRAIN IGNORED BLOCKED LIMITS COMMAND...
 
 GRACE is the time between SIGTERM and SIGKILL, and LAST_GRACE is that time after the death of totora. IGNORED and BLOCKED
 are the numbers of signals, and LIMITS is `RESOURCE:SOFT:HARD`, all separated by commas. The command starts with them.
+DRAIN is the time by which a SIGTERM to totora alone is delayed, so that a load balancer stops using the server first.
 
 CONTROL is the number of an open socket. totora sends these lines, and closes it only by dying:
 
@@ -198,10 +199,15 @@ class Supervisor:
     because a second one ends many programs in their cleanup.
     """
 
-    def __init__(self, control: int, kind: str, grace_s: float, ignored: Collection[int]) -> None:
+    def __init__(
+        self, control: int, kind: str, grace_s: float, drain_s: float, ignored: Collection[int]
+    ) -> None:
         self._control = control
         self._is_server = kind == "server"
         self._grace_s = grace_s
+        self._drain_s = drain_s
+        self._drain_end: float | None = None
+        """When the server gets the delayed SIGTERM; None: none is pending."""
         self._ignored = ignored
         self._adopts = adopt_orphans()
         self._first = 0
@@ -245,7 +251,11 @@ class Supervisor:
         while not self._is_over():
             if self._deadline is not None and time.monotonic() >= self._deadline:
                 self._kill()
-            ready = _readable(watched, None if self._deadline is None else POLL_INTERVAL_S)
+            if self._drain_end is not None and time.monotonic() >= self._drain_end:
+                self._drain_end = None
+                self._stop(self._grace_s)
+            is_idle = self._deadline is None and self._drain_end is None
+            ready = _readable(watched, None if is_idle else POLL_INTERVAL_S)
             if woken in ready:
                 os.read(woken, 4_096)
             if self._control in ready:
@@ -289,8 +299,11 @@ class Supervisor:
         if self._is_server:
             if number == signal.SIGTERM or (number == signal.SIGINT and not to_group):
                 self._stop_signal = max(self._stop_signal, number)
-                self._begin_stop(self._grace_s)
                 self._report(f"stopping {number}")
+                if self._drain_s and number == signal.SIGTERM and not to_group and self._deadline is None:
+                    self._drain_end = self._drain_end or time.monotonic() + self._drain_s
+                    return
+                self._begin_stop(self._grace_s)
                 if number in self._ignored:  # A shell starts its background jobs with SIGINT ignored.
                     number = signal.SIGTERM
             self._forward(number, to_group=to_group)
@@ -435,7 +448,7 @@ def main() -> None:
     import resource
 
     signal.pthread_sigmask(signal.SIG_BLOCK, signal.valid_signals())
-    control, kind, grace, last_grace, ignored, blocked, limits, *command = sys.argv[1:]
+    control, kind, grace, last_grace, drain, ignored, blocked, limits, *command = sys.argv[1:]
     os.set_inheritable(int(control), False)
     environ = original_environment()
 
@@ -449,7 +462,7 @@ def main() -> None:
         signal.pthread_sigmask(signal.SIG_SETMASK, _numbers(blocked))
         _execute(command, environ)
 
-    supervisor = Supervisor(int(control), kind, float(grace), _numbers(ignored))
+    supervisor = Supervisor(int(control), kind, float(grace), float(drain), _numbers(ignored))
     _replace_title()
     supervisor.start(execute)
     supervisor.run(float(last_grace))

@@ -8,7 +8,17 @@ import click
 
 NODE_OPTION_GROUPS: Final = {
     "Development": ("--dev",),
-    "This node": ("--id", "--data", "--bind", "--supervised", "--grace", "--settle", "--probe"),
+    "This node": (
+        "--id",
+        "--data",
+        "--bind",
+        "--supervised",
+        "--grace",
+        "--drain",
+        "--command-dir",
+        "--settle",
+        "--probe",
+    ),
     "Members": ("--nodes", "--join", "--discover", "--expect", "--advertise"),
     "Encryption": ("--tls-cert", "--tls-key", "--tls-ca", "--insecure-plaintext"),
     "Monitoring": ("--http", "--http-cert", "--http-key", "--http-ca", "--http-plaintext", "--json"),
