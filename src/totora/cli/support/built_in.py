@@ -2,29 +2,23 @@
 
 from __future__ import annotations
 
-import asyncio
-from contextlib import suppress
 from functools import partial
 from pathlib import Path
 from typing import Final, Literal
 
 import click
 
-from ...errors import RaftError, Unavailable
 from ...raft.api.machine_api import codec_of
 from ...raft.api.plugin import together
-from ...raft.client.client_stream import ClientIdentity, NodeConnection
 from ...raft.core.version_numbers import library_of
 from ...raft.machine.signature import signature_of
 from ...raft.offline.past import open_past
 from ...raft.schema.catalog import Catalog
 from ...raft.schema.entry_types import EntryTypes
-from ...raft.system.real import real_ports
 from ...raft.wire.handshake import Welcome
-from ...types import Address
 from .cluster_options import ClusterOptions
 from .exits import Failed
-from .running import run, why_failed
+from .running import first_welcome, run
 from .user_code import DEFAULT_DATABASE, import_named, machine_in
 
 SERVED: Final = "totora.cli.support.served_objects:served_objects"
@@ -56,7 +50,7 @@ def kind_of_objects(source: ClusterOptions | Path) -> Literal["none", "database"
         if not (stored := _catalog_in(source)).objects:
             return "none" if stored.commands else "own"
         return "served" if _is_of(SERVED, stored) else "own"
-    welcome = run(partial(_welcome, source), "at once", use_uvloop=False)
+    welcome = run(partial(first_welcome, source), "at once", use_uvloop=False)
     if not welcome.stored_types:
         return "database" if _has_calls_of_default_database(welcome) else "none"
     types = _types_of(SERVED)
@@ -98,28 +92,3 @@ def _calls_of(catalog: Catalog) -> set[str]:
 def _types_of(name: str) -> EntryTypes:
     machine = machine_in(found := import_named(name))
     return codec_of(None, signature_of(together(found, None)) if machine is None else machine.signature).types
-
-
-async def _welcome(options: ClusterOptions) -> Welcome:
-    """The handshake of the first node that answers. It needs no leader."""
-    options.require_nodes()
-    ports = real_ports(None, options.security.contexts())
-
-    async def ask(address: Address) -> Welcome:
-        connection = NodeConnection(ports, address, ClientIdentity(b""))
-        try:
-            return await connection.open(round(options.timeout_s * 1e9))
-        finally:
-            await connection.close()
-
-    # All are asked at once, because a silent node would cost the whole timeout.
-    tasks = [asyncio.create_task(ask(address)) for address in options.nodes.values()]
-    try:
-        for answer in asyncio.as_completed(tasks):
-            with suppress(RaftError):
-                return await answer
-    finally:
-        for task in tasks:
-            task.cancel()
-        await asyncio.gather(*tasks, return_exceptions=True)
-    raise Failed(await why_failed(options, Unavailable("no node has answered")))

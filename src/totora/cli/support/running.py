@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import signal
 from collections.abc import AsyncGenerator, Awaitable, Callable, Coroutine
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from itertools import filterfalse
 from types import FrameType
 from typing import Any, Final, Literal, TypeAlias, TypeVar
@@ -15,14 +15,24 @@ import click
 from ...config import Settings
 from ...errors import ConfigurationError, NotLeader, OutcomeUnknown, RaftError, Unavailable
 from ...raft.client.client import Client
+from ...raft.client.client_stream import ClientIdentity, NodeConnection
 from ...raft.client.diagnosis import ASK_S, why_unavailable
 from ...raft.system.loops import new_event_loop
+from ...raft.system.real import real_ports
+from ...raft.wire.handshake import Welcome
+from ...types import Address
 from . import ctrl_c
 from .blocked_loop import count_signal
 from .cluster_options import ClusterOptions
 from .exits import Failed, Interrupted, leave
 
 T = TypeVar("T")
+
+_FOR_SQL: Final = (
+    "this cluster has a SQL database, and no keys or locks: keep such state in a table. "
+    "To run a job once a day, create the table `cron_runs (job TEXT, day TEXT, PRIMARY KEY (job, day))`, and run "
+    """`totora sql --write "INSERT INTO cron_runs VALUES ('report', date())" && COMMAND` on each host"""
+)
 
 StopMode: TypeAlias = Literal["at once", "in order", "uninterrupted"]
 """How a signal ends a command.
@@ -163,6 +173,9 @@ async def why_failed(options: ClusterOptions, error: RaftError, *, of_objects: b
     """
     if is_of_another_type(error):
         if of_objects:
+            welcome = await first_welcome(options)
+            if welcome.interface and not welcome.stored_types:  # A service cannot have objects beside SQL.
+                return _FOR_SQL
             return (
                 "this cluster has no keys and no locks: start its nodes with totora serve, "
                 "or add totora.objects.Batteries to the objects of its service"
@@ -175,3 +188,28 @@ async def why_failed(options: ClusterOptions, error: RaftError, *, of_objects: b
             unknown = "; it may have taken effect" if of_objects and isinstance(error, OutcomeUnknown) else ""
             return f"no answer in time: {problem}{unknown}"
     return str(error)
+
+
+async def first_welcome(options: ClusterOptions) -> Welcome:
+    """The handshake of the first node that answers. It needs no leader."""
+    options.require_nodes()
+    ports = real_ports(None, options.security.contexts())
+
+    async def ask(address: Address) -> Welcome:
+        connection = NodeConnection(ports, address, ClientIdentity(b""))
+        try:
+            return await connection.open(round(options.timeout_s * 1e9))
+        finally:
+            await connection.close()
+
+    # All are asked at once, because a silent node would cost the whole timeout.
+    tasks = [asyncio.create_task(ask(address)) for address in options.nodes.values()]
+    try:
+        for answer in asyncio.as_completed(tasks):
+            with suppress(RaftError):
+                return await answer
+    finally:
+        for task in tasks:
+            task.cancel()
+        await asyncio.gather(*tasks, return_exceptions=True)
+    raise Failed(await why_failed(options, Unavailable("no node has answered")))
