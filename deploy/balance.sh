@@ -12,9 +12,12 @@ ssh "$balancer" "command -v haproxy >/dev/null || { apt-get -qq update && apt-ge
 awk 1 "$2" "$3" | ssh "$balancer" "umask 077; mkdir -p /etc/haproxy/new; cat >/etc/haproxy/new/site.pem"
 {
     cat haproxy.cfg
-    for id in $IDS; do echo "    server host$id $(host_of "$id"):8000"; done
+    for id in $IDS; do
+        echo "    server host$id $(host_of "$id"):8000$(! is_skipped "$id" || echo ' disabled')"
+    done
 } | ssh "$balancer" "set -e; cd /etc/haproxy/new
     cat >haproxy.cfg
     haproxy -c -f /etc/haproxy/new/haproxy.cfg
     mv haproxy.cfg site.pem ..; sync
     systemctl reload-or-restart haproxy"
+grep -qsxF -- "$1" balancers || echo "$1" >>balancers

@@ -9,22 +9,66 @@ fail() {
 exec </dev/null
 
 [ -f environment ] || fail "create the file environment first"
+
+# refuse_line FILE PATTERN WORDS: fails if a line of the file, other than a comment, has this pattern.
+refuse_line() {
+    local lines
+    lines=$(LC_ALL=C grep -sanE "$2" "$1" | grep -av '^[0-9]*:#') || return 0
+    fail "line ${lines%%:*} of $1 $3"
+}
+
+for name in environment crontab ship omit; do
+    refuse_line $name $'\r' "has a carriage return: save the file with LF, not with the CRLF of Windows"
+    refuse_line $name $'^\xef\xbb\xbf' "begins with a byte order mark: save the file as UTF-8 without BOM"
+done
+refuse_line environment '^[[:blank:]]|[[:blank:]]$' "begins or ends with a space or a tab"
+# Within quotes, the values of your application may have any character.
+invisible=$'(\xc2[\xa0\xad]|\xe2\x80[\x80-\x8f\xa8-\xaf]|\xe2\x81\xa0|\xe3\x80\x80|\xef\xbb\xbf|[\x01-\x08\x0b-\x1f\x7f])'
+refuse_line environment "^(TOTORA_NODES=.*|[^']*|[^']*'[^']*')$invisible" \
+    "has an invisible character, such as a no-break or zero-width space: type it again"
 # Both the shell and systemd load this file, and they read other lines differently, such as those with export.
-value="[[:alnum:]_.,:/@%+=*-]*|'[^']*'"
+value="[][[:alnum:]_.,:/@%+=*-]*|'[^']*'"
 if line=$(grep -nvE -m1 "^(#.*|[A-Za-z_][A-Za-z0-9_]*=($value))?\$" environment); then
     fail "line ${line%%:*} of environment must be NAME=value or NAME='any value'"
 fi
-unset TOTORA_NODES SERVICE SERVER MIGRATE ALERT WAIT_S BUSY_S
+unset TOTORA_NODES SERVICE SERVER WORKER MIGRATE ALERT WAIT_S BUSY_S
 . ./environment
 : "${TOTORA_NODES:?}" "${SERVICE:?}" "${SERVER?}" "${MIGRATE?}" "${ALERT:?}"
 [[ ${WAIT_S-}${BUSY_S-} != *[!0-9]* ]] || fail "WAIT_S and BUSY_S must be whole numbers of seconds"
 . ./host/waiting.sh
 
-IDS=$(tr , '\n' <<<"$TOTORA_NODES" | cut -d= -f1)
-FIRST=${TOTORA_NODES%%=*}
+# One member in each line. Like totora, this ignores spaces around a member, empty members, and zeros before an ID.
+MEMBERS=$(tr , '\n' <<<"$TOTORA_NODES" | sed -E 's/^[[:space:]]*0*//; s/[[:space:]]*$//; /^$/d')
+if line=$(grep -vE -m1 '^[0-9]+=[^[:space:]=;/]+:[0-9]+$' <<<"$MEMBERS"); then
+    fail "'$line' in TOTORA_NODES is not id=host:port, as in 1=10.0.0.1:7000"
+fi
+IDS=$(cut -d= -f1 <<<"$MEMBERS")
+FIRST=${MEMBERS%%=*}
 
-address_of() { tr , '\n' <<<"$TOTORA_NODES" | sed -n "s/^$1=//p"; }
-host_of() { address_of "$1" | sed 's/:[0-9]*$//'; }
+address_of() { sed -n "s/^$1=//p" <<<"$MEMBERS"; }
+host_of() { address_of "$1" | sed 's/:[0-9]*$//' | tr -d '[]'; }
+
+# read_arguments COUNT WORD...: sets ARGUMENTS to at most COUNT words, and SKIP and WEB_ONLY by the options among them.
+# From then on, IDS and FIRST leave out the hosts of --skip.
+read_arguments() {
+    local word id
+    ARGUMENTS=() SKIP= WEB_ONLY=
+    for word in "${@:2}"; do
+        case $word in
+        --web-only) WEB_ONLY=1 ;;
+        --skip=*)
+            id=${word#*=}
+            grep -qxF -- "$id" <<<"$IDS" || fail "--skip must name a node of TOTORA_NODES once, as in --skip=2"
+            IDS=$(sed "/^$id\$/d" <<<"$IDS") SKIP+=" $id" WEB_ONLY=1
+            ;;
+        -*) fail "the only options are --skip=ID and --web-only" ;;
+        *) ARGUMENTS+=("$word") ;;
+        esac
+    done
+    [ ${#ARGUMENTS[@]} -le "$1" ] || fail "'${ARGUMENTS[$1]}' is one argument too many"
+    (($(wc -w <<<"$IDS") > $(wc -w <<<"$SKIP"))) || fail "a majority of the hosts must remain after --skip"
+    FIRST=$(sed -n 1p <<<"$IDS")
+}
 
 # on ID COMMANDS: runs them as root on the host of that node.
 on() { ssh -o ConnectTimeout=10 -o ServerAliveInterval=10 "root@$(host_of "$1")" "set -e; $2"; }
@@ -62,7 +106,8 @@ check_name() { [[ $1 =~ ^[A-Za-z0-9][A-Za-z0-9._-]*$ ]] || fail "name a release,
 
 has_release() {
     local answer
-    answer=$(on "$1" "[ ! -e /srv/releases/$2/.complete ] || echo yes") || fail "host $1 is unreachable"
+    answer=$(on "$1" "[ ! -e /srv/releases/$2/.complete ] || echo yes") ||
+        fail "host $1 is unreachable: bring it back, or add --skip=$1 for an urgent release"
     [ "$answer" = yes ]
 }
 
@@ -70,16 +115,65 @@ require_release() {
     local id
     check_name "$1"
     for id in $IDS; do
-        has_release "$id" "$1" || fail "host $id lacks release $1: run ./upload.sh"
+        has_release "$id" "$1" || fail "host $id lacks release $1: run ./upload.sh $1"
     done
 }
 
-# configure ID...: gives these hosts their variables, certificates, units and scripts. It restarts no node.
+# In a command for a host, this is the folder in /proc of its node.
+NODE_PROCESS='/proc/$(systemctl show --value -p MainPID web)'
+
+# Fails unless the options can be followed to the end. Call it before anything changes.
+require_options_work() {
+    local id
+    [ -n "$WEB_ONLY" ] || return 0
+    [[ $SERVICE = totora.django:service || $SERVICE = totora.sqlite.default:service ]] ||
+        fail "the nodes run your own code in $SERVICE, so they must restart too, which needs all hosts"
+    [[ -z $SKIP || -e balancers ]] ||
+        fail "no balancer is known: run ./balance.sh again, or take host$SKIP out of your own and run 'touch balancers'"
+    for id in $IDS; do
+        on "$id" "systemctl is-active --quiet web || exit 0
+            grep -qz ^TOTORA_COMMAND_DIR= $NODE_PROCESS/environ
+            $NODE_PROCESS/cwd/.venv/bin/totora run --help | grep -e --command-dir >/dev/null" ||
+            fail "node $id cannot restart only its web server: it needs totora 0.11.0 and its web.service"
+    done
+}
+
+# A host that is down cannot be told that its release is outdated, so the balancers must keep it from serving.
+# The file skipped-ID marks such a host, and the file balancers lists the hosts that ./balance.sh has set up.
+is_skipped() { [ -e "skipped-$1" ]; }
+
+# edit_balancers SED_COMMAND
+edit_balancers() {
+    local balancer
+    for balancer in $(cat balancers); do
+        ssh -o ConnectTimeout=10 "root@$balancer" \
+            "set -e; sed -i '$1' /etc/haproxy/haproxy.cfg; sync; systemctl reload-or-restart haproxy" ||
+            fail "the balancer $balancer has failed: if it is gone for good, remove it from the file balancers"
+    done
+}
+
+disable_skipped() {
+    local id
+    for id in $SKIP; do
+        touch "skipped-$id"
+        edit_balancers "/^ *server host$id /s/\( disabled\)*\$/ disabled/"
+    done
+}
+
+enable_if_skipped() {
+    is_skipped "$1" || return 0
+    edit_balancers "/^ *server host$1 /s/ disabled\$//"
+    rm "skipped-$1"
+    echo "Host $1 may serve again."
+}
+
+# configure ID...: gives these hosts their variables, certificates, units, scripts and cron jobs. It restarts no node.
 configure() {
     local id
+    touch crontab
     for id; do
         [ -f "certs/node-$id.key" ] || fail "run totora certs node-$id first"
-        tar -cf - environment web.service host certs/ca.pem "certs/node-$id".{pem,key} |
+        tar -cf - environment crontab web.service host certs/ca.pem "certs/node-$id".{pem,key} |
             on "$id" "cd \$(mktemp -d); trap 'rm -r \$PWD' EXIT; tar -x; sh host/install.sh $id"
     done
 }

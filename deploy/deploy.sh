@@ -1,15 +1,18 @@
 #!/bin/bash
-# ./deploy.sh RELEASE
+# ./deploy.sh RELEASE [--skip=ID] [--web-only]
 # Takes a backup, runs the migrations of an uploaded release, and switches the hosts to it.
-# After a migration, it ends with a snapshot.
+# After a migration, it ends with a snapshot. switch.sh explains the options.
 set -euo pipefail
 . ./common.sh
-release=${1-}
+read_arguments 1 "$@"
+release=${ARGUMENTS[0]-}
 require_release "$release"
+require_options_work
 
 # Other refusals do not count, because the new release may end them.
 require_originals() {
     local id answer
+    [ -z "$WEB_ONLY" ] || return 0 # No node will stop.
     for id in $IDS; do
         answer=$(on "$id" "as-service totora status --can-stop $id --timeout 10" 2>&1) || true
         [[ $answer != *"last voter with the original rows"* ]] || fail "$answer"
@@ -28,5 +31,6 @@ if ! (require_originals) 2>/dev/null; then
     echo "Comparing the nodes."
     on "$FIRST" "as-service totora compare --timeout 3600" || true
 fi
-./switch.sh "$release"
-snapshot_if_migrated
+./switch.sh "$@"
+# The snapshot needs all hosts, so the next complete deploy takes it.
+[ -n "$SKIP" ] || snapshot_if_migrated

@@ -10,7 +10,7 @@ grep -qxF -- "$lost" <<<"$IDS" || fail "name a node of TOTORA_NODES, such as 2"
 wait_while_busy
 origin=
 for id in $IDS; do
-    if [ "$id" != "$lost" ] && is_ready "$id"; then origin=$id; fi
+    if [ "$id" != "$lost" ] && ! is_skipped "$id" && is_ready "$id"; then origin=$id; fi
 done
 [ -n "$origin" ] || fail "no other host is ready: start them, or recover the cluster"
 
@@ -19,8 +19,8 @@ configure $IDS
 releases=$(on "$origin" "ls /srv/releases/*/.complete | cut -d/ -f4")
 for release in $releases; do copy_release "$origin" "$lost" "$release"; done
 
+current=$(on "$origin" "readlink /srv/shop")
 if ! is_ready "$lost"; then
-    current=$(on "$origin" "readlink /srv/shop")
     # The cluster refuses this unless the other nodes can carry it, so they have every write.
     on "$origin" "as-service totora members remove $lost --if-needed"
     on "$lost" "systemctl stop web
@@ -29,5 +29,6 @@ if ! is_ready "$lost"; then
         systemctl enable --now web; sync
         as-service totora health 127.0.0.1:8080 --live --wait ${WAIT_S:-60}"
 fi
-on "$origin" "as-service totora members add $lost $(address_of "$lost") --if-needed --timeout 3600"
+on "$origin" "as-service totora members add $lost '$(address_of "$lost")' --if-needed --timeout 3600"
 wait_until_ready "$lost"
+[ "$(on "$lost" "readlink /srv/shop")" != "$current" ] || enable_if_skipped "$lost"

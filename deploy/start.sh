@@ -26,7 +26,7 @@ restore() {
         [ ! -e "$path$suffix" ] || on "$1" "as-service tee $new/file$suffix >/dev/null" <"$path$suffix"
     done
     on "$1" "as-service totora restore $new/file --objects $SERVICE --data $new/data \
-        --id $1 --nodes $TOTORA_NODES --write" | tee "restore-$1.log"
+        --id $1 --nodes '$TOTORA_NODES' --write" | tee "restore-$1.log"
 }
 
 # restore_all ID...: the commands of a pipeline run at the same time. Unlike background jobs, they all end

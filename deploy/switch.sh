@@ -1,31 +1,58 @@
 #!/bin/bash
-# ./switch.sh RELEASE
+# ./switch.sh RELEASE [--skip=ID] [--web-only]
 # Restarts one host after the other with that release and the present variables. It migrates nothing.
+# --web-only restarts only the web servers and workers. --skip does that too, and leaves out a host that is down.
 set -euo pipefail
 . ./common.sh
-release=${1-}
+read_arguments 1 "$@"
+release=${ARGUMENTS[0]-}
 require_release "$release"
+require_options_work
 link="ln -sfT /srv/releases/$release /srv/shop"
+if [ -n "$WEB_ONLY" ]; then restart=restart-server; else restart=restart-web; fi
+
+# It asks the cluster too, because TOTORA_NODES may lack members.
+is_only_host() {
+    [[ $IDS = "$FIRST" && $(on "$FIRST" "as-service totora members list" | grep -c voter) = 1 ]]
+}
 
 # The followers repeat a migration after its commit. A restart would make them begin it again.
 wait_while_busy
-ready= unready=
+ready= skipped= unready=
 for id in $IDS; do
     on "$id" "systemctl is-enabled --quiet web" ||
         fail "host $id was never started: run ./start.sh, or ./replace.sh $id"
-    if is_ready "$id"; then ready+=" $id"; else unready+=" $id"; fi
+    if ! is_ready "$id"; then unready+=" $id"; elif is_skipped "$id"; then skipped+=" $id"; else ready+=" $id"; fi
 done
+disable_skipped
 
-if [ -z "$ready" ]; then
-    # Nothing is served, and each host would wait for the web servers of the others.
+if [ -z "$WEB_ONLY" ] && { [ -z "$skipped$ready" ] || is_only_host; }; then
+    # No other host can serve meanwhile, so restart-web would wait in vain.
     configure $IDS
     for id in $IDS; do on "$id" "systemctl stop web; $link; sync; systemctl start web"; done
     wait_until_ready $IDS
+    for id in $IDS; do enable_if_skipped "$id"; done
 else
-    # A ready host may stop only when the others are ready too.
-    for id in $unready $ready; do
+    # A host that serves may stop only when the others serve too.
+    for id in $unready $skipped $ready; do
         echo "Restarting host $id with release $release."
         configure "$id"
-        on "$id" "restart-web $link" || fail_with_log "$id"
+        # The balancer needs two checks before it uses the host again.
+        on "$id" "$restart $link; sleep 3" || fail_with_log "$id"
+        enable_if_skipped "$id"
     done
 fi
+
+for id in $IDS; do
+    # This is only a warning, because a sound worker may also end, for example during an election.
+    [ -z "${WORKER-}" ] || on "$id" "systemctl show -p NRestarts totora-worker | grep -qx NRestarts=0" ||
+        echo "The worker of host $id has ended since its start: see 'journalctl -u totora-worker' there." >&2
+    if [ -n "$WEB_ONLY" ]; then
+        used=$(on "$id" "readlink $NODE_PROCESS/cwd")
+        echo "Node $id still uses release ${used##*/}, so keep that folder. Its web server keeps the former variables."
+    fi
+done
+for id in $SKIP; do
+    if [ -s balancers ]; then echo "Host $id gets no requests."; else echo "Keep host $id out of your balancer."; fi
+    echo "When it is back, run: ./upload.sh $release && ./switch.sh $release"
+done

@@ -1,32 +1,37 @@
 #!/bin/bash
-# ./upload.sh RELEASE PROJECT
+# ./upload.sh RELEASE [PROJECT] [--skip=ID]
 # Sets up the hosts, and installs the folder PROJECT with its packages as /srv/releases/RELEASE.
+# Without PROJECT, it copies an uploaded release to the hosts that lack it.
 set -euo pipefail
 . ./common.sh
-release=${1-} project=${2-}
+. ./packing.sh
+read_arguments 2 "$@"
+release=${ARGUMENTS[0]-} project=${ARGUMENTS[1]-}
 folder=/srv/releases/$release
 check_name "$release"
-[ -f "$project/requirements.txt" ] || fail "name the folder that has your requirements.txt"
 
-# Without its SQLite file, a project that is not set up for totora cannot serve old rows.
-pack() {
-    tar -cf - -C "$project" --exclude={.git,.venv,venv,__pycache__,.complete,.checksum,ca.key} \
-        --exclude='*.'{db,sqlite,sqlite3}{,-wal,-shm,-journal} .
-}
-# Of the names and the contents, because times and owners may differ.
-checksum=$({ pack | tar -tf -; pack | tar -xOf -; } | cksum)
+in_project() (CDPATH= cd "$project" && "$@")
+
+if [ -n "$project" ]; then
+    [ -f "$project/requirements.txt" ] || fail "name the folder that has your requirements.txt"
+    in_project require_ignored_files_listed
+    [ -z "$OMIT" ] || printf 'The file omit leaves out:\n%s\n' "$OMIT"
+    # Of the names and the contents, because times and owners may differ.
+    checksum=$({ in_project pack | tar -tf -; in_project pack | tar -xOf -; } | cksum)
+fi
 
 # A host that has a node changes its variables and its release only in ./switch.sh.
 fresh= origin=
 for id in $IDS; do
-    fresh+=$(on "$id" "[ -e /var/lib/totora/data ] || echo ' $id'")
     if has_release "$id" "$release"; then origin=$id; fi
+    fresh+=$(on "$id" "[ -e /var/lib/totora/data ] || echo ' $id'")
 done
+[ -n "$origin$project" ] || fail "no host has release $release: name the folder that has your requirements.txt"
 configure $fresh
 
 if [ -z "$origin" ]; then
     origin=$FIRST
-    pack | on "$origin" "test ! -e $folder/.complete; rm -rf $folder; mkdir $folder; tar -x -C $folder"
+    in_project pack | on "$origin" "test ! -e $folder/.complete; rm -rf $folder; mkdir $folder; tar -x -C $folder"
     on "$origin" "cd $folder
         echo $checksum >.checksum
         chown -R root:totora .
@@ -40,7 +45,7 @@ fi
 
 for id in $IDS; do copy_release "$origin" "$id" "$release"; done
 for id in $fresh; do on "$id" "ln -sfT $folder /srv/shop"; done
-echo "All hosts have release $release."
+echo "All hosts${SKIP:+ except$SKIP} have release $release."
 # This check comes last, because a new host needs the release as it is.
-[ "$(on "$origin" "cat $folder/.checksum")" = "$checksum" ] ||
+[ -z "$project" ] || [ "$(on "$origin" "cat $folder/.checksum")" = "$checksum" ] ||
     fail "release $release has other files than $project, and stays as it is: changed code needs a new name"

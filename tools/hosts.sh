@@ -11,7 +11,7 @@
 #
 # Host 10 is your computer and the balancer: it has this checkout as ~/totora, and reaches all hosts by ssh.
 # HOSTS_CACHE (default: build/hosts) keeps the base system and the wheels. The network has no way out, so pip
-# finds only the wheels in its folder share/wheels, and apt only HAProxy. The hosts see share as /share.
+# finds only the wheels in its folder share/wheels, and apt only HAProxy and cron. The hosts see share as /share.
 set -euo pipefail
 
 SELF=$(realpath "$0")
@@ -50,7 +50,8 @@ fetch_debian() {
 adapt_debian() {
     local new=$CACHE/debian unit
     cp /etc/hosts /etc/resolv.conf "$new/etc"
-    chroot "$new" sh -c 'apt-get -qq update && apt-get clean && apt-get -qq install --download-only haproxy'
+    chroot "$new" sh -c 'apt-get -qq update && apt-get clean && apt-get -qq install --download-only haproxy &&
+        apt-get -qq install --download-only --no-install-recommends cron'
     echo 'Acquire::Retries "0";' >"$new/etc/apt/apt.conf.d/offline"
     printf '[global]\nno-index = true\nfind-links = /share/wheels\ndisable-pip-version-check = true\n' >"$new/etc/pip.conf"
     echo '127.0.0.1 localhost' >"$new/etc/hosts"
@@ -71,6 +72,7 @@ adapt_debian() {
 
 prepare() {
     local pins
+    [ ! -d "$BASE" ] || compgen -G "$BASE/var/cache/apt/archives/cron_*" >/dev/null || fail "remove the outdated $CACHE"
     if [ ! -d "$BASE" ]; then
         [ -d "$CACHE/debian" ] || fetch_debian
         adapt_debian

@@ -11,8 +11,9 @@ for key in /etc/totora/node-*.key; do
     fi
 done
 
-packages="python3-venv curl sqlite3"
-dpkg -s $packages >/dev/null 2>&1 || { apt-get -qq update; apt-get -qq install $packages; }
+packages="ca-certificates python3-venv curl sqlite3"
+[ ! -s crontab ] || packages="$packages cron"
+dpkg -s $packages >/dev/null 2>&1 || { apt-get -qq update; apt-get -qq install --no-install-recommends $packages; }
 id totora >/dev/null 2>&1 || useradd --system --home-dir /var/lib/totora totora
 install -d -o totora -g totora -m 750 /var/lib/totora
 install -d /srv/releases
@@ -31,9 +32,14 @@ install -d -g totora -m 750 /etc/totora
 install -C -g totora -m 640 environment certs/* /etc/totora
 
 install -C -D -m 644 host/waiting.sh /usr/local/lib/totora/waiting.sh
-install -C -m 755 host/as-service host/restart-web host/totora-backup host/totora-nightly /usr/local/sbin
+install -C -m 755 host/as-service host/restart-web host/restart-server host/totora-backup host/totora-nightly /usr/local/sbin
 install -C -m 644 host/totora.sh /etc/profile.d
 install -C -m 644 web.service host/*.service host/*.timer /etc/systemd/system
+# cron ignores a file whose last line is incomplete, and its own PATH lacks as-service.
+mkdir -p /etc/cron.d
+{ echo PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/bin; cat crontab; echo; } >jobs
+install -C -m 600 jobs /etc/cron.d/totora-jobs
 systemctl daemon-reload
+systemctl enable --quiet totora-worker
 systemctl enable --quiet --now totora-backup.timer
 sync

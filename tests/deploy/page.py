@@ -7,6 +7,7 @@ from typing import Final
 from tests.machinery.pages import ROOT, block, guide
 
 PAGE: Final = guide("deployment")
+NEXT_PAGE: Final = guide("running-a-site")
 DEPLOY: Final = ROOT / "deploy"
 
 COMMANDS: Final = [

@@ -61,6 +61,21 @@ def test_unit_has_a_valid_syntax_and_refers_to_installed_files(unit):
             (f"{line}\n{FOR_DJANGO}", "./switch.sh 1", "line 1 of environment")
             for line in ("export A=1", "A=1 # one", "A=$HOME", 'A="$HOME"', "A=b c", "A='b", "A=1\r", "A = 1")
         ),
+        *(
+            (f"{line}\n{FOR_DJANGO}", "./switch.sh 1", words)
+            for line, words in (
+                ("A=1\r", "carriage return"),
+                ("\ufeff# one", "byte order mark"),
+                ("A=1 ", "a space"),
+                ("A='1'\xa0", "invisible"),
+                ("TOTORA_NODES='1=a\u200b:1'", "invisible"),
+            )
+        ),
+        (f"{FOR_DJANGO}TOTORA_NODES=a:1", "./switch.sh 1", "id=host:port"),
+        (FOR_DJANGO, "./deploy.sh 1 --skip 2", "--skip=ID"),
+        (FOR_DJANGO, "./deploy.sh 1 --skip=4", "name a node"),
+        (FOR_DJANGO, "./deploy.sh 1 --skip=1 --skip=2", "majority"),
+        (FOR_DJANGO, "./deploy.sh 1 2", "too many"),
         (f"BUSY_S=2h\n{FOR_DJANGO}", "./switch.sh 1", "whole numbers"),
         (FOR_SQLALCHEMY, "./upload.sh 1 missing", "requirements.txt"),
         (FOR_SQLALCHEMY, "./upload.sh '1 /' .", "name a release"),
@@ -94,4 +109,5 @@ def test_unreachable_host_is_named(script, tmp_path):
     (folder / "environment").write_text(FOR_DJANGO)
     commands = f"ssh() {{ return 255; }}; export -f ssh; ./{script} 1"
     ended = subprocess.run(["bash", "-c", commands], cwd=folder, capture_output=True, text=True, check=False)
-    assert (ended.returncode, ended.stderr) == (1, f"{script}: host 1 is unreachable\n")
+    assert ended.returncode == 1
+    assert re.fullmatch(f"{script}: host 1 is unreachable: .* --skip=1 .*\n", ended.stderr)

@@ -2,13 +2,12 @@
 
 import os
 import re
-import shutil
 import signal
-import subprocess
 
 import pytest
 
-from support.waiting import HANG_S, eventually_in_thread
+from support.waiting import eventually_in_thread
+from tests.deploy.desk import output_of
 from tests.deploy.page import DEPLOY, FOR_DJANGO
 from tests.machinery.pages import ROOT
 
@@ -19,102 +18,6 @@ APPLYING = "2 entries are not executed yet"
 COMPARING = "the state is being compared with that of the other members"
 LEADERLESS = "no leader has answered since the start"
 DOWN = "nothing listens there"
-
-STAND_INS = r"""
-date() { echo "$(<clock)"; }
-sleep() { echo $(($(<clock) + 20)) >clock; }
-# Line N of the file problems-ID or problems-status is the answer after N pauses, once the file began exists.
-totora() {
-    local problems=() file=problems-${1/health/$host}
-    [[ ! -e began || ! -e $file ]] || mapfile -t problems <"$file"
-    local problem=${problems[$(<clock) / 20]-}
-    [ -z "$problem" ] || { echo "totora $1: $problem" >&2; return 1; }
-}
-systemctl() { [ "$1" != start ] || [ "$TRIGGER" != "restart of $host" ] || touch began; }
-sync() { :; }
-adopt() {
-    touch "adopting-$host"
-    until [[ -e adopting-1 && -e adopting-2 && -e adopting-3 ]]; do command sleep 0.01; done
-    eval "${DURING_ADOPTION-}"
-    echo "file has 5 rows in 1 table, with the checksum ${sum-1}"
-}
-ssh() {
-    local command=${!#} host=${*: -2:1}
-    export host=${host##*.}
-    echo "$(<clock) $host ${command//$'\n'/ }" >>commands
-    [[ $command != *"$TRIGGER"* ]] || touch began
-    case $command in
-        *"tar -x"* | *" tee "*) cat >/dev/null ;;
-        *"echo yes"*) echo yes ;;
-        *"echo new"*) echo new ;;
-        *--live*) ;;
-        *"totora health"*) totora health ;;
-        *"totora restore"*) adopt ;;
-        *"totora sql"*) command=${command##* }; cat "${command%\'}" ;;
-        *MIGRATE*) [ ! -e pending ] || mv pending django_migrations ;;
-        *"totora snapshot"*) [ ! -e full ] ;;
-        *restart-web*) bash -c "$(sed 's,/etc/totora,.,; s,/usr/local/lib/totora,host,' host/restart-web)" ;;
-    esac
-}
-export -f date sleep totora systemctl sync adopt ssh
-"""
-
-
-class Desk:
-    """The operator's folder. Each pause of a script takes 20 s on its clock."""
-
-    def __init__(self, folder):
-        self.folder = shutil.copytree(DEPLOY, folder)
-        (folder / "certs").mkdir()
-        for name in "ca.pem", *(f"node-{id}.{kind}" for id in (1, 2, 3) for kind in ("pem", "key")):
-            self.write(f"certs/{name}", "")
-        self.write("environment", FOR_DJANGO)
-        self.write("final.db", "x" * 200)
-
-    def write(self, name, text):
-        (self.folder / name).write_text(text)
-
-    def start(self, command, problems=(), trigger=""):
-        """problems: the answers of each host, from the command that contains `trigger` on. Then it is ready."""
-        for id, lines in dict(problems).items():
-            self.write(f"problems-{id}", "\n".join(lines))
-        self.write("clock", "0")
-        self.write("commands", "")
-        return subprocess.Popen(
-            # If the tests run in the background, they ignore Ctrl-C, which the script would inherit.
-            ["env", "--default-signal=INT", "bash", "-c", STAND_INS + command],
-            cwd=self.folder,
-            env=os.environ | {"TRIGGER": trigger},
-            stdout=subprocess.PIPE,
-            stderr=subprocess.STDOUT,
-            text=True,
-            start_new_session=True,
-        )
-
-    def run(self, *arguments, code=0):
-        process = self.start(*arguments)
-        printed = output_of(process)
-        assert process.returncode == code, printed
-        return printed
-
-    def times_of(self, words):
-        lines = (self.folder / "commands").read_text().splitlines()
-        return [int(line.split()[0]) for line in lines if words in line]
-
-
-def output_of(process):
-    """It is complete when the script and all its children have ended."""
-    with process:
-        try:
-            return process.communicate(timeout=HANG_S)[0]
-        except subprocess.TimeoutExpired:
-            os.killpg(process.pid, signal.SIGKILL)
-            raise
-
-
-@pytest.fixture
-def desk(tmp_path):
-    return Desk(tmp_path / "cluster")
 
 
 def test_nodes_use_the_words_that_mean_busy():

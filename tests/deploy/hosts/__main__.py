@@ -1,13 +1,16 @@
 """Follows the page for each kind of project that is named, or for all. `tools/hosts.sh test` runs this."""
 
+import json
 import re
 import sys
+from concurrent.futures import ThreadPoolExecutor
 
 from support.waiting import eventually_in_thread
 from tests.deploy.hosts.load import WAIT_S, Load
 from tests.deploy.hosts.machines import DESK, IDS, Reader, hosts, is_ready, leader, on, say
 from tests.deploy.hosts.projects import PROJECTS
-from tests.deploy.page import COMMANDS, PAGE
+from tests.deploy.page import COMMANDS, NEXT_PAGE
+from tests.machinery.pages import block, guide
 
 BACKUPS = "/var/backups/totora"
 FOR_TEST = """
@@ -15,7 +18,7 @@ ALERT='cat >~root/alert'
 WAIT_S=300
 UVICORN_TIMEOUT_WORKER_HEALTHCHECK=300
 GUNICORN_CMD_ARGS=--timeout=300
-"""
+""" + block(NEXT_PAGE, "ini", "WORKER")
 """The hosts reach no service for alerts, and share a few cores."""
 FAILING = "WAIT_S=30\n"
 
@@ -24,9 +27,43 @@ def wait_until_ready(id):
     eventually_in_thread(f"host {id} is ready", lambda: is_ready(id), WAIT_S, every_s=1)
 
 
-def expect_release(load, edition, hall):
+def expect_release(load, edition, hall, workers=IDS):
     """The balancer takes the hosts in turn."""
     assert [load.get("/about") for _ in range(6)] == [["https", edition, hall]] * 6
+    expected = {f"{edition} /srv/releases/{edition}"}
+    report = "systemctl is-active --quiet totora-worker && cat ~totora/worker || true"
+    eventually_in_thread(
+        "the workers run it", lambda: {on(id, report) for id in workers} == expected, WAIT_S, every_s=1
+    )
+
+
+def expect_local_reads():
+    for id in IDS:
+        metrics = on(id, "curl -s 127.0.0.1:8080/metrics")
+        assert re.search(r"^totora_local_confirmations_total [1-9]", metrics, re.MULTILINE), metrics
+
+
+def add_cron_job(reader):
+    """The line of the page, but for every minute, and with a job that leaves a row."""
+    on(
+        1,
+        "as-service totora sql --write",
+        stdin=block(NEXT_PAGE, "sql", "cron_runs") + "; CREATE TABLE invoices (day)",
+    )
+    job = 'totora sql --write "INSERT INTO invoices VALUES (date())"'
+    line = (
+        block(NEXT_PAGE, "text", "cron_runs").replace("0 3", "* *").replace("python manage.py invoices", job)
+    )
+    reader.write("crontab", line.strip())
+
+
+def expect_one_cron_run():
+    def was_refused(id):
+        return "UNIQUE constraint failed" in on(id, "journalctl -t invoices")
+
+    eventually_in_thread("each host has tried the job", lambda: all(map(was_refused, IDS)), WAIT_S, every_s=2)
+    runs = "SELECT 'runs=' || count(*) AS n FROM invoices GROUP BY day"
+    assert set(re.findall(r"runs=(\d+)", on(1, f'as-service totora sql "{runs}"'))) == {"1"}
 
 
 def create_old_server(reader):
@@ -67,7 +104,7 @@ def start(reader, project):
     reader.run(f"totora certs --dir ~/site site=10.0.0.{DESK}; cp ~/site/site.* .")
     balance, _ = reader.follow("balance.sh")
     load = Load(reader.run("cat ~/site/ca.pem"), ["Anna"])
-    with load.during("running the first commands again", restarts=1):
+    with load.during("running the first commands again", is_planned=True):
         for other in "~/shop/db.sqlite3", "--empty":
             assert "other or unknown data" in reader.type(f"./start.sh {other}", fails=True)
         for each in COMMANDS[COMMANDS.index(command) - 2 :][:3]:  # They fetch the file again.
@@ -123,8 +160,14 @@ def cut_power(load):
 
 def deploy_and_go_back(reader, project, load):
     project.add_column()
-    with load.during("the deploy", restarts=3):
+    add_cron_job(reader)
+    reader.follow("upload.sh")
+    with load.during("the deploy", is_planned=True), ThreadPoolExecutor(6) as pool:
+        uploads = [pool.submit(load.upload_slowly) for _ in range(6)]
         reader.follow("deploy.sh")
+    for upload in uploads:
+        upload.result()
+    expect_local_reads()
     expect_release(load, 2, "main")
 
     reader.write("environment", project.with_another_database + FOR_TEST + FAILING)
@@ -139,7 +182,7 @@ def deploy_and_go_back(reader, project, load):
     expect_release(load, 2, "main")
 
     reader.write("environment", project.environment + FOR_TEST)
-    with load.during("going back", restarts=3):
+    with load.during("going back", is_planned=True):
         reader.follow("switch.sh")
     expect_release(load, 1, None)
 
@@ -156,6 +199,8 @@ def replace_host(reader, load, start_command):
     assert on(2, "as-service totora members list --timeout 60").count("voter") == 3
     assert on(2, "ls /srv/releases; readlink /srv/shop").split() == ["1", "2", "/srv/releases/1"]
     on(2, "bash -l -c 'totora compare'")
+    expect_release(load, 1, None)
+    expect_one_cron_run()
 
     say("the new host makes the majority")
     with load.during("another power cut"):
@@ -163,15 +208,66 @@ def replace_host(reader, load, start_command):
     on(2, "bash -l -c 'totora export --sqlite plain.db'")
     load.compare(on(2, "sqlite3 plain.db 'SELECT guest FROM bookings'").split())
 
-    say("another release while a host is down")
-    assert "host 1 is unreachable" in reader.type("./switch.sh 2", fails=True)
-    by_hand = re.search(r"`(ln -sfT .*?)`", PAGE)[1].replace("releases/1", "releases/2")
-    for id in 2, 3:
-        on(id, by_hand)
-    for id in 2, 3:
-        wait_until_ready(id)
-    expect_release(load, 2, "main")
+
+def type_block(reader, words):
+    """Type a block of the next page. Returns its output."""
+    return "".join(map(reader.type, block(NEXT_PAGE, "sh", words).splitlines()))
+
+
+def deploy_without_host_1(reader, project, load):
+    def nodes():
+        return [on(id, "systemctl show -p MainPID web") for id in (2, 3)]
+
+    assert "--skip=1" in reader.type("./switch.sh 2", fails=True)
+    project.raise_edition(3)
+    before = nodes()
+    with load.during("a deploy while a host is down", is_planned=True):
+        assert "Node 2 still uses release 1" in type_block(reader, "--skip=1")
+    assert nodes() == before
     hosts("up", 1)
+    wait_until_ready(1)
+    with load.during("the return of that host", is_planned=True):
+        expect_release(load, 3, "main", workers=(2, 3))
+        assert "Host 1 may serve again" in type_block(reader, "switch.sh")
+    expect_release(load, 3, "main")
+    expect_local_reads()  # So host 1 gets requests again.
+
+
+def restore_across_a_migration(load):
+    def follow(id, words):
+        commands = block(guide("backup"), "sh", words).replace("2 10.0.0.2", f"{id} 10.0.0.{id}")
+        on(id, f". /etc/profile.d/totora.sh\n{commands}")
+
+    say("restoring the first backup")
+    on(1, f"set -- {BACKUPS}/*; cp $1 monday.backup")
+    for id in IDS:
+        follow(id, "before-restore")
+    follow(1, "totora restore")
+    for id in 2, 3:
+        follow(id, "members add")
+    assert load.get("/static/3")
+    assert load.request("GET", "/about") is None, "the backup lacks a column"
+    follow(1, "MIGRATE")
+    expect_release(load, 3, "main")
+    assert load.get("/guests") == ["Anna"]
+
+
+def stage_on_one_host(reader, project):
+    reader.run("cp -r ~/totora/deploy ~/staging; cd ~/staging; totora certs node-1")
+    reader.run("scp 10.0.0.1:monday.backup last.backup")
+    for id in IDS:
+        hosts("wipe", id)
+    hosts("up", 1)
+    reader.write(
+        "environment", f"{project.environment}{FOR_TEST}TOTORA_NODES=' 1=10.0.0.1:7000, '\nWORKER=\n"
+    )
+    type_block(reader, "copy.db")
+    project.raise_edition(4)
+    reader.type("./upload.sh 2 ~/shop")
+    for command, edition in ("./deploy.sh 2 --web-only", 4), ("./deploy.sh 1", 3):
+        reader.type(command)
+        assert json.loads(on(1, "curl -s 127.0.0.1:8000/about")) == ["http", edition, "main"]
+    assert on(1, "systemctl show --value -p ActiveState totora-worker") == "inactive\n"
 
 
 def lose_all_data(reader, start_command):
@@ -216,8 +312,11 @@ def follow_page(kind):
     deploy_and_go_back(reader, project, load)
     replace_host(reader, load, start_command)
     assert reader.remaining == [], "the test types every command of the page"
+    deploy_without_host_1(reader, project, load)
+    restore_across_a_migration(load)
     lose_all_data(reader, start_command)
     start_again_without_data(reader, load)
+    stage_on_one_host(reader, project)
     for id in *IDS, DESK:
         hosts("wipe", id)
     say(f"{kind}: passed, with {len(load.acknowledged)} acknowledged writes")

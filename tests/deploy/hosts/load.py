@@ -3,6 +3,7 @@
 import json
 import ssl
 import threading
+import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, contextmanager, suppress
 from http.client import HTTPException, HTTPSConnection
@@ -13,8 +14,10 @@ from support.waiting import eventually_in_thread
 from tests.deploy.hosts.machines import DESK, say
 
 BROWSERS: Final = 3
-PAUSE_S: Final = 1.0
+PAUSE_S: Final = 0.3
 WAIT_S: Final = 300
+UPLOAD_S: Final = 40
+"""It exceeds both default timeouts of gunicorn."""
 
 
 class Load:
@@ -26,11 +29,11 @@ class Load:
         self._in_a_row = 0
         self.acknowledged, self.unanswered = list(guests), []
 
-    def request(self, method, path):
+    def request(self, method, path, body=None, headers=()):
         """The JSON of the answer. None: it has failed."""
         connection = HTTPSConnection(f"10.0.0.{DESK}", timeout=90, context=self._tls)
         with closing(connection), suppress(OSError, HTTPException):
-            connection.request(method, path)
+            connection.request(method, path, body, dict(headers))
             with connection.getresponse() as response:
                 return json.load(response) if response.status == 200 else None
         return None
@@ -39,10 +42,10 @@ class Load:
         return eventually_in_thread(path, lambda: self.request("GET", path), WAIT_S, every_s=PAUSE_S)
 
     @contextmanager
-    def during(self, event, *, restarts=None):
+    def during(self, event, *, is_planned=False):
         """Write before, during and after the block. Then the cluster must have each acknowledged guest once.
 
-        restarts: how many hosts stop in order, each of which may fail one request of each browser. None: any may fail.
+        is_planned: no request may fail.
         """
         ended = threading.Event()
         acknowledged, unanswered = len(self.acknowledged), len(self.unanswered)
@@ -59,7 +62,16 @@ class Load:
         self.compare(self.get("/guests"))
         acknowledged, unanswered = len(self.acknowledged) - acknowledged, len(self.unanswered) - unanswered
         say(f"{event}: {acknowledged} writes acknowledged, none of them lost; {unanswered} requests failed")
-        assert restarts is None or unanswered <= restarts * BROWSERS, "the site was down"
+        assert not (is_planned and unanswered), "requests have failed"
+
+    def upload_slowly(self):
+        def pieces():
+            for _ in range(UPLOAD_S):
+                yield bytes(20_000)
+                time.sleep(1)
+
+        size = UPLOAD_S * 20_000
+        assert self.request("POST", "/upload", pieces(), {"Content-Length": size}) == size
 
     def compare(self, stored):
         assert len(set(stored)) == len(stored), "a write has taken effect twice"
@@ -71,10 +83,14 @@ class Load:
         self._in_a_row = 0
         eventually_in_thread("12 writes in a row succeed", lambda: self._in_a_row >= 12, WAIT_S, every_s=0.1)
 
+    def _opens_page(self):
+        about = self.request("GET", "/about")
+        return about is not None and self.request("GET", f"/static/{about[1]}") is not None
+
     def _book_until(self, ended):
         while not ended.wait(PAUSE_S):
             guest = f"guest-{next(self._numbers)}"
-            if self.request("POST", f"/events/1/bookings?guest={guest}") is None:
+            if not self._opens_page() or self.request("POST", f"/events/1/bookings?guest={guest}") is None:
                 self._in_a_row = 0
                 self.unanswered.append(guest)
             else:

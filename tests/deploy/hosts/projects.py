@@ -1,7 +1,8 @@
 """A project of each kind in `~/shop`, which uses a SQLite file until the reader edits it as the page says.
 
 Both book a seat at `POST /events/1/bookings?guest=`, and list the guests at `/guests`. `/about` shows the scheme of the
-request, the version of the package `edition`, and from release 2 on a value of the new column.
+request, the version of the package `edition`, and from release 2 on a value of the new column. `/static/N` exists from
+edition N on, like a file with a hashed name. `/upload` returns the size of its body.
 """
 
 from typing import Final
@@ -22,9 +23,26 @@ with zipfile.ZipFile(f"edition-{version}-py3-none-any.whl", "w") as wheel:
     wheel.writestr(f"{info}/RECORD", "")
 """
 
+_WORKER: Final = """
+import edition, os, pathlib, signal, subprocess
+subprocess.run(["totora", "sql", "--timeout", "300", "SELECT 1"], check=True)
+pathlib.Path.home().joinpath("worker").write_text(f"{edition.VERSION} {os.getcwd()}")
+signal.pause()
+"""
+
 _FASTAPI_PAGES: Final = """
 import edition
-from fastapi import Request
+from fastapi import HTTPException, Request
+
+@app.get("/static/{number}")
+def static(number: int):
+    if number > edition.VERSION:
+        raise HTTPException(404)
+    return number
+
+@app.post("/upload")
+async def upload(request: Request):
+    return len(await request.body())
 
 @app.get("/guests")
 def guests():
@@ -63,6 +81,8 @@ def page(route, view):
     return path(route, csrf_exempt(lambda request: JsonResponse(view(request), safe=False)))
 
 urlpatterns += [
+    *(page(f"static/{number + 1}", lambda request: 1) for number in range(edition.VERSION)),
+    page("upload", lambda request: len(request.body)),
     page("events/1/bookings", lambda request: Booking.objects.create(guest=request.GET["guest"]).pk),
     page("guests", lambda request: [booking.guest for booking in Booking.objects.all()]),
     page("about", lambda request: [request.scheme, edition.VERSION, getattr(Booking.objects.first(), "hall", None)]),
@@ -82,12 +102,13 @@ class Project:
     def _require(self, packages):
         self.reader.run("mkdir -p ~/shop")
         self.reader.write("~/shop/requirements.txt", "\n".join([*packages, "./edition-1-py3-none-any.whl\n"]))
+        self.reader.write("~/shop/worker.py", _WORKER)
         self._run("python - 1", stdin=_EDITION)
         self._run("pip install -r requirements.txt")
 
-    def _raise_edition(self):
-        self._run("python - 2", stdin=_EDITION)
-        self.reader.replace("~/shop/requirements.txt", "edition-1", "edition-2")
+    def raise_edition(self, number):
+        self._run(f"python - {number}", stdin=_EDITION)
+        self.reader.replace("~/shop/requirements.txt", f"edition-{number - 1}", f"edition-{number}")
 
     def _run(self, commands, **options):
         self.reader.run(f"(cd ~/shop\n{commands})", **options)
@@ -114,7 +135,7 @@ class Sqlalchemy(Project):
         models = self.reader.run("cat ~/shop/models.py")
         self.reader.write("~/shop/models.py", patched(models, block(guide("connections"), "diff", "Mapped")))
         self._run("DATABASE_URL=sqlite:///db.sqlite3 " + block(guide("connections"), "sh", "--autogenerate"))
-        self._raise_edition()
+        self.raise_edition(2)
 
 
 class Django(Project):
@@ -138,6 +159,7 @@ class Django(Project):
         page = guide("django")
         self.reader.append("~/shop/requirements.txt", self.with_extras(REQUIREMENT))
         settings = patched(self.reader.run("cat ~/shop/shop/settings.py"), block(page, "diff", "ENGINE"))
+        settings += "DATABASES['default'].setdefault('OPTIONS', {})['read'] = 'local'\n"
         self.reader.write(
             "~/shop/shop/settings.py", settings + "ALLOWED_HOSTS = ['10.0.0.10', '127.0.0.1']\n"
         )
@@ -146,7 +168,7 @@ class Django(Project):
     def add_column(self):
         self.reader.append("~/shop/shop/models.py", "    hall = models.TextField(db_default='main')\n")
         self._run("totora run totora.django:service --dev -- python manage.py makemigrations")
-        self._raise_edition()
+        self.raise_edition(2)
 
 
 PROJECTS: Final = {"sqlalchemy": Sqlalchemy, "django": Django}

@@ -1,0 +1,109 @@
+"""`Desk`: runs the scripts with stand-ins for ssh and the clock."""
+
+import os
+import shutil
+import signal
+import subprocess
+
+from support.waiting import HANG_S
+from tests.deploy.page import DEPLOY, FOR_DJANGO
+
+STAND_INS = r"""
+date() { echo "$(<clock)"; }
+sleep() { echo $(($(<clock) + 20)) >clock; }
+# Line N of the file problems-ID or problems-status is the answer after N pauses, once the file began exists.
+totora() {
+    local problems=() file=problems-${1/health/$host}
+    [[ ! -e began || ! -e $file ]] || mapfile -t problems <"$file"
+    local problem=${problems[$(<clock) / 20]-}
+    [ -z "$problem" ] || { echo "totora $1: $problem" >&2; return 1; }
+}
+systemctl() { [ "$1" != start ] || [ "$TRIGGER" != "restart of $host" ] || touch began; }
+sync() { :; }
+adopt() {
+    touch "adopting-$host"
+    until [[ -e adopting-1 && -e adopting-2 && -e adopting-3 ]]; do command sleep 0.01; done
+    eval "${DURING_ADOPTION-}"
+    echo "file has 5 rows in 1 table, with the checksum ${sum-1}"
+}
+ssh() {
+    local command=${!#} host=${*: -2:1}
+    echo "${host#root@}" >>contacted
+    export host=${host##*.}
+    echo "$(<clock) $host ${command//$'\n'/ }" >>commands
+    [[ $command != *"$TRIGGER"* ]] || touch began
+    [[ -z ${FAILING-} || "$host $command" != $FAILING ]] || return 255
+    case $command in
+        *"mkdir /srv/releases"*) cat >"release-$host" ;;
+        *"cat >haproxy.cfg"*) cat >balancer.cfg ;;
+        *"sed -i"*) (eval "${command/\/etc\/haproxy\/haproxy/balancer}") ;;
+        *"echo "*" >.checksum"*) grep -oE '[0-9]+ [0-9]+' <<<"$command" >checksum ;;
+        *.checksum) cat checksum ;;
+        *readlink*) echo /srv/releases/1 ;;
+        *"members list"*) cat members ;;
+        *"tar -x"* | *" tee "* | *site.pem) cat >/dev/null ;;
+        *"echo yes"*) [[ $command = */new/* && ! -e release-$host ]] || echo yes ;;
+        *"echo new"*) echo new ;;
+        *--live*) ;;
+        *"totora health"*) totora health ;;
+        *"totora restore"*) adopt ;;
+        *"totora sql"*) command=${command##* }; cat "${command%\'}" ;;
+        *MIGRATE*) [ ! -e pending ] || mv pending django_migrations ;;
+        *"totora snapshot"*) [ ! -e full ] ;;
+        *restart-web*) bash -c "$(sed 's,/etc/totora,.,; s,/usr/local/lib/totora,host,' host/restart-web)" ;;
+    esac
+}
+export -f date sleep totora systemctl sync adopt ssh
+"""
+
+
+class Desk:
+    """The operator's folder. Each pause of a script takes 20 s on its clock."""
+
+    def __init__(self, folder):
+        self.folder = shutil.copytree(DEPLOY, folder)
+        (folder / "certs").mkdir()
+        for name in "ca.pem", *(f"node-{id}.{kind}" for id in (1, 2, 3) for kind in ("pem", "key")):
+            self.write(f"certs/{name}", "")
+        self.write("environment", FOR_DJANGO)
+        self.write("final.db", "x" * 200)
+
+    def write(self, name, text):
+        (self.folder / name).write_text(text)
+
+    def start(self, command, problems=(), trigger=""):
+        """problems: the answers of each host, from the command that contains `trigger` on. Then it is ready."""
+        for id, lines in dict(problems).items():
+            self.write(f"problems-{id}", "\n".join(lines))
+        self.write("clock", "0")
+        self.write("commands", "")
+        return subprocess.Popen(
+            # If the tests run in the background, they ignore Ctrl-C, which the script would inherit.
+            ["env", "--default-signal=INT", "bash", "-c", STAND_INS + command],
+            cwd=self.folder,
+            env=os.environ | {"TRIGGER": trigger},
+            stdout=subprocess.PIPE,
+            stderr=subprocess.STDOUT,
+            text=True,
+            start_new_session=True,
+        )
+
+    def run(self, *arguments, code=0):
+        process = self.start(*arguments)
+        printed = output_of(process)
+        assert process.returncode == code, printed
+        return printed
+
+    def times_of(self, words):
+        lines = (self.folder / "commands").read_text().splitlines()
+        return [int(line.split()[0]) for line in lines if words in line]
+
+
+def output_of(process):
+    """It is complete when the script and all its children have ended."""
+    with process:
+        try:
+            return process.communicate(timeout=HANG_S)[0]
+        except subprocess.TimeoutExpired:
+            os.killpg(process.pid, signal.SIGKILL)
+            raise

@@ -1,0 +1,70 @@
+"""`upload.sh` sends no file that git ignores, and drops none, until the operator has listed it."""
+
+import subprocess
+import tarfile
+
+import pytest
+
+pytestmark = pytest.mark.ci
+
+UPLOAD = "./upload.sh new ../shop"
+
+
+def create_project(desk, files, repositories=("shop",)):
+    """git ignores all that it does not track."""
+    top = desk.folder.parent
+    for path in map((top / "shop").joinpath, ("requirements.txt", *files)):
+        path.parent.mkdir(parents=True, exist_ok=True)
+        path.touch()
+    for name in repositories:
+        subprocess.run(["git", "init", "-q", top / name], check=True)
+        (top / name / ".git/info/exclude").write_text("*\n!*/\n")
+    if repositories:
+        subprocess.run(["git", "add", "-f", "requirements.txt"], cwd=top / "shop", check=True)
+
+
+def uploaded(desk):
+    desk.run(UPLOAD)
+    with tarfile.open(desk.folder / "release-1") as archive:
+        return {each.name.removeprefix("./") for each in archive if each.isfile()} - {"requirements.txt"}
+
+
+@pytest.mark.parametrize("choice", ["ship", "omit"])
+@pytest.mark.parametrize(
+    ("name", "line", "repositories"),
+    [
+        (".env", ".env", ["shop"]),
+        ("shop/local_settings.py", "/shop/local_*.py", ["."]),
+        ("my clés/$(key).json", "my clés/", ["shop"]),
+        ("static/.env", "./static/.env", ["shop"]),
+        ("vendor/local.toml", "vendor/local.toml", ["shop", "shop/vendor"]),
+    ],
+)
+def test_ignored_file_stops_the_upload_until_it_is_listed(desk, name, line, repositories, choice):
+    create_project(desk, [name], repositories)
+    assert f"    {name}\n" in desk.run(UPLOAD, code=1)
+    assert not desk.times_of("")
+    desk.write(choice, line)
+    assert uploaded(desk) == ({name} if choice == "ship" else set())
+
+
+def test_built_files_ship_and_databases_do_not(desk):
+    built = {
+        "totora.whl",
+        "staticfiles/a.css",
+        "var/www/staticfiles.json",
+        "var/www/b.js",
+        "out/admin/css/base.css",
+    }
+    create_project(desk, [*built, "db.sqlite3", ".venv/a.py", "shop/__pycache__/a.pyc"])
+    assert uploaded(desk) == built
+
+
+def test_project_without_git_ships_as_it_is(desk):
+    create_project(desk, [".env"], ())
+    assert uploaded(desk) == {".env"}
+
+
+def test_failure_of_git_stops_the_upload(desk):
+    create_project(desk, [".env", ".git"], ())
+    assert "git cannot tell" in desk.run(UPLOAD, code=1)
