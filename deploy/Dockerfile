@@ -1,7 +1,6 @@
 # An image with `totora serve` and `totora node`. Build it in a clone: docker build -f deploy/Dockerfile -t totora .
-# For your own service, build an image on this one with your project, and give it arguments such as:
-#   run shop.state:service --discover raft:7000 --expect 3 --data /data/raft --supervised ... -- gunicorn shop.wsgi
-# Start that with docker run --stop-timeout 90: the default of 10 s is shorter than --grace.
+# A site needs only the package in its own image (docs/guide/discovery.md).
+# Start `totora run` with docker run --stop-timeout 90: the default of 10 s is shorter than --grace.
 FROM python:3.13-slim AS build
 COPY . /source
 RUN pip install --no-cache-dir --prefix=/install "/source[cli,http,speed]"

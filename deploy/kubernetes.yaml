@@ -1,4 +1,4 @@
-# Three nodes. Replace the image, then: kubectl apply -f deploy/kubernetes.yaml
+# A site with Django on three nodes. docs/guide/discovery.md has the steps.
 # After a later change, also run deploy/kubernetes-update.sh.
 apiVersion: v1
 kind: Service
@@ -45,23 +45,40 @@ spec:
     metadata:
       labels: {app: raft}
     spec:
-      # --grace of totora run, and 30 s for the node. SIGKILL follows.
+      # --grace of totora run, and 30 s for --drain and the node. SIGKILL follows.
       terminationGracePeriodSeconds: 90
       securityContext: {runAsNonRoot: true, runAsUser: 1000, fsGroup: 1000}
       affinity:
         podAntiAffinity:
           requiredDuringSchedulingIgnoredDuringExecution:
             - {topologyKey: kubernetes.io/hostname, labelSelector: {matchLabels: {app: raft}}}
+      initContainers:
+        # Without this wait, new volumes would form an empty cluster that looks healthy.
+        - name: setup
+          image: your/totora
+          command: [sh, -c, "until [ -e /data/raft ]; do sleep 1; done"]
+          envFrom:
+            - configMapRef: {name: raft}
+            - secretRef: {name: site, optional: true}
+          volumeMounts:
+            - {name: data, mountPath: /data}
       containers:
         - name: raft
-          image: your/totora         # built from deploy/Dockerfile, or your own service
-          # For your own service: [run, "shop.state:service", <the same options>, --supervised,
-          #   --probe, "http://127.0.0.1:8000/healthz", --, gunicorn, shop.wsgi,
-          #   -w, "4", -b, "0.0.0.0:8000"]
-          args: [serve, --discover, "raft:7000", --expect, "3", --data, /data/raft, --http, "0.0.0.0:8080", --insecure-plaintext]
+          image: your/totora
+          command: [totora]
+          # With SQLAlchemy, the service is totora.sqlite.default:service. For keys and locks
+          # alone, use the image of deploy/Dockerfile, and serve with the options of the second line.
+          args: [run, "totora.django:service",
+            --discover, "raft:7000", --expect, "3", --data, /data/raft, --http, "0.0.0.0:8080",
+            --supervised, --probe, "http://127.0.0.1:8000/healthz", --,
+            gunicorn, shop.wsgi, --workers, "2", --threads, "4", --graceful-timeout, "55", --bind, "0.0.0.0:8000"]
+          envFrom:
+            - configMapRef: {name: raft}
+            - secretRef: {name: site, optional: true}
           ports:
             - {name: raft, containerPort: 7000}
             - {name: http, containerPort: 8080}
+            - {name: site, containerPort: 8000}
           # /readyz includes the result of --probe, so the web server needs no probe here.
           readinessProbe:
             httpGet: {path: /readyz, port: http}
@@ -87,3 +104,88 @@ spec:
         accessModes: [ReadWriteOnce]
         resources:
           requests: {storage: 1Gi}
+---
+# With these variables, totora and manage.py also find the cluster under kubectl exec.
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: raft
+data:
+  TOTORA_NODES: 1=raft-0.raft:7000,2=raft-1.raft:7000,3=raft-2.raft:7000
+  TOTORA_INSECURE_PLAINTEXT: "1"
+---
+# Unlike the Service raft, this one has only the pods that are ready.
+apiVersion: v1
+kind: Service
+metadata:
+  name: site
+spec:
+  selector: {app: raft}
+  ports:
+    - {name: site, port: 8000}
+---
+# Whoever reaches port 7000 can execute SQL, so only the site is open to all.
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata:
+  name: raft
+spec:
+  podSelector:
+    matchLabels: {app: raft}
+  ingress:
+    - ports: [{port: 8000}]
+    - from:
+        - podSelector:
+            matchLabels: {app: raft}
+        - podSelector:
+            matchLabels: {raft-client: "true"}
+---
+# It is no CronJob, because kubectl needs a running pod to fetch a backup or to migrate.
+apiVersion: apps/v1
+kind: Deployment
+metadata:
+  name: admin
+spec:
+  # Only one host can mount the volume.
+  strategy: {type: Recreate}
+  selector:
+    matchLabels: {app: admin}
+  template:
+    metadata:
+      labels: {app: admin, raft-client: "true"}
+    spec:
+      securityContext: {runAsNonRoot: true, runAsUser: 1000, fsGroup: 1000}
+      containers:
+        - name: admin
+          image: your/totora
+          command:
+            - sh
+            - -c
+            - |
+              while true; do
+                until totora backup "/backups/`date -u +%Y-%m-%dT%H%M%SZ`.backup"; do
+                  rm -f /tmp/saved
+                  sleep 10
+                done
+                touch /tmp/saved
+                find /backups -maxdepth 1 -name '*Z.backup*' -mtime +14 -delete
+                sleep 86400
+              done
+          envFrom:
+            - configMapRef: {name: raft}
+            - secretRef: {name: site, optional: true}
+          readinessProbe:
+            exec: {command: [test, -e, /tmp/saved]}
+          volumeMounts:
+            - {name: backups, mountPath: /backups}
+      volumes:
+        - {name: backups, persistentVolumeClaim: {claimName: backups}}
+---
+apiVersion: v1
+kind: PersistentVolumeClaim
+metadata:
+  name: backups
+spec:
+  accessModes: [ReadWriteOnce]
+  resources:
+    requests: {storage: 10Gi}

@@ -51,19 +51,26 @@ def metrics() -> str:
 
 
 def test_manifest_is_consistent() -> None:
-    service, budget, nodes = documents("kubernetes.yaml")
+    service, budget, nodes, _, site, policy, admin, _ = documents("kubernetes.yaml")
     # A rolling update stops a second pod while one is down. The null removes a default that an earlier manifest has left.
     assert nodes["spec"]["updateStrategy"] == {"type": "OnDelete", "rollingUpdate": None}
     [container] = nodes["spec"]["template"]["spec"]["containers"]
-    given = options(container["args"])
+    arguments = container["args"]
+    given = options(["serve", *arguments[2 : arguments.index("--supervised")]])  # As its comment advises.
     ports = {port["name"]: port["containerPort"] for port in container["ports"]}
     assert given["discover"] == [(service["metadata"]["name"], ports["raft"])]
     assert (given["expect"], given["http"][1]) == (nodes["spec"]["replicas"], ports["http"])
-    assert {port["name"]: port["port"] for port in service["spec"]["ports"]} == ports
+    assert {port["name"]: port["port"] for each in (service, site) for port in each["spec"]["ports"]} == ports
     assert container["readinessProbe"]["httpGet"] == {"path": "/readyz", "port": "http"}
     assert container["livenessProbe"]["httpGet"] == {"path": "/livez", "port": "http"}
     labels = nodes["spec"]["template"]["metadata"]["labels"]
     assert labels == service["spec"]["selector"] == budget["spec"]["selector"]["matchLabels"]
+    assert labels == site["spec"]["selector"] == policy["spec"]["podSelector"]["matchLabels"]
+    public, private = policy["spec"]["ingress"]
+    assert public == {"ports": [{"port": ports["site"]}]}
+    members, clients = (each["podSelector"]["matchLabels"] for each in private["from"])
+    assert members == labels
+    assert clients.items() <= admin["spec"]["template"]["metadata"]["labels"].items()
     assert budget["spec"]["maxUnavailable"] == 1
 
 
