@@ -19,7 +19,7 @@ from bench.report.recording import new_results, run_case
 from bench.report.results import SPREAD_MAX, Case, Results
 
 RESULTS: Final = ROOT / "bench/results.json"
-MINUTES: Final = 35.0
+MINUTES: Final = 40.0
 
 
 class Plan(NamedTuple):
@@ -47,7 +47,8 @@ CASES: Final = {
     "steady": Plan(340, "--seconds 100", "--seconds 2 --scale 0.01", spread_max=0),
     "sqlite_shop": Plan(400, "--rounds 3 --seconds 5", TINY_SHOP),
     "shop": Plan(265, "--rounds 3 --seconds 5 --calls mix page transfer", TINY_SHOP),
-    "tickets": Plan(170, "--rounds 3 --seconds 2", "--rounds 1 --seconds 0.05 --workers 1"),
+    "tickets": Plan(140, "--rounds 3 --seconds 2", "--rounds 1 --seconds 0.05 --workers 1"),
+    "django_pages": Plan(290, "--rounds 5 --seconds 2", "--rounds 1 --seconds 0.05 --workers 1"),
     "web_workers": Plan(115, "--rounds 3 --seconds 2", "--rounds 1 --seconds 0.1 --workers 1,2"),
     "etcd_api": Plan(110, "--rounds 3 --seconds 2", "--rounds 1 --seconds 1"),
 }

@@ -1,13 +1,10 @@
-"""Measure the same code of SQLAlchemy and of Django on totora and on PostgreSQL with a synchronous standby.
+"""Measure the same code of SQLAlchemy on totora and on PostgreSQL with a synchronous standby.
 
-    python -m bench.tickets [--rounds 5] [--seconds 2] [--workers 12]
-        [--systems connection methods PostgreSQL django django-PostgreSQL django-file]
+    python -m bench.tickets [--rounds 5] [--seconds 2] [--workers 12] [--systems connection methods PostgreSQL]
 
 `read` gets one row. `book` reads a row, updates it, and inserts another. `autocommit` inserts a row outside of a
 transaction, with foreign keys on. The system `methods` has the same SQL without SQLAlchemy, and `immediate` begins
 with BEGIN IMMEDIATE. One worker alone also runs transactions of 100 and of 1,000 statements through a connection.
-
-The systems of Django run afterwards. Their `page` is a whole request, with four reads and one `save()`.
 
 Each line of the output has the figures of one call and system, with a value for each round.
 If a system lacks an acknowledged write, that is a failure, and those that took turns with it print no figures either.
@@ -36,36 +33,30 @@ from bench.systems.web.servers import Servers, forget_deployment, missing, runni
 
 __all__ = ["main"]
 
-ON_SQLALCHEMY: Final = {
+CALLS: Final[dict[str, Sequence[str]]] = {
     "connection": ("read", "book", "autocommit"),
     "immediate": ("read", "book"),
     "methods": ("read", "book"),
     "PostgreSQL": ("read", "book", "autocommit"),
 }
-ON_DJANGO: Final = dict.fromkeys(("django", "django-PostgreSQL", "django-file"), ("page",))
-CALLS: Final[dict[str, Sequence[str]]] = {**ON_SQLALCHEMY, **ON_DJANGO}
 """The calls of each system."""
-ON_POSTGRESQL: Final = ("PostgreSQL", "django-PostgreSQL")
 SERVICES: Final = {
     "connection": "totora.sqlite.default",
     "immediate": "totora.sqlite.default",
     "methods": "bench.systems.tickets.methods",
-    "django": "totora.django",
 }
 
 
 def _servers(system: str, folder: Path) -> AbstractContextManager[Servers]:
-    if system in ON_POSTGRESQL:
+    if system == "PostgreSQL":
         return running("PostgreSQL", folder, None)
-    if system in SERVICES:
-        return started(partial(start_nodes, SERVICES[system]), folder, None)
-    return started(lambda _: None, folder, None)  # A plain file needs only the folder.
+    return started(partial(start_nodes, SERVICES[system]), folder, None)
 
 
 def deploy(system: str, worker_count: int, folder: Path, stack: ExitStack) -> Deployment:
     servers = stack.enter_context(_servers(system, folder))
     processes = stack.enter_context(worker_processes())
-    setup = {"system": system, "ports": servers.ports, "folder": str(folder)}
+    setup = {"system": system, "ports": servers.ports}
     command = python(setup, "bench.systems.tickets.worker")
     workers = [Worker(processes, id, command) for id in range(worker_count)]
     workers[0].ask("load")
@@ -77,7 +68,7 @@ def deploy(system: str, worker_count: int, folder: Path, stack: ExitStack) -> De
 
 def require_all_bookings(system: str, done: Counter[str], totals: dict[str, int]) -> None:
     """Counting is enough, because guests are unique, and a call that fails ends the run."""
-    acknowledged = {"taken": done["book"], "booked": done["book"] + done["autocommit"] + done["page"]}
+    acknowledged = {"taken": done["book"], "booked": done["book"] + done["autocommit"]}
     if totals != acknowledged:
         raise RuntimeError(f"{system} has acknowledged {acknowledged}, but has {totals}")
 
@@ -120,12 +111,10 @@ def main() -> None:
     if min(options.rounds, options.seconds, options.workers) <= 0:
         parser.error("all numbers must be positive")
     systems = list(dict.fromkeys(options.systems))
-    if set(systems).intersection(ON_POSTGRESQL) and (remedy := missing("PostgreSQL")):
+    if "PostgreSQL" in systems and (remedy := missing("PostgreSQL")):
         print(f"without PostgreSQL: {remedy}", file=sys.stderr)
-        systems = [name for name in systems if name not in ON_POSTGRESQL]
-    for group in ON_SQLALCHEMY, ON_DJANGO:  # Together, their workers would need twice the memory.
-        if names := [name for name in systems if name in group]:
-            compare(names, options.workers, options.rounds, options.seconds, options.folder)
+        systems.remove("PostgreSQL")
+    compare(systems, options.workers, options.rounds, options.seconds, options.folder)
 
 
 if __name__ == "__main__":

@@ -4,11 +4,14 @@ from __future__ import annotations
 
 import asyncio
 import json
+import selectors
+import socket
 import sys
 import time
 from collections.abc import Generator, Sequence
 from contextlib import closing, contextmanager, suppress
 from functools import partial
+from statistics import median
 from typing import Final
 
 from bench.harness.cluster import Worker, python, worker_processes
@@ -29,6 +32,24 @@ def delayed(ports: Sequence[int], round_trip_ms: float) -> Generator[Sequence[in
     with worker_processes() as processes:
         Worker(processes, 0, python(setup, __name__)).answer()
         yield entrances
+
+
+def measured_round_trip_ms(round_trip_ms: float) -> float:
+    """The median time that a round trip takes with this argument of `delayed`."""
+    times_s: list[float] = []
+    with (
+        socket.create_server((HOST, 0)) as server,
+        delayed([server.getsockname()[1]], round_trip_ms) as (entrance,),
+        socket.create_connection((HOST, entrance)) as near,
+        server.accept()[0] as far,
+    ):
+        for _ in range(100):
+            began_s = time.perf_counter()
+            near.sendall(b"x")
+            far.sendall(far.recv(1))
+            near.recv(1)
+            times_s.append(time.perf_counter() - began_s)
+    return median(times_s) * 1e3
 
 
 async def _copy(reader: asyncio.StreamReader, writer: asyncio.StreamWriter, delay_s: float) -> None:
@@ -68,4 +89,7 @@ async def _serve(routes: list[tuple[int, int]], delay_s: float) -> None:
 
 
 if __name__ == "__main__":
-    asyncio.run(_serve(**json.loads(sys.argv[1])))
+    # The default selector would round each delay up to whole milliseconds.
+    asyncio.SelectorEventLoop(selectors.SelectSelector()).run_until_complete(
+        _serve(**json.loads(sys.argv[1]))
+    )

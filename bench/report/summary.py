@@ -106,6 +106,11 @@ def _databases(results: Results, shop: Comparison) -> str:
         "reads and writes of a shop, with SQLite methods": [shop.own, *rivals],
         "small transactions through SQLAlchemy": [*booked, None, None],
     }
+    pages = [
+        results["django_pages"].samples("per_s", system=name, load="mix") for name in ("local", "PostgreSQL")
+    ]
+    if any(pages):
+        rows["Django pages of 20 reads and 10 % writing requests, with local reads"] = [*pages, None, None]
     return table(
         ["per second", "totora", "PostgreSQL", "rqlite", "dqlite"],
         [[title, *(each.median if each else "" for each in rates)] for title, rates in rows.items()],

@@ -6,12 +6,13 @@ from collections.abc import Callable
 from statistics import median
 from typing import Final, TypeAlias
 
+from bench.report.django_pages import django_pages
 from bench.report.markdown import NOT_MEASURED, paragraph, table, with_trial_warning
 from bench.report.results import Case, Results
 from bench.report.shop import shop, sqlite_shop
 from bench.report.steady import steady
 from bench.report.summary import BUSY, LIBRARIES, headline, opening
-from bench.report.tickets import django_page, tickets
+from bench.report.tickets import tickets
 from bench.report.web_workers import web_workers
 
 __all__ = ["BLOCKS"]
@@ -110,7 +111,7 @@ MEASURED_BY: Final[dict[Block, str]] = {
     failover: "failover",
     sqlite_shop: "sqlite_shop",
     tickets: "tickets",
-    django_page: "tickets",
+    django_pages: "django_pages",
     shop: "shop",
     web_workers: "web_workers",
     etcd_api: "etcd_api",

@@ -5,12 +5,11 @@ from __future__ import annotations
 from typing import Final
 
 from bench.report.markdown import paragraph, table
-from bench.report.results import Case, Results, Samples
+from bench.report.results import Case, Results
 
-__all__ = ["django_page", "tickets"]
+__all__ = ["tickets"]
 
 CALLS: Final = {"read": "read", "book": "read, update and insert", "autocommit": "insert in autocommit mode"}
-SITES: Final = {"django": "totora", "django-PostgreSQL": "PostgreSQL", "django-file": "a plain SQLite file"}
 
 
 def _rates(case: Case) -> str:
@@ -34,12 +33,3 @@ def _long_transactions(case: Case) -> str:
 def tickets(results: Results) -> str:
     case = results["tickets"]
     return "\n\n".join(filter(None, [_rates(case), _long_transactions(case)]))
-
-
-def django_page(results: Results) -> str:
-    case = results["tickets"]
-    rows: list[list[object]] = []
-    for system, title in SITES.items():
-        rate, used_us = (case.samples(field, system=system) for field in ("per_s", "total_us"))
-        rows.append([title, rate, Samples(each / 1e3 for each in used_us).limited_to(case.spread_max)])
-    return table(["database", "pages/s", "processor time for a page, ms"], rows)

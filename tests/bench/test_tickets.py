@@ -13,13 +13,13 @@ from bench.cases.tickets import require_all_bookings
 from bench.harness.usage import family_processor_s
 from bench.report.recording import run_case
 from bench.report.results import Case, Results
-from bench.report.tickets import django_page, tickets
+from bench.report.tickets import tickets
 from support.waiting import HANG_S
 
 
 def page_of(case):
     results = Results(False, "commit", "date", "hardware", [], {"tickets": case})
-    return " ".join(f"{tickets(results)} {django_page(results)}".split())
+    return " ".join(tickets(results).split())
 
 
 def test_table_compares_the_right_runs():
@@ -33,8 +33,6 @@ def test_table_compares_the_right_runs():
         ("PostgreSQL", "autocommit", 16, 1, 1),
         ("connection", "100 statements", 1, 20, 1),
         ("connection", "1,000 statements", 1, 220, 1),
-        ("django", "page", 50, 1, 30_000),
-        ("django-file", "page", 200, 1, 7_000),
     ]
     fields = ("system", "call", "per_s", "p50_ms", "total_us")
     page = page_of(Case(lines=[dict(zip(fields, each, strict=True)) for each in figures]))
@@ -42,14 +40,11 @@ def test_table_compares_the_right_runs():
     assert "| read, update and insert | 3.00 | 6.00 | 0.50 | 9.00 |" in page
     assert "| insert in autocommit mode | 4.00 | 16.0 | 0.25 | |" in page
     assert "220 ms, and one of 100 takes 20.0 ms" in page
-    assert "| totora | 50.0 | 30.0 |" in page
-    assert "| PostgreSQL | not measured | not measured |" in page
-    assert "| a plain SQLite file | 200 | 7.00 |" in page
 
 
-@pytest.mark.parametrize("call", ["book", "autocommit", "page"])
+@pytest.mark.parametrize("call", ["book", "autocommit"])
 def test_lost_write_is_a_failure(call):
-    done, totals = Counter(read=9, book=1, autocommit=2, page=4), {"taken": 1, "booked": 7}
+    done, totals = Counter(read=9, book=1, autocommit=2), {"taken": 1, "booked": 3}
     require_all_bookings("system", done, totals)
     with pytest.raises(RuntimeError, match="system has acknowledged"):
         require_all_bookings("system", done + Counter([call]), totals)
@@ -57,7 +52,7 @@ def test_lost_write_is_a_failure(call):
 
 @pytest.mark.ci
 def test_processor_time_includes_children_that_have_ended():
-    """PostgreSQL starts a process for each page of Django."""
+    """PostgreSQL starts a process for each connection."""
     busy = "import time\nwhile time.process_time() < 0.1: pass"
     subprocess.run([sys.executable, "-Sc", busy], check=True, timeout=HANG_S)
     own_s, times = time.process_time(), os.times()
@@ -76,11 +71,3 @@ def test_small_run_measures_every_call(tmp_path):
     case = small_run(tmp_path, "connection", "methods")
     assert len(case.lines) == 7
     assert len(re.findall(r"\| [\d.,]+ \| not measured \| not measured \|", page_of(case))) == 3
-
-
-@pytest.mark.ci
-def test_cost_of_a_page_includes_the_servers(tmp_path):
-    case = small_run(tmp_path, "django", "django-file")
-    (cluster,), (file,) = case.select(system="django"), case.select(system="django-file")
-    assert cluster["total_us"] > cluster["worker_us"]
-    assert file["total_us"] == file["worker_us"]

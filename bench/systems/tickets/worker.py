@@ -1,6 +1,6 @@
 """A worker of the ticket office: a process that makes one blocking call at a time.
 
-Its argument is a JSON object with `system`, `ports` and `folder`. It answers each line of JSON on stdin, like a
+Its argument is a JSON object with `system` and `ports`. It answers each line of JSON on stdin, like a
 worker of the shop.
 """
 
@@ -29,30 +29,15 @@ URLS: Final = {
 LONG_CALLS: Final = {"100 statements": 100, "1,000 statements": 1_000}
 
 
-def _django_database(system: str, port: int, folder: str) -> dict[str, object]:
-    if system == "django-PostgreSQL":
-        address = {"HOST": HOST, "PORT": port, "USER": "postgres", "NAME": "postgres"}
-        return {"ENGINE": "django.db.backends.postgresql", **address, "OPTIONS": {"sslmode": "disable"}}
-    engine = "django.db.backends.sqlite3" if system == "django-file" else "totora.django"
-    return {"ENGINE": engine, "NAME": f"{folder}/db.sqlite3", "OPTIONS": {"timeout": TIMEOUT_S}}
-
-
-def _function_finder(system: str, ports: list[int], folder: str) -> Callable[[str], Any]:
+def _function_finder(system: str, ports: list[int]) -> Callable[[str], Any]:
     """It returns the function for a call, for `load` or for `totals`."""
     os.environ["TOTORA_NODES"] = ",".join(f"{id}={HOST}:{port}" for id, port in enumerate(ports, 1))
     if system == "methods":
         return lambda name: getattr(tickets, name).wait
-    if system in URLS:
-        from bench.systems.tickets.orm import Orm
+    from bench.systems.tickets.orm import Orm
 
-        orm = Orm(URLS[system].format(host=HOST, port=ports[0]), begins_at_once=system == "immediate")
-        return partial(getattr, orm)
-    from bench.systems.tickets.django_site.settings import set_up
-
-    set_up(_django_database(system, ports[0], folder))
-    from bench.systems.tickets.django_site.visitor import Visitor  # Its models need the settings.
-
-    return partial(getattr, Visitor())
+    orm = Orm(URLS[system].format(host=HOST, port=ports[0]), begins_at_once=system == "immediate")
+    return partial(getattr, orm)
 
 
 def _arguments(call: str) -> tuple[object, ...]:
@@ -76,7 +61,7 @@ def _run(function_of: Callable[[str], Any], call: str, seconds: float) -> dict[s
 
 def main() -> None:
     setup = json.loads(sys.argv[1])
-    function_of = _function_finder(setup["system"], setup["ports"], setup["folder"])
+    function_of = _function_finder(setup["system"], setup["ports"])
     for command in map(json.loads, sys.stdin):
         answer: dict[str, object] = {}
         if command["do"] == "load":

@@ -99,13 +99,19 @@ def forget_deployment() -> None:
         del os.environ[name]
 
 
-def start_nodes(module: str, servers: Servers, prefix: Sequence[str] = ()) -> None:
-    """Run the `service` of a module. prefix: the words before the command of each node."""
+def start_nodes(
+    module: str, servers: Servers, prefix: Sequence[str] = (), peer_ports: Sequence[int] = ()
+) -> None:
+    """Run the `service` of a module. prefix: the words before the command of each node.
+
+    peer_ports: those at which the nodes reach each other. Default: their own.
+    """
     for id in (1, 2, 3):
         servers.start(
             id,
             *(*prefix, *TOTORA, "run", f"{module}:service", "--json", "--id", id),
-            *("--nodes", _nodes(servers.ports), "--data", servers.folder / str(id)),
+            *("--nodes", _nodes(peer_ports or servers.ports), "--data", servers.folder / str(id)),
+            *("--bind", f"{HOST}:{servers.ports[id - 1]}"),
             *servers.tls_options(id, "--tls-cert", "--tls-key", "--tls-ca"),
         )
 

@@ -2,6 +2,7 @@
 
 import signal
 import sys
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, suppress
 from http.client import HTTPConnection
 
@@ -26,7 +27,7 @@ def test_only_get_requests_of_django_read_a_snapshot(server, tmp_path):
     names = {"host": HOST, "node": node, "port": port, "python": sys.executable, "web": f"{__package__}.web"}
     words = [word.format(**names) for word in SERVERS[server].split()]
 
-    def sent_for(method, path="/"):
+    def number_at(method, path="/"):
         processes.assert_running(1)
         with suppress(ConnectionError), closing(HTTPConnection(HOST, port, timeout=HANG_S)) as connection:
             connection.request(method, path)
@@ -37,9 +38,12 @@ def test_only_get_requests_of_django_read_a_snapshot(server, tmp_path):
             1, [*TOTORA, "run", "totora.django:service", "--data", str(tmp_path / "data"), *words]
         )
         try:
-            eventually_in_thread("a page is local", lambda: sent_for("GET") == 0, every_s=0.1)
-            eventually_in_thread("only rand() needs the turn", lambda: sent_for("GET", "/?random=1") == 1)
-            assert sent_for("POST") == 2
+            eventually_in_thread("a page is local", lambda: number_at("GET") == 0, every_s=0.1)
+            eventually_in_thread("only rand() needs the turn", lambda: number_at("GET", "/?random=1") == 1)
+            assert number_at("POST") == 2
+            # The guide's remedy for a GET that writes lets none of them fail.
+            with ThreadPoolExecutor(4) as threads:
+                assert sorted(threads.map(number_at, ["GET"] * 12, ["/1"] * 12)) == list(range(1, 13))
         finally:
             processes.kill(1, signal.SIGTERM)
 

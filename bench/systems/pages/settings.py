@@ -1,4 +1,4 @@
-"""The middleware and the templates of `startproject`. Connections keep their default, so each request opens one."""
+"""The middleware and the templates of `startproject`, with persistent connections."""
 
 # pyright: basic
 
@@ -9,7 +9,7 @@ from typing import Final
 import django
 from django.conf import settings
 
-APP: Final = "bench.systems.tickets.django_site"
+APP: Final = "bench.systems.pages"
 APPS: Final = [*(f"django.contrib.{name}" for name in ("auth", "contenttypes", "sessions", "messages")), APP]
 MIDDLEWARE: Final = [
     "django.middleware.security.SecurityMiddleware",
@@ -35,7 +35,7 @@ def set_up(database: dict[str, object]) -> None:
     }
     settings.configure(
         ALLOWED_HOSTS=["127.0.0.1"],
-        DATABASES={"default": database},
+        DATABASES={"default": database | {"CONN_MAX_AGE": None}},
         DEBUG_PROPAGATE_EXCEPTIONS=True,  # A worker that fails must print why.
         DEFAULT_AUTO_FIELD="django.db.models.BigAutoField",
         INSTALLED_APPS=APPS,

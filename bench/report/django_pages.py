@@ -1,0 +1,50 @@
+"""The tables of `bench.django_pages`."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from bench.report.markdown import NOT_MEASURED, paragraph, table
+from bench.report.results import Results, Samples
+
+__all__ = ["django_pages"]
+
+LOADS: Final = {
+    "page": "20 reads",
+    "mix": "the same with 10 % writing requests",
+    "atomic": "that with `ATOMIC_REQUESTS`",
+    "row": "one read",
+    "distant": "20 reads, one worker, distant hosts",
+}
+SYSTEMS: Final = {
+    "file": "a plain file",
+    "PostgreSQL": "PostgreSQL",
+    "leader": "totora",
+    "local": "with local reads",
+}
+
+
+def django_pages(results: Results) -> str:
+    """If the run had only other benchmarks, the page has just the command."""
+    if not (case := results["django_pages"]).lines:
+        return "" if results.cases else NOT_MEASURED
+    rows: list[list[object]] = []
+    for load, title in LOADS.items():
+        rates = {name: case.samples("per_s", system=name, load=load) for name in SYSTEMS}
+        rows.append([title, *rates.values(), rates["local"].relative_to(rates["PostgreSQL"])])
+    used = [
+        [
+            title,
+            *(
+                Samples(us / 1e3 for us in case.samples(field, system=name, load="page")).median
+                for name in SYSTEMS
+            ),
+        ]
+        for field, title in (("total_us", "workers and servers"), ("leader_us", "the busiest server"))
+    ]
+    parts = (
+        table(["pages/s", *SYSTEMS.values(), "ratio of that to PostgreSQL"], rows),
+        paragraph(f"A round trip between the distant hosts took {case.samples('round_trip_ms')} ms."),
+        table(["processor time for 20 reads, ms", *SYSTEMS.values()], used),
+    )
+    return "\n\n".join(parts)

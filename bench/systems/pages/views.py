@@ -1,0 +1,48 @@
+"""A page of 20 reads, a page of one read, and a purchase."""
+
+# pyright: basic, reportAttributeAccessIssue=false, reportGeneralTypeIssues=false
+
+from __future__ import annotations
+
+from typing import Any
+
+from django.db import transaction
+from django.db.models import Avg
+from django.http import HttpResponse
+from django.shortcuts import render
+from django.urls import path
+
+from bench.systems.pages.models import Category, Order, Product, Review
+
+
+def page(request: Any, id: int) -> object:
+    """It reads the session, the user, eight results about the product, and the authors of ten reviews."""
+    product = Product.objects.get(id=id)
+    reviews = Review.objects.filter(product=product)
+    context = {
+        "product": product,
+        "categories": Category.objects.order_by("name"),
+        "reviews": reviews.order_by("-id")[:10],
+        "stars": reviews.aggregate(average=Avg("stars")),
+        "orders": Order.objects.filter(product=product).count(),
+        "has_reviewed": reviews.filter(author=request.user).exists(),
+        "similar": Product.objects.filter(category=product.category_id).order_by("id")[:5],
+    }
+    return render(request, "product.html", context)
+
+
+def row(request: Any, id: int) -> object:
+    return HttpResponse(Product.objects.get(id=id).name)
+
+
+def buy(request: Any, id: int) -> object:
+    buyer_id = request.user.id
+    with transaction.atomic(savepoint=False):
+        product = Product.objects.select_for_update().get(id=id)
+        product.sold += 1
+        product.save(update_fields=["sold"])
+        Order.objects.create(product=product, buyer_id=buyer_id)
+    return HttpResponse(b"bought")
+
+
+urlpatterns = [path(f"{view.__name__}/<int:id>", view) for view in (page, row, buy)]

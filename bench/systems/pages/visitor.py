@@ -1,0 +1,94 @@
+"""Calls the site as a WSGI server does. Django's test client would skip the check of CSRF."""
+
+# pyright: basic, reportAttributeAccessIssue=false
+
+from __future__ import annotations
+
+import random
+import time
+from contextlib import closing
+from datetime import UTC, datetime, timedelta
+from typing import Any, Final
+from wsgiref.util import setup_testing_defaults
+
+from django.contrib import auth
+from django.contrib.auth.models import User
+from django.contrib.sessions.models import Session
+from django.core.handlers.wsgi import WSGIHandler
+from django.core.management import call_command
+from django.db import connection
+from django.db.models import Sum
+
+from bench.systems.pages.models import Category, Order, Product, Review
+
+SESSION_KEY: Final = "s" * 32
+CSRF_TOKEN: Final = "t" * 32
+PRODUCTS: Final = 200
+WRITE_INTERVALS: Final = {"mix": 10, "atomic": 10, "buy": 1}
+"""In these loads, one of so many requests is a purchase."""
+
+
+class Visitor:
+    """A user who is signed in. All workers share the session."""
+
+    def __init__(self) -> None:
+        self._application: Any = WSGIHandler()
+        self._is_file = connection.settings_dict["ENGINE"] == "django.db.backends.sqlite3"
+        self._number = random.randrange(10)
+
+    def fill(self) -> dict[str, int]:
+        """Returns the number of statements of a page."""
+        call_command("migrate", run_syncdb=True, verbosity=0)
+        User.objects.bulk_create(User(id=n, username=f"user {n}") for n in range(1, 101))
+        Category.objects.bulk_create(Category(id=n, name=f"category {n}") for n in range(8))
+        Product.objects.bulk_create(
+            Product(id=n, name=f"product {n}", category_id=n % 8, price=n) for n in range(PRODUCTS)
+        )
+        Review.objects.bulk_create(
+            Review(product_id=n % PRODUCTS, author_id=n % 97 + 1, stars=n % 5, text="good " * 30)
+            for n in range(10 * PRODUCTS)
+        )
+        session = {
+            auth.SESSION_KEY: "1",
+            auth.BACKEND_SESSION_KEY: "django.contrib.auth.backends.ModelBackend",
+            auth.HASH_SESSION_KEY: User.objects.get(id=1).get_session_auth_hash(),
+        }
+        Session.objects.save(SESSION_KEY, session, datetime.now(UTC) + timedelta(days=1))
+        if connection.vendor == "postgresql":
+            connection.cursor().execute("ANALYZE")
+        connection.force_debug_cursor = True
+        self.request("page")
+        connection.force_debug_cursor = False
+        return {"reads": len(connection.queries)}
+
+    def request(self, view: str) -> None:
+        # With one mode for all requests, a file would either fail its writers, or serve one page at a time.
+        if self._is_file:
+            connection.transaction_mode = "IMMEDIATE" if view == "buy" else None
+        request: dict[str, Any] = {
+            "REQUEST_METHOD": "POST" if view == "buy" else "GET",
+            "PATH_INFO": f"/{view}/{random.randrange(PRODUCTS)}",
+            "HTTP_COOKIE": f"sessionid={SESSION_KEY}; csrftoken={CSRF_TOKEN}",
+            "HTTP_X_CSRFTOKEN": CSRF_TOKEN,
+        }
+        setup_testing_defaults(request)
+        # Closing the response ends the request.
+        with closing(self._application(request, lambda *_: None)) as response:
+            if response.status_code != 200:
+                raise RuntimeError(f"the page has failed: {response.status_code} {response.content}")
+
+    def run(self, load: str, seconds: float) -> dict[str, object]:
+        connection.settings_dict["ATOMIC_REQUESTS"] = load == "atomic"
+        times_s: list[float] = []
+        bought, began_s, cpu_s = 0, time.perf_counter(), time.process_time()
+        while (sent_s := time.perf_counter()) < began_s + seconds or not times_s:
+            self._number += 1
+            writes = load in WRITE_INTERVALS and self._number % WRITE_INTERVALS[load] == 0
+            self.request("buy" if writes else "row" if load == "row" else "page")
+            times_s.append(time.perf_counter() - sent_s)
+            bought += writes
+        used = {"began_s": began_s, "ended_s": sent_s, "cpu_s": time.process_time() - cpu_s}
+        return {"times_s": times_s, "done": {"orders": bought, "sold": bought}, **used}
+
+    def totals(self) -> dict[str, int]:
+        return {"orders": Order.objects.count(), **Product.objects.aggregate(sold=Sum("sold"))}
