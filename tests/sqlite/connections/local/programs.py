@@ -11,7 +11,7 @@ from importlib import import_module
 from random import Random
 
 from totora import OutcomeUnknown
-from totora.raft.links.tcp import TcpLinks
+from totora.raft.links.tcp import Links
 from totora.sqlite.connections.client.router import Router
 from totora.sqlite.connections.local.freshness import Request
 from totora.sqlite.default import connect
@@ -26,7 +26,7 @@ def node(cut_file, *arguments):
     def lossy(deliver):
         return lambda *given: os.path.exists(cut_file) or deliver(*given)
 
-    TcpLinks.send, TcpLinks._peer_sent = lossy(TcpLinks.send), lossy(TcpLinks._peer_sent)
+    Links.send, Links._peer_sent = lossy(Links.send), lossy(Links._peer_sent)
     sys.argv = ["totora", "run", "totora.sqlite.default:service", *arguments]
     import_module("totora.cli.main").main()
 
