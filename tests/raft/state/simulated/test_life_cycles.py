@@ -1,4 +1,4 @@
-"""Random restarts, deploys, joins and repairs keep the rule of docs/design/divergence.md#the-rule.
+"""Random restarts, deploys, joins and repairs keep the rule of docs/design/divergence.md#which-state-wins.
 
 Comparisons need no step, because the nodes make one 4.5 s after a command, and after a replay.
 """

@@ -2,7 +2,8 @@
 
 Unless an operator names the source, a contradicted state is replaced only by one that two members hold, and that has more holders
 than any other. One original holder is enough if every member that contradicts it is *changed*: it has executed entries with
-another program or build than the one that acknowledged them. `_holders` says who counts (docs/design/divergence.md#the-rule).
+another program or build than the one that acknowledged them. `_holders` says who counts
+(docs/design/divergence.md#which-state-wins).
 
 These functions know no node, so all members get the same answer from the same reports.
 """
