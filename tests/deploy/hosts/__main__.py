@@ -3,7 +3,6 @@
 import json
 import re
 import sys
-from concurrent.futures import ThreadPoolExecutor
 
 from support.waiting import eventually_in_thread
 from tests.deploy.hosts.load import WAIT_S, Load
@@ -162,11 +161,8 @@ def deploy_and_go_back(reader, project, load):
     project.add_column()
     add_cron_job(reader)
     reader.follow("upload.sh")
-    with load.during("the deploy", is_planned=True), ThreadPoolExecutor(6) as pool:
-        uploads = [pool.submit(load.upload_slowly) for _ in range(6)]
+    with load.during("the deploy", is_planned=True, uploaders=3):
         reader.follow("deploy.sh")
-    for upload in uploads:
-        upload.result()
     expect_local_reads()
     expect_release(load, 2, "main")
 

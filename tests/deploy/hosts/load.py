@@ -3,7 +3,6 @@
 import json
 import ssl
 import threading
-import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, contextmanager, suppress
 from http.client import HTTPException, HTTPSConnection
@@ -14,7 +13,7 @@ from support.waiting import eventually_in_thread
 from tests.deploy.hosts.machines import DESK, say
 
 BROWSERS: Final = 3
-PAUSE_S: Final = 0.3
+PAUSE_S: Final = 1.0
 WAIT_S: Final = 300
 UPLOAD_S: Final = 40
 """It exceeds both default timeouts of gunicorn."""
@@ -42,15 +41,16 @@ class Load:
         return eventually_in_thread(path, lambda: self.request("GET", path), WAIT_S, every_s=PAUSE_S)
 
     @contextmanager
-    def during(self, event, *, is_planned=False):
+    def during(self, event, *, is_planned=False, uploaders=0):
         """Write before, during and after the block. Then the cluster must have each acknowledged guest once.
 
-        is_planned: no request may fail.
+        is_planned: no request may fail. uploaders: how many more browsers keep sending slow uploads.
         """
         ended = threading.Event()
         acknowledged, unanswered = len(self.acknowledged), len(self.unanswered)
-        with ThreadPoolExecutor(BROWSERS) as pool:
+        with ThreadPoolExecutor(BROWSERS + uploaders) as pool:
             browsers = [pool.submit(self._book_until, ended) for _ in range(BROWSERS)]
+            browsers += [pool.submit(self._upload_until, ended) for _ in range(uploaders)]
             try:
                 self.wait_for_writes()
                 yield
@@ -64,14 +64,15 @@ class Load:
         say(f"{event}: {acknowledged} writes acknowledged, none of them lost; {unanswered} requests failed")
         assert not (is_planned and unanswered), "requests have failed"
 
-    def upload_slowly(self):
+    def _upload_until(self, ended):
         def pieces():
             for _ in range(UPLOAD_S):
                 yield bytes(20_000)
-                time.sleep(1)
+                ended.wait(1)
 
         size = UPLOAD_S * 20_000
-        assert self.request("POST", "/upload", pieces(), {"Content-Length": size}) == size
+        while not ended.is_set():
+            assert self.request("POST", "/upload", pieces(), {"Content-Length": size}) == size
 
     def compare(self, stored):
         assert len(set(stored)) == len(stored), "a write has taken effect twice"
