@@ -138,3 +138,24 @@ def test_migrations_and_loaddata_keep_their_turn_and_report_the_cause_of_a_failu
     assert [*marks, is_marked()] == [True, True, False, True, False], marks
 """
     run(GROUPS + program, default=ENGINE | {"OPTIONS": {"transaction_mode": "IMMEDIATE"}})
+
+
+def test_migrate_records_a_migration_although_another_transaction_keeps_its_turn():
+    program = """
+    from django.db.models.signals import pre_save
+    from django.db.migrations.recorder import MigrationRecorder
+
+    def hold_turn(**_):
+        holders.append(other := database.connect())
+        other.execute("PRAGMA totora_migration = ON")  # So it gives way only at its time limit.
+        other.execute("BEGIN").execute("SELECT * FROM auth_group")
+
+    holders = []
+    pre_save.connect(hold_turn, sender=MigrationRecorder.Migration)
+    # The record of a faked migration has no transaction, like that of one with deferred SQL.
+    call_command("migrate", "contenttypes", "0001", fake=True, verbosity=0)
+    assert len(holders) == len(MigrationRecorder(connection).applied_migrations()) == 1
+    assert connection.cursor().execute("PRAGMA busy_timeout").fetchone() == (5_000,)
+"""
+    limits = "settings=Settings(command_timeout_s=20, migration_timeout_s=20)"
+    run("from totora import Settings" + GROUPS.replace("Cluster(1,", f"Cluster(1, {limits},") + program)

@@ -19,6 +19,7 @@ from django.db import Error
 from django.db.backends.base.client import BaseDatabaseClient
 from django.db.backends.base.schema import BaseDatabaseSchemaEditor
 from django.db.backends.sqlite3 import base, features, operations, schema
+from django.db.models.signals import post_migrate, pre_migrate
 from django.utils.asyncio import async_unsafe
 
 from ..environment import DEV_NODES, ClusterConfig, variable_of
@@ -28,8 +29,12 @@ from ..sqlite.connections.client.cursor import Cursor
 from ..sqlite.connections.client.pragmas import MIGRATION
 from .checks import NO_FILE, second_alias
 from .creation import TEST_TIMEOUT_S, DatabaseCreation, database_of_process
+from .migrate_timeout import after_migrate, before_migrate
 from .nodes import SqlDatabase, database
 from .requests import current_request
+
+pre_migrate.connect(before_migrate)
+post_migrate.connect(after_migrate)
 
 
 class FormatCursor(Cursor):

@@ -1,0 +1,35 @@
+"""Lets the command `migrate` wait longer for the write lock than a request.
+
+Django records many migrations only after their commit. The writers that have queued meanwhile come first, and may wait for
+the copy of a large WAL. If the record failed, the next `migrate` would apply that migration again.
+"""
+
+# pyright: basic
+
+from __future__ import annotations
+
+from typing import Any, Final
+from weakref import WeakKeyDictionary
+
+from django.db import connections
+
+from ..sqlite.connections.client.connection import Connection
+
+TIMEOUT_MS: Final = 600_000
+
+_usual_timeouts_ms: Final = WeakKeyDictionary[Connection, int]()
+
+
+def before_migrate(using: str, **_: Any) -> None:
+    """Django calls this and `after_migrate` for each app, and for databases of any engine."""
+    connection = connections[using].connection
+    if isinstance(connection, Connection) and connection not in _usual_timeouts_ms:
+        (usual_ms,) = connection.execute("PRAGMA busy_timeout").fetchone()
+        _usual_timeouts_ms[connection] = usual_ms
+        connection.execute(f"PRAGMA busy_timeout = {max(usual_ms, TIMEOUT_MS)}")
+
+
+def after_migrate(using: str, **_: Any) -> None:
+    connection = connections[using].connection
+    if connection in _usual_timeouts_ms:
+        connection.execute(f"PRAGMA busy_timeout = {_usual_timeouts_ms.pop(connection)}")
