@@ -21,6 +21,10 @@ class Words(SqliteMachine):
         self.db.execute("CREATE INDEX newer ON words (word || recent())")
 
     @command
+    def correct(self, rowid: int, word: str) -> None:
+        self.db.execute("UPDATE words SET word = ? WHERE rowid = ?", (word, rowid))
+
+    @command
     def add_portable_index(self) -> None:
         self.db.execute("CREATE INDEX small ON words (lower(word))")
 

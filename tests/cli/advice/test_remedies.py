@@ -347,11 +347,16 @@ def snapshot_has_a_damaged_row(site):
     return ["will", "later"]
 
 
-@case("restore a backup from before the damage", size=1)
+@case("compare its rows with a backup from before the damage", size=1)
 def snapshot_of_the_only_node_has_a_damaged_row(site):
     rebuild_from_damaged_row(site)
-    restore_only_node(site, site.folder / "good.backup")
-    return ["will"]
+    site.must(f"export --data {site.folder}/good.backup --sqlite {site.folder}/before.db")
+    site.must(f"export --sqlite {site.folder}/after.db")
+    with closing(sqlite3.connect(site.folder / "before.db")) as db:
+        db.execute("ATTACH ? AS later", (str(site.folder / "after.db"),))
+        (row,) = db.execute("SELECT rowid, word FROM words EXCEPT SELECT rowid, word FROM later.words")
+    site.call("correct", *row)
+    return ["will", "later"]
 
 
 # -- every node executes the commands
