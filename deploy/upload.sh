@@ -14,10 +14,10 @@ in_project() (CDPATH= cd "$project" && "$@")
 
 if [ -n "$project" ]; then
     [ -f "$project/requirements.txt" ] || fail "name the folder that has your requirements.txt"
-    in_project require_ignored_files_listed
-    [ -z "$OMIT" ] || printf 'The file omit leaves out:\n%s\n' "$OMIT"
+    omitted=$(in_project omitted_files)
+    [ -z "$omitted" ] || { echo "The file omit leaves out:"; summary "$omitted"; }
     # Of the names and the contents, because times and owners may differ.
-    checksum=$({ in_project pack | tar -tf -; in_project pack | tar -xOf -; } | cksum)
+    checksum=$({ in_project pack "$omitted" | tar -tf -; in_project pack "$omitted" | tar -xOf -; } | cksum)
 fi
 
 # A host that has a node changes its variables and its release only in ./switch.sh.
@@ -31,7 +31,7 @@ configure $fresh
 
 if [ -z "$origin" ]; then
     origin=$FIRST
-    in_project pack | on "$origin" "test ! -e $folder/.complete; rm -rf $folder; mkdir $folder; tar -x -C $folder"
+    in_project pack "$omitted" | on "$origin" "test ! -e $folder/.complete; rm -rf $folder; mkdir $folder; tar -x -C $folder"
     on "$origin" "cd $folder
         echo $checksum >.checksum
         chown -R root:totora .

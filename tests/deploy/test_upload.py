@@ -36,6 +36,7 @@ def uploaded(desk):
         (".env", ".env", ["shop"]),
         ("shop/local_settings.py", "/shop/local_*.py", ["."]),
         ("my clés/$(key).json", "my clés/", ["shop"]),
+        ("a[1].txt", "a[1].txt", ["shop"]),
         ("static/.env", "./static/.env", ["shop"]),
         ("vendor/local.toml", "vendor/local.toml", ["shop", "shop/vendor"]),
     ],
@@ -68,3 +69,13 @@ def test_project_without_git_ships_as_it_is(desk):
 def test_failure_of_git_stops_the_upload(desk):
     create_project(desk, [".env", ".git"], ())
     assert "git cannot tell" in desk.run(UPLOAD, code=1)
+
+
+def test_omit_names_what_it_drops_and_keeps_tracked_shipped_and_built_files(desk):
+    kept = {"media/two\nlines.png", ".env.production", "www/staticfiles.json"}
+    create_project(desk, [*kept, "media/up.png", ".env"])
+    desk.run("git -C ../shop add -f 'media/two*'")
+    desk.write("omit", "media\n.env*\n*.json")
+    desk.write("ship", ".env.production")
+    assert uploaded(desk) == kept
+    assert {".env", "media/up.png"} <= set(desk.run(UPLOAD).split())
