@@ -115,7 +115,7 @@ def test_node_outlives_its_command_and_is_healthy_once_that_stays_up(node, tmp_p
     http = format_address(free_addresses(1)[1])
     mark = tmp_path / "has-failed"
     script = f"test -e {mark} && exec sleep 600; touch {mark}; exit 3"
-    options = "--supervised", "--settle", "0.5", "--http", http
+    options = "--supervised", "--settle", "0.5", "--http", http, "--drain", "0"
     with started("run", "state:service", *node, *options, "--", "sh", "-c", script) as process:
         assert totora("health", http, "--wait", "60").code == 0
         assert Path(mark).exists()

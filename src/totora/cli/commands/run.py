@@ -110,7 +110,7 @@ def _load(context: click.Context, parameter: click.Parameter, name: str) -> Serv
 @click.option(
     "--drain",
     "drain_s",
-    type=Seconds(),
+    type=Seconds(0),
     metavar="SECONDS",
     help="How long the host is unready before COMMAND gets SIGTERM, so that a load balancer stops using it. "
     f"Default: {DRAIN_S:g} with --supervised and --http, otherwise no wait. Ctrl-C and --dev never wait.",

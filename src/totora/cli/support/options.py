@@ -57,17 +57,20 @@ INDEX: Final = _Number(min=1)
 
 
 class Seconds(ParamType[float]):
-    """A duration of at least a millisecond."""
+    """A duration, by default of at least a millisecond."""
 
     name = "seconds"
+
+    def __init__(self, minimum: float = 0.001) -> None:
+        self._minimum = minimum
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> float:
         try:
             seconds = float(value)
         except ValueError:
             self.fail(f"{value!r} is not a number of seconds.", param, ctx)
-        if not 0.001 <= seconds <= SECONDS_MAX:
-            self.fail(f"{value} is not between 0.001 and {SECONDS_MAX:,.0f} seconds.", param, ctx)
+        if not self._minimum <= seconds <= SECONDS_MAX:
+            self.fail(f"{value} is not between {self._minimum} and {SECONDS_MAX:,.0f} seconds.", param, ctx)
         return seconds
 
 

@@ -31,7 +31,8 @@ T = TypeVar("T")
 _FOR_SQL: Final = (
     "this cluster has a SQL database, and no keys or locks: keep such state in a table. "
     "To run a job once a day, create the table `cron_runs (job TEXT, day TEXT, PRIMARY KEY (job, day))`, and run "
-    """`totora sql --write "INSERT INTO cron_runs VALUES ('report', date())" && COMMAND` on each host"""
+    """`totora sql --write "INSERT INTO cron_runs VALUES ('report', date())" && COMMAND` on each host. """
+    "A subclass of SqlDatabase also needs --objects. With SQLite methods, insert the row in one, and use totora call"
 )
 
 StopMode: TypeAlias = Literal["at once", "in order", "uninterrupted"]
