@@ -20,8 +20,8 @@ refuse_line() {
 for name in environment crontab ship omit; do
     refuse_line $name $'\r' "has a carriage return: save the file with LF, not with the CRLF of Windows"
     refuse_line $name $'^\xef\xbb\xbf' "begins with a byte order mark: save the file as UTF-8 without BOM"
+    [ $name = crontab ] || refuse_line $name '^[[:blank:]]|[[:blank:]]$' "begins or ends with a space or a tab"
 done
-refuse_line environment '^[[:blank:]]|[[:blank:]]$' "begins or ends with a space or a tab"
 # Within quotes, the values of your application may have any character.
 invisible=$'(\xc2[\xa0\xad]|\xe2\x80[\x80-\x8f\xa8-\xaf]|\xe2\x81\xa0|\xe3\x80\x80|\xef\xbb\xbf|[\x01-\x08\x0b-\x1f\x7f])'
 refuse_line environment "^(TOTORA_NODES=.*|[^']*|[^']*'[^']*')$invisible" \
@@ -130,27 +130,30 @@ require_options_work() {
         fail "the nodes run your own code in $SERVICE, so they must restart too, which needs all hosts"
     [[ -z $SKIP || -e balancers ]] ||
         fail "no balancer is known: run ./balance.sh again, or take host$SKIP out of your own and run 'touch balancers'"
+    [ -z "$SKIP" ] || on_balancers true
     for id in $IDS; do
         on "$id" "systemctl is-active --quiet web || exit 0
             grep -qz ^TOTORA_COMMAND_DIR= $NODE_PROCESS/environ
             $NODE_PROCESS/cwd/.venv/bin/totora run --help | grep -e --command-dir >/dev/null" ||
             fail "node $id cannot restart only its web server: it needs totora 0.11.0 and its web.service"
     done
+    echo "The nodes keep running, so changes of environment do not reach them or their web servers."
 }
 
 # A host that is down cannot be told that its release is outdated, so the balancers must keep it from serving.
 # The file skipped-ID marks such a host, and the file balancers lists the hosts that ./balance.sh has set up.
 is_skipped() { [ -e "skipped-$1" ]; }
 
-# edit_balancers SED_COMMAND
-edit_balancers() {
+on_balancers() {
     local balancer
     for balancer in $(cat balancers); do
-        ssh -o ConnectTimeout=10 "root@$balancer" \
-            "set -e; sed -i '$1' /etc/haproxy/haproxy.cfg; sync; systemctl reload-or-restart haproxy" ||
+        ssh -o ConnectTimeout=10 "root@$balancer" "set -e; $1" ||
             fail "the balancer $balancer has failed: if it is gone for good, remove it from the file balancers"
     done
 }
+
+# edit_balancers SED_COMMAND
+edit_balancers() { on_balancers "sed -i '$1' /etc/haproxy/haproxy.cfg; sync; systemctl reload-or-restart haproxy"; }
 
 disable_skipped() {
     local id

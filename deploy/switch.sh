@@ -49,7 +49,7 @@ for id in $IDS; do
         echo "The worker of host $id has ended since its start: see 'journalctl -u totora-worker' there." >&2
     if [ -n "$WEB_ONLY" ]; then
         used=$(on "$id" "readlink $NODE_PROCESS/cwd")
-        echo "Node $id still uses release ${used##*/}, so keep that folder. Its web server keeps the former variables."
+        echo "Node $id still uses release ${used##*/}, so keep that folder."
     fi
 done
 for id in $SKIP; do

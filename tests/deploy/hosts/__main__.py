@@ -43,17 +43,13 @@ def expect_local_reads():
 
 
 def add_cron_job(reader):
-    """The line of the page, but for every minute, and with a job that leaves a row."""
+    """The line of the page, but for every minute."""
     on(
         1,
         "as-service totora sql --write",
         stdin=block(NEXT_PAGE, "sql", "cron_runs") + "; CREATE TABLE invoices (day)",
     )
-    job = 'totora sql --write "INSERT INTO invoices VALUES (date())"'
-    line = (
-        block(NEXT_PAGE, "text", "cron_runs").replace("0 3", "* *").replace("python manage.py invoices", job)
-    )
-    reader.write("crontab", line.strip())
+    reader.write("crontab", block(NEXT_PAGE, "text", "logger").replace("0 3", "* *").strip())
 
 
 def expect_one_cron_run():

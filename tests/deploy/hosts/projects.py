@@ -7,7 +7,7 @@ edition N on, like a file with a hashed name. `/upload` returns the size of its 
 
 from typing import Final
 
-from tests.deploy.page import FOR_DJANGO, FOR_SQLALCHEMY, PAGE
+from tests.deploy.page import FOR_DJANGO, FOR_SQLALCHEMY, NEXT_PAGE, PAGE
 from tests.machinery.pages import block, guide, patched
 
 REQUIREMENT: Final = block(PAGE, "text", ".whl")
@@ -29,6 +29,10 @@ subprocess.run(["totora", "sql", "--timeout", "300", "SELECT 1"], check=True)
 pathlib.Path.home().joinpath("worker").write_text(f"{edition.VERSION} {os.getcwd()}")
 signal.pause()
 """
+
+_JOB: Final = block(NEXT_PAGE, "sh", "cron_runs").replace(
+    "python manage.py invoices", 'totora sql --write "INSERT INTO invoices VALUES (date())"'
+)
 
 _FASTAPI_PAGES: Final = """
 import edition
@@ -103,6 +107,7 @@ class Project:
         self.reader.run("mkdir -p ~/shop")
         self.reader.write("~/shop/requirements.txt", "\n".join([*packages, "./edition-1-py3-none-any.whl\n"]))
         self.reader.write("~/shop/worker.py", _WORKER)
+        self.reader.write("~/shop/invoices.sh", _JOB)
         self._run("python - 1", stdin=_EDITION)
         self._run("pip install -r requirements.txt")
 
