@@ -10,23 +10,22 @@ from support.ports import free_addresses
 from support.waiting import HANG_S, eventually_in_thread
 from totora import Client, Node, Settings
 from totora.sqlite import SqlDatabase
-from totora.sqlite.connections.client.router import Router
-from totora.sqlite.connections.local import confirmer, freshness, node_socket, pool, reader
+from totora.sqlite.connections.local import confirmer, freshness, node_socket, pool, reader, route
 
 
 @contextmanager
 def running_host(folder, count=1, kind=SqlDatabase):
     """No confirmation expires or is late. `local` has the statements that were answered without the leader."""
-    local, try_locally = [], Router._try_locally
+    local, answer_locally = [], route._answer
 
-    def noting(router, route, state, sql):
-        answer = try_locally(router, route, state, sql)
+    def noting(connection, sql, **options):
+        answer = answer_locally(connection, sql, **options)
         local.extend([sql.text] if answer else [])
         return answer
 
     with pytest.MonkeyPatch.context() as patch, ExitStack() as stack:
         patch.setenv("TOTORA_LOCAL_DATA", str(folder / "1"))
-        patch.setattr(Router, "_try_locally", noting)
+        patch.setattr(route, "_answer", noting)
         patch.setattr(reader, "PROCESS", b"another one")
         patch.setattr(freshness, "VALID_NS", 10**15)
         patch.setattr(node_socket, "ANSWER_S", HANG_S)

@@ -230,8 +230,32 @@ def test_both_ways_have_the_same_outcomes(host, monkeypatch):
         |1 AS "a [bad]"|zeroblob(40000000)|CAST(x'ff' AS TEXT)|* FROM pragma_database_list|'a' LIKE 'A'|n FROM t"""
     for script in "", "DROP TABLE t; CREATE TABLE t (n bad); INSERT INTO t VALUES (1)":
         host.far.executescript(script)
-        for each in columns.split("|"):
+        for each in 2 * columns.split("|"):
             assert outcome(host.db, f"SELECT {each}") == outcome(host.far, f"SELECT {each}"), each
+
+
+def test_repeated_reads_have_the_types_of_sqlite3_and_the_digests_of_the_leader(host, monkeypatch):
+    for name in "ONE", "TWO":
+        monkeypatch.setitem(sqlite3.converters, name, lambda value, name=name: (name, value))
+    selects = """* FROM v|a, b FROM v WHERE 0|a + 1, CAST(b AS one), max(a) FROM v|(SELECT b FROM v), c FROM v
+        |b, a FROM w|a FROM v UNION ALL SELECT c FROM v|a AS "x [two]" FROM v|* FROM (SELECT b, rowid FROM v), w"""
+    with closing(sqlite3.connect(":memory:", detect_types=3)) as plain:
+        for types, value in (
+            ("a one, b two(3)", "'é'"),
+            ("a two words, b", "0"),
+            ("b one, a one", "1e20"),
+            ("a, b one", "''"),
+        ):
+            script = f"""DROP TABLE IF EXISTS v; CREATE TABLE v ({types}, c TEXT); CREATE VIEW IF NOT EXISTS w AS SELECT * FROM v;
+                {COUNT.format(20)} INSERT INTO v SELECT nullif(i, 2), {value}, i FROM c"""
+            for db in plain, host.far:
+                db.executescript(script)
+            begin_snapshot(host)
+            for sql in (f"SELECT {each}" for each in 2 * selects.split("|")):
+                assert host.db.execute(sql).fetchall() == plain.execute(sql).fetchall(), sql
+                assert host.local.pop() == sql
+            host.db.execute("UPDATE t SET n = 0")
+            host.db.commit()
 
 
 def test_result_beyond_a_message_comes_from_the_leader(host):

@@ -66,18 +66,23 @@ class Router:
         self.last_rowid = answers[-1].last_rowid
         return list(map(self._functions.explained, texts, answers))
 
+    def read_locally(self, text: str, sets: list[Any], wants_types: bool) -> Answer | None:
+        """Outside of a transaction. None: call `execute`."""
+        if self._local is None:
+            return None
+        sql = Sql(self._functions.guarded(text), sets, self.last_rowid, wants_types)
+        return self._local.read(sql, self.current_request(), self._link.run_blocking)
+
     def _route(self, state: InTransaction | None, statements: list[Sql]) -> list[Answer]:
-        if self._local is not None and (answer := self._try_locally(self._local, state, statements[0])):
+        if self._local and state and (answer := self._try_snapshot(self._local, state, statements[0])):
             return [answer]
         try:
             return self._send(state, statements)
         finally:
             note_answer()
 
-    def _try_locally(self, local: LocalRoute, state: InTransaction | None, sql: Sql) -> Answer | None:
+    def _try_snapshot(self, local: LocalRoute, state: InTransaction, sql: Sql) -> Answer | None:
         request = self.current_request()
-        if state is None:
-            return None if sql.needs_turn else local.read(sql, request, self._link.run_blocking)
         if state.transaction is None and request is not None and request.uses_snapshots:
             state.snapshot = local.new_snapshot(request, self._transaction_of(state).note_local)
         if (snapshot := state.snapshot) is None:

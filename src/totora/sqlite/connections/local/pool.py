@@ -56,7 +56,7 @@ class Pool:
 
     @property
     def is_paused(self) -> bool:
-        return now_ns() < self._paused_until_ns
+        return self._paused_until_ns > 0 and now_ns() < self._paused_until_ns
 
     def take(self, cluster_id: bytes, kind: tuple[Declaration, bool], first_read: int) -> Reader | None:
         """A reader whose file is current enough. None: fall back. kind: the arguments of `Reader`."""
@@ -66,7 +66,7 @@ class Pool:
         reader = None
         try:
             with self._lock:
-                if self.is_paused or (node := self._node_of(cluster_id)) is None:
+                if (node := self._node_of(cluster_id)) is None:
                     return None
                 if (reader := self._idle_reader(kind)) is None:
                     reader = Reader(node, *kind)
@@ -97,12 +97,16 @@ class Pool:
         return None
 
     def _node_of(self, cluster_id: bytes) -> NodeSocket | None:
+        if (
+            self._node is not None
+            and self._node.greeting.cluster_id == cluster_id
+            and not self._has_inherited
+        ):
+            return self._node
+        if (directory := os.environ.get(LOCAL_DATA)) == "" or self.is_paused:
+            return None
         if self._has_inherited:
             raise Unusable("it was forked while its parent used the file")
-        if self._node is not None and self._node.greeting.cluster_id == cluster_id:
-            return self._node
-        if (directory := os.environ.get(LOCAL_DATA)) == "":
-            return None
         if directory is None:
             raise Unusable(f"{LOCAL_DATA} does not name the data directory of a node on this host")
         if uses_gevent():

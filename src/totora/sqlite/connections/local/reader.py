@@ -4,17 +4,21 @@ from __future__ import annotations
 
 import sqlite3
 from functools import lru_cache
+from operator import length_hint
 from pathlib import Path
 from typing import Any, Final, NoReturn
 
 from ....raft.system.machine_directory import MACHINE_DIRECTORY
-from ...db.kept_rows import TakeRows
+from ...db.kept_rows import Row, TakeRows
 from ...db.python_functions import Declaration
 from ...disk.files import DatabaseFile
 from ...guards.functions import Functions
+from ...running.checked import _OF_USER, ROW_BYTES_MAX
 from ...running.parallel_connection import ParallelConnection
+from ...schema.own_tables import OWN
 from ...schema.sql_text import CHECKED_CHARACTERS_MAX, CHECKED_STATEMENTS_MAX
-from ..statements import Sql, answer_of, definitions_for
+from ..rows import ENCODED_BYTES_MAX
+from ..statements import WITHOUT, Answer, Sql, answer_of, decode_answer, definitions_for
 from .node_socket import NodeSocket, Unusable
 from .protocol import PROCESS
 
@@ -26,6 +30,8 @@ class Reader(ParallelConnection):
 
     is_repeatable: a statement fails if the leader could not repeat it, for example because a view in it reads the clock.
     """
+
+    _is_repeating = False
 
     def __init__(self, node: NodeSocket, functions: Declaration, is_repeatable: bool) -> None:
         file = DatabaseFile(Path(node.directory, MACHINE_DIRECTORY))
@@ -45,13 +51,66 @@ class Reader(ParallelConnection):
         for name in _RANDOM_IN_DJANGO.intersection(functions.functions) if is_repeatable else ():
             self._connection.create_function(name, -1, self._refuse)
         self._kept_definitions: Final = lru_cache(CHECKED_STATEMENTS_MAX)(definitions_for)
+        self._known: Final[dict[str, Answer]] = {}
+        """The names and definitions of statements, from their last compilation."""
+        self._own_row_bytes_max = ROW_BYTES_MAX  # The limit of a call then stays for repetitions.
 
-    def answer(self, sql: Sql) -> bytes:
-        """The encoded `Answer`, which has a failure if it exceeds a message. Raises LocalFailure and CallInterrupted."""
+    def answer(self, sql: Sql) -> Answer:
+        """It has a failure if it exceeds a message. Raises sqlite3.Error, LocalFailure and CallInterrupted."""
         self.last_rowid = sql.last_rowid
-        return self.call(
-            answer_of, sql, self._execute_and_read, self.functions_of, None, self._definitions_for
+        if (known := self._known.get(sql.text)) is None or (rows := self._repeat(sql)) is None:
+            return self.call(self._answer_with_checks, sql)
+        return Answer(
+            known.names, rows, -1, sql.last_rowid, None, known.definitions if rows and sql.wants_types else []
         )
+
+    def _answer_with_checks(self, sql: Sql) -> Answer:
+        self._known.pop(sql.text, None)
+        execute = self._execute_and_read
+        answer = decode_answer(answer_of(sql, execute, self.functions_of, None, self._definitions_for))
+        if answer.failure is None and len(sql.text) <= CHECKED_CHARACTERS_MAX and WITHOUT not in sql.text:
+            self._known[sql.text] = Answer(answer.names, definitions=self._definitions_for(sql.text, execute))
+            if len(self._known) > CHECKED_STATEMENTS_MAX:
+                del self._known[next(iter(self._known))]
+        return answer
+
+    def _repeat(self, sql: Sql) -> list[Row] | None:
+        """Execute a statement that is still compiled, so that neither its checks nor its schema have changed.
+
+        None: it is not, or it may exceed a message.
+        """
+        rows: list[Row] = []
+        with self._using:
+            self._require_not_interrupted()
+            if self._guards is not None and not self._connection.in_transaction:
+                self._execute_own(f"{OWN}BEGIN")
+            cursor, room_bytes = self._connection.cursor(), ENCODED_BYTES_MAX
+            self._is_repeating = True
+            try:
+                for row in cursor.execute(_OF_USER + sql.text, sql.parameters[0]):
+                    # A value needs at most 9 bytes, and 4 for each character.
+                    room_bytes -= 9 * (1 + len(row)) + 4 * sum(map(length_hint, row))
+                    if room_bytes < 0:
+                        return None
+                    rows.append(row)
+                return rows if self._is_repeating else None
+            except sqlite3.Error as error:
+                # Some errors end the transaction, and a snapshot must not continue in another one.
+                if self._is_repeating:
+                    self._raise_for(error)
+                return None
+            finally:
+                self._is_repeating = False
+                cursor.close()
+
+    def _authorize(
+        self, action: int, first: str | None, second: str | None, database: str | None, source: str | None
+    ) -> int:
+        """SQLite calls this whenever it compiles a statement, which ends a repetition."""
+        if self._is_repeating:
+            self._is_repeating = False
+            return sqlite3.SQLITE_DENY
+        return super()._authorize(action, first, second, database, source)
 
     def _execute_and_read(self, text: str, parameters: Any, take: TakeRows) -> sqlite3.Cursor:
         self.read(cursor := self.execute(text, parameters), take)

@@ -4,22 +4,24 @@ from __future__ import annotations
 
 import sqlite3
 from collections.abc import Callable
-from typing import Final, TypeAlias
+from functools import lru_cache
+from typing import Final, Literal, TypeAlias
 
 from ....errors import LocalFailure
 from ....ports import CallInterrupted
 from ...db.python_functions import Declaration
 from ...guards.authorizer import COMMAND_SAVEPOINT
-from ...schema.sql_text import statement_of
-from ..statements import Answer, Sql, decode_answer
+from ...schema.sql_text import CHECKED_CHARACTERS_MAX, CHECKED_STATEMENTS_MAX, statement_of
+from ..statements import Answer, Sql
 from ..steps import encode
 from .freshness import Request, next_moment
 from .pool import POOL
 from .reader import Reader
 
-_NOT_IN_SNAPSHOTS: Final = frozenset(("sqlite_master", "sqlite_schema", COMMAND_SAVEPOINT))
+_AT_LEADER: Final = frozenset(("sqlite_master", "sqlite_schema", COMMAND_SAVEPOINT))
 """The rows of the schema differ between replicas, and the leader refuses that savepoint."""
 
+_Kind: TypeAlias = Literal["read", "savepoint", "other"]
 _Note: TypeAlias = Callable[[Sql, bytes], None]
 
 
@@ -32,7 +34,7 @@ class LocalRoute:
 
     def read(self, sql: Sql, request: Request | None, run: Callable[..., Answer | None]) -> Answer | None:
         """Answer a read outside of a transaction. None: fall back. run: calls a function that may block."""
-        if (cluster_id := self._cluster_id()) is None or POOL.is_paused:
+        if _kind_of(sql.text) != "read" or (cluster_id := self._cluster_id()) is None or POOL.is_paused:
             return None
         return run(self._read, cluster_id, sql, _first_read_of(request))
 
@@ -67,14 +69,11 @@ class Snapshot:
 
     def execute(self, sql: Sql) -> Answer | None:
         """None: it needs the turn, and so do all later statements."""
-        statement = statement_of(sql.text)
-        if statement.first_word == "explain" or not _NOT_IN_SNAPSHOTS.isdisjoint(statement.names):
-            return None
         # The connection has checked the name, and there is nothing to undo.
-        if statement.first_word in ("savepoint", "release", "rollback"):
+        if (kind := _kind_of(sql.text)) == "savepoint":
             self._note(sql, encode(answer := Answer(last_rowid=sql.last_rowid)))
             return answer
-        return None if sql.needs_turn else self._read(sql)
+        return self._read(sql) if kind == "read" else None
 
     def _read(self, sql: Sql) -> Answer | None:
         is_first, self._has_read = not self._has_read, True
@@ -90,6 +89,22 @@ class Snapshot:
             POOL.give_back(reader)
 
 
+def _kind_of(text: str) -> _Kind:
+    return _kept_kind(text) if len(text) <= CHECKED_CHARACTERS_MAX else _find_kind(text)
+
+
+def _find_kind(text: str) -> _Kind:
+    statement = statement_of(text)
+    if statement.first_word == "explain" or not _AT_LEADER.isdisjoint(statement.names):
+        return "other"
+    if statement.first_word in ("savepoint", "release", "rollback"):
+        return "savepoint"
+    return "other" if Sql(text, []).needs_turn else "read"
+
+
+_kept_kind: Final = lru_cache(CHECKED_STATEMENTS_MAX)(_find_kind)
+
+
 def _first_read_of(request: Request | None) -> int:
     if request is None:
         return next_moment()
@@ -102,15 +117,17 @@ def _answer(reader: Reader, sql: Sql, *, is_first: bool, note: _Note | None = No
     if sql.why_unsendable() is not None:
         return None
     try:
-        answer = decode_answer(encoded := reader.answer(sql))
+        answer = reader.answer(sql)
+    except sqlite3.Error:
+        return None
     except BaseException as error:
         reader.interrupt()  # Its state is unknown, so it is not used again.
-        if isinstance(error, sqlite3.Error | LocalFailure | CallInterrupted | MemoryError):
+        if isinstance(error, OverflowError | LocalFailure | CallInterrupted | MemoryError):
             return None
         raise
     # The node may have withdrawn its confirmation, and then applied entries that are in doubt.
     if answer.failure is not None or (is_first and reader.node.is_closed):
         return None
     if note is not None:
-        note(sql, encoded)
+        note(sql, encode(answer))
     return answer

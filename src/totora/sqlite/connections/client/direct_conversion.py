@@ -1,0 +1,66 @@
+"""Applies converters without passing the rows through SQLite, which would take longer than a local read itself.
+
+A view shows the declared types of its columns. Whatever may differ from `sqlite3` is left to `conversion`.
+"""
+
+from __future__ import annotations
+
+import re
+import sqlite3
+from collections.abc import Iterator
+from contextlib import closing
+from functools import lru_cache
+from typing import Any, Final
+
+from ...db.python_functions import Declaration
+from ...schema.sql_text import CHECKED_CHARACTERS_MAX, select_of_columns
+from ..statements import Answer
+from .conversion import converted
+
+KEPT_MAX: Final = 1_024
+
+# Since 3.41, a view shows an affinity for some expressions, and for a column of a compound statement.
+_AFFINITIES: Final = frozenset(("", "ANY", "BLOB", "INT", "INTEGER", "NUM", "REAL", "TEXT"))
+_COMPOUND: Final = re.compile(r"\b(union|intersect|except|values)\b", re.IGNORECASE)
+
+
+def converted_directly(
+    sql: str, answer: Answer, detect_types: int, text_factory: Any, functions: Declaration
+) -> Iterator[Any]:
+    """The same as `converted`."""
+    rows, known = answer.rows, sqlite3.converters
+    is_usual = text_factory is str and len(sql) <= CHECKED_CHARACTERS_MAX and _AFFINITIES.isdisjoint(known)
+    types = _declared_types(sql, answer.names, *answer.definitions) if rows and is_usual else None
+    columns = [(at, known[name]) for at, name in types or () if name in known]
+    # SQLite has its own text for a float, and versions of Python differ in empty values.
+    if types is None or any(
+        type(row[at]) in (float, bytes) or row[at] == "" for at, _ in columns for row in rows
+    ):
+        yield from converted(sql, answer, detect_types, text_factory, functions)
+        return
+    if columns:
+        changed = list(map(list, rows))
+        for values in changed:
+            for at, convert in columns:
+                if values[at] is not None:
+                    values[at] = convert(str(values[at]).encode())
+        rows = list(map(tuple, changed))
+    yield from rows
+
+
+@lru_cache(KEPT_MAX)
+def _declared_types(sql: str, names: tuple[str, ...], *definitions: str) -> list[tuple[int, str]] | None:
+    """The positions of the columns that may have a converter, with its name. None: they are unknown."""
+    if "[" in "".join(names) or any(map(_COMPOUND.search, (sql, *definitions))):
+        return None
+    if not definitions:
+        return []
+    try:
+        with closing(sqlite3.connect(":memory:")) as empty:
+            for definition in (*definitions, f'CREATE VIEW "totora (types)" AS {select_of_columns(sql)}'):
+                empty.execute(definition)
+            found = empty.execute("SELECT cid, type FROM pragma_table_info('totora (types)')").fetchall()
+    except sqlite3.Error:  # For example, it calls a function in Python.
+        return None
+    words = ((at, re.split("[ (]", declared)[0].upper()) for at, declared in found)
+    return [(at, word) for at, word in words if word not in _AFFINITIES]
