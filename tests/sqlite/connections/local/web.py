@@ -14,7 +14,12 @@ from totora.django import database
 from totora.sqlite.connections.client.router import Router
 
 DATABASE = {"ENGINE": "totora.django", "ATOMIC_REQUESTS": True, "OPTIONS": {"read": "local", "timeout": 60}}
-settings.configure(ALLOWED_HOSTS=["*"], ROOT_URLCONF=__name__, DATABASES={"default": DATABASE})
+settings.configure(
+    DEBUG_PROPAGATE_EXCEPTIONS=True,
+    ALLOWED_HOSTS=["*"],
+    ROOT_URLCONF=__name__,
+    DATABASES={"default": DATABASE},
+)
 wsgi, asgi = get_wsgi_application(), get_asgi_application()
 database.connect(read="local", timeout=60).executescript(
     "CREATE TABLE IF NOT EXISTS t (id INTEGER PRIMARY KEY, views); REPLACE INTO t VALUES (1, 0)"
@@ -39,7 +44,7 @@ class Article(models.Model):
 
 def view_of_guide():
     guide = (Path(__file__).parents[4] / "docs/guide/local-reads.md").read_text()
-    names = {"Article": Article, "F": models.F, "transaction": transaction}
+    names = {"__name__": __name__, "Article": Article, "F": models.F, "transaction": transaction}
     names["render"] = lambda _request, _template, context: HttpResponse(str(context["article"].views))
     exec(re.search(r"@transaction[^`]+", guide)[0], names)  # noqa: S102
     return names["article"]

@@ -18,10 +18,9 @@ from ....raft.system.clock import now_ns
 from ....raft.system.log_messages import log_event
 from ....raft.system.native_threads import new_thread, uses_gevent
 from ....raft.system.process_identity import this_process
-from ...db.python_functions import Declaration
 from .freshness import next_moment
 from .node_socket import NodeSocket, Unusable
-from .reader import Reader
+from .reader import Purpose, Reader
 
 PAUSE_NS: Final = 1_000_000_000
 """After a failure, all reads fall back for this time."""
@@ -58,8 +57,8 @@ class Pool:
     def is_paused(self) -> bool:
         return self._paused_until_ns > 0 and now_ns() < self._paused_until_ns
 
-    def take(self, cluster_id: bytes, kind: tuple[Declaration, bool], first_read: int) -> Reader | None:
-        """A reader whose file is current enough. None: fall back. kind: the arguments of `Reader`."""
+    def take(self, cluster_id: bytes, purpose: Purpose, first_read: int) -> Reader | None:
+        """A reader whose file is current enough. None: fall back."""
         # A server such as uWSGI forks without telling Python.
         if self._process != this_process():
             self._begin_process()
@@ -68,10 +67,10 @@ class Pool:
             with self._lock:
                 if (node := self._node_of(cluster_id)) is None:
                     return None
-                if (reader := self._idle_reader(kind)) is None:
-                    reader = Reader(node, *kind)
+                if (reader := self._idle_reader(purpose)) is None:
+                    reader = Reader(node, purpose)
                     first_read = next_moment()
-                share = 1 if kind[1] else READ_SHARE
+                share = 1 if purpose.is_snapshot else READ_SHARE
                 self._lent[reader] = now_ns() + int(share * node.greeting.command_timeout_ns)
             node.confirm(first_read)
         except BaseException as error:
@@ -89,9 +88,9 @@ class Pool:
         self._failures = 0
         return reader
 
-    def _idle_reader(self, kind: tuple[Declaration, bool]) -> Reader | None:
+    def _idle_reader(self, purpose: Purpose) -> Reader | None:
         for reader in reversed(self._idle):
-            if reader.kind == kind:
+            if reader.purpose == purpose:
                 self._idle.remove(reader)
                 return reader
         return None

@@ -6,14 +6,14 @@ import sqlite3
 from functools import lru_cache
 from operator import length_hint
 from pathlib import Path
-from typing import Any, Final, NoReturn
+from typing import Any, Final, NamedTuple, NoReturn
 
 from ....raft.system.machine_directory import MACHINE_DIRECTORY
 from ...db.kept_rows import Row, TakeRows
 from ...db.python_functions import Declaration
 from ...disk.files import DatabaseFile
 from ...guards.functions import Functions
-from ...running.checked import _OF_USER, ROW_BYTES_MAX
+from ...running.checked import OF_USER, ROW_BYTES_MAX
 from ...running.parallel_connection import ParallelConnection
 from ...schema.own_tables import OWN
 from ...schema.sql_text import CHECKED_CHARACTERS_MAX, CHECKED_STATEMENTS_MAX
@@ -25,15 +25,20 @@ from .protocol import PROCESS
 _RANDOM_IN_DJANGO: Final = frozenset(("rand", "uuidv4", "uuidv7"))
 
 
-class Reader(ParallelConnection):
-    """Opening it raises Unusable, OSError and sqlite3.Error. Only a later confirmation shows that it has the right files.
+class Purpose(NamedTuple):
+    """is_snapshot: its reads share a transaction, and fail if the leader could not repeat them, as with the clock."""
 
-    is_repeatable: a statement fails if the leader could not repeat it, for example because a view in it reads the clock.
-    """
+    functions: Declaration
+    is_snapshot: bool
+
+
+class Reader(ParallelConnection):
+    """Opening it raises Unusable, OSError and sqlite3.Error. Only a later confirmation shows that it has the right files."""
 
     _is_repeating = False
 
-    def __init__(self, node: NodeSocket, functions: Declaration, is_repeatable: bool) -> None:
+    def __init__(self, node: NodeSocket, purpose: Purpose) -> None:
+        functions, is_snapshot = purpose
         file = DatabaseFile(Path(node.directory, MACHINE_DIRECTORY))
         # The connections of a process share the WAL's index, so a node could get it without the right to write.
         if node.greeting.process == PROCESS:
@@ -46,9 +51,9 @@ class Reader(ParallelConnection):
             raise Unusable("the file of its node was replaced")
         super().__init__(file.connect_worker(), file.path, functions)
         self.node: Final = node
-        self.kind: Final = functions, is_repeatable
-        self._guards: Final = Functions(self._connection, self._refuse) if is_repeatable else None
-        for name in _RANDOM_IN_DJANGO.intersection(functions.functions) if is_repeatable else ():
+        self.purpose: Final = purpose
+        self._guards: Final = Functions(self._connection, self._refuse) if is_snapshot else None
+        for name in _RANDOM_IN_DJANGO.intersection(functions.functions) if is_snapshot else ():
             self._connection.create_function(name, -1, self._refuse)
         self._kept_definitions: Final = lru_cache(CHECKED_STATEMENTS_MAX)(definitions_for)
         self._known: Final[dict[str, Answer]] = {}
@@ -82,12 +87,12 @@ class Reader(ParallelConnection):
         rows: list[Row] = []
         with self._using:
             self._require_not_interrupted()
-            if self._guards is not None and not self._connection.in_transaction:
+            if self.purpose.is_snapshot and not self._connection.in_transaction:
                 self._execute_own(f"{OWN}BEGIN")
             cursor, room_bytes = self._connection.cursor(), ENCODED_BYTES_MAX
             self._is_repeating = True
             try:
-                for row in cursor.execute(_OF_USER + sql.text, sql.parameters[0]):
+                for row in cursor.execute(OF_USER + sql.text, sql.parameters[0]):
                     # A value needs at most 9 bytes, and 4 for each character.
                     room_bytes -= 9 * (1 + len(row)) + 4 * sum(map(length_hint, row))
                     if room_bytes < 0:

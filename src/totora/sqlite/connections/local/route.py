@@ -16,7 +16,7 @@ from ..statements import Answer, Sql
 from ..steps import encode
 from .freshness import Request, next_moment
 from .pool import POOL
-from .reader import Reader
+from .reader import Purpose, Reader
 
 _AT_LEADER: Final = frozenset(("sqlite_master", "sqlite_schema", COMMAND_SAVEPOINT))
 """The rows of the schema differ between replicas, and the leader refuses that savepoint."""
@@ -30,7 +30,8 @@ class LocalRoute:
 
     def __init__(self, cluster_id: Callable[[], bytes | None], functions: Declaration) -> None:
         self._cluster_id: Final = cluster_id
-        self._functions: Final = functions
+        self._for_reads: Final = Purpose(functions, is_snapshot=False)
+        self._for_snapshots: Final = Purpose(functions, is_snapshot=True)
 
     def read(self, sql: Sql, request: Request | None, run: Callable[..., Answer | None]) -> Answer | None:
         """Answer a read outside of a transaction. None: fall back. run: calls a function that may block."""
@@ -39,7 +40,7 @@ class LocalRoute:
         return run(self._read, cluster_id, sql, _first_read_of(request))
 
     def _read(self, cluster_id: bytes, sql: Sql, first_read: int) -> Answer | None:
-        if (reader := POOL.take(cluster_id, (self._functions, False), first_read)) is None:
+        if (reader := POOL.take(cluster_id, self._for_reads, first_read)) is None:
             return None
         try:
             return _answer(reader, sql, is_first=True)
@@ -49,8 +50,9 @@ class LocalRoute:
     def new_snapshot(self, request: Request, note: _Note) -> Snapshot | None:
         if (cluster_id := self._cluster_id()) is None:
             return None
-        kind = self._functions, True
-        return Snapshot(request, lambda: POOL.take(cluster_id, kind, _first_read_of(request)), note)
+        return Snapshot(
+            request, lambda: POOL.take(cluster_id, self._for_snapshots, _first_read_of(request)), note
+        )
 
 
 class Snapshot:
