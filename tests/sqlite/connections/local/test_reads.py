@@ -3,6 +3,7 @@
 import asyncio
 import os
 import shutil
+import signal
 import sqlite3
 import stat
 import threading
@@ -256,6 +257,35 @@ def test_repeated_reads_have_the_types_of_sqlite3_and_the_digests_of_the_leader(
                 assert host.local.pop() == sql
             host.db.execute("UPDATE t SET n = 0")
             host.db.commit()
+
+
+@pytest.mark.parametrize("value", ["DateTime(0, 'local' || 'time')", "CURRENT_DATE", "strftime('%Y', 'now')"])
+def test_clock_and_time_zone_are_those_of_the_leader(host, value):
+    host.far.executescript(
+        f"CREATE VIEW v AS SELECT {value}; CREATE TABLE d (day DEFAULT (date()) CHECK (date(day)))"
+    )
+    assert read(host, "SELECT * FROM v")[1] == "leader"
+    assert read(host, "SELECT count(*) FROM d") == (0, "local")
+
+
+@pytest.mark.parametrize("is_repeated", [False, True])
+def test_exception_of_a_signal_handler_reaches_the_program(host, is_repeated):
+    def callback():
+        if is_armed:
+            signal.pthread_kill(threading.main_thread().ident, signal.SIGUSR1)
+
+    host.far.execute("CREATE VIEW v AS SELECT last_insert_rowid()")
+    pool.POOL._idle[-1]._connection.create_function("last_insert_rowid", 0, callback)
+    is_armed = False
+    if is_repeated:
+        assert read(host, "SELECT * FROM v") == (None, "local")
+    is_armed, former = True, signal.signal(signal.SIGUSR1, lambda *_: 1 / 0)
+    try:
+        with pytest.raises(ZeroDivisionError):
+            read(host, "SELECT * FROM v")
+    finally:
+        signal.signal(signal.SIGUSR1, former)
+    assert read(host) == (0, "local")
 
 
 def test_result_beyond_a_message_comes_from_the_leader(host):

@@ -2,26 +2,37 @@
 
 from __future__ import annotations
 
+import _thread
 import sqlite3
+import threading
+from collections.abc import Callable
+from concurrent.futures import Future
 from functools import lru_cache
 from operator import length_hint
 from pathlib import Path
-from typing import Any, Final, NamedTuple, NoReturn
+from typing import Any, Final, NamedTuple, NoReturn, TypeVar
 
+from ....ports import CallInterrupted
 from ....raft.system.machine_directory import MACHINE_DIRECTORY
+from ....raft.system.native_threads import new_signal
 from ...db.kept_rows import Row, TakeRows
 from ...db.python_functions import Declaration
+from ...disk.failures import code_of
 from ...disk.files import DatabaseFile
-from ...guards.functions import Functions
+from ...guards.functions import CALLS_WITHOUT_PARENTHESES, TIME_POSITIONS, Functions
 from ...running.checked import OF_USER, ROW_BYTES_MAX
 from ...running.parallel_connection import ParallelConnection
 from ...schema.own_tables import OWN
-from ...schema.sql_text import CHECKED_CHARACTERS_MAX, CHECKED_STATEMENTS_MAX
+from ...schema.sql_text import CHECKED_CHARACTERS_MAX, CHECKED_STATEMENTS_MAX, calls_in
 from ..rows import ENCODED_BYTES_MAX
 from ..statements import WITHOUT, Answer, Sql, answer_of, decode_answer, definitions_for
 from .node_socket import NodeSocket, Unusable
 from .protocol import PROCESS
 
+T = TypeVar("T")
+
+_OF_TIME: Final = frozenset((*TIME_POSITIONS, *CALLS_WITHOUT_PARENTHESES))
+"""They may use the clock or the time zone of this process. Checking each call is slow, and worth it only to save a turn."""
 _RANDOM_IN_DJANGO: Final = frozenset(("rand", "uuidv4", "uuidv7"))
 
 
@@ -30,6 +41,20 @@ class Purpose(NamedTuple):
 
     functions: Declaration
     is_snapshot: bool
+
+
+class _Known(NamedTuple):
+    """What the last compilation of a statement has shown."""
+
+    names: tuple[str, ...] | None
+    definitions: list[str]
+    calls_python: bool
+
+
+class LostSignal(sqlite3.OperationalError):
+    """It takes the place of the exception of a signal handler, which `sqlite3` has dropped."""
+
+    sqlite_errorcode, sqlite_errorname = sqlite3.SQLITE_INTERRUPT, "SQLITE_INTERRUPT"
 
 
 class Reader(ParallelConnection):
@@ -56,25 +81,32 @@ class Reader(ParallelConnection):
         for name in _RANDOM_IN_DJANGO.intersection(functions.functions) if is_snapshot else ():
             self._connection.create_function(name, -1, self._refuse)
         self._kept_definitions: Final = lru_cache(CHECKED_STATEMENTS_MAX)(definitions_for)
-        self._known: Final[dict[str, Answer]] = {}
-        """The names and definitions of statements, from their last compilation."""
+        self._known: Final[dict[str, _Known]] = {}
+        self._in_python: Final = _OF_TIME.union(functions.functions, ["last_insert_rowid"])
         self._own_row_bytes_max = ROW_BYTES_MAX  # The limit of a call then stays for repetitions.
 
     def answer(self, sql: Sql) -> Answer:
         """It has a failure if it exceeds a message. Raises sqlite3.Error, LocalFailure and CallInterrupted."""
         self.last_rowid = sql.last_rowid
-        if (known := self._known.get(sql.text)) is None or (rows := self._repeat(sql)) is None:
-            return self.call(self._answer_with_checks, sql)
-        return Answer(
-            known.names, rows, -1, sql.last_rowid, None, known.definitions if rows and sql.wants_types else []
-        )
+        if (known := self._known.get(sql.text)) is not None:
+            rows = _without_signals(self._repeat, sql) if known.calls_python else self._repeat(sql)
+            if rows is not None:
+                definitions = known.definitions if rows and sql.wants_types else []
+                return Answer(known.names, rows, -1, sql.last_rowid, None, definitions)
+        return _without_signals(self.call, self._answer_with_checks, sql)
 
     def _answer_with_checks(self, sql: Sql) -> Answer:
-        self._known.pop(sql.text, None)
+        known = self._known.pop(sql.text, None)
         execute = self._execute_and_read
         answer = decode_answer(answer_of(sql, execute, self.functions_of, None, self._definitions_for))
         if answer.failure is None and len(sql.text) <= CHECKED_CHARACTERS_MAX and WITHOUT not in sql.text:
-            self._known[sql.text] = Answer(answer.names, definitions=self._definitions_for(sql.text, execute))
+            definitions = self._definitions_for(sql.text, execute)
+            if known is None or known.definitions != definitions:
+                texts = sql.text, *(each for each in definitions if each.startswith("CREATE VIEW"))
+                known = _Known(
+                    answer.names, definitions, any(self._in_python & calls_in(each) for each in texts)
+                )
+            self._known[sql.text] = known
             if len(self._known) > CHECKED_STATEMENTS_MAX:
                 del self._known[next(iter(self._known))]
         return answer
@@ -100,6 +132,8 @@ class Reader(ParallelConnection):
                     rows.append(row)
                 return rows if self._is_repeating else None
             except sqlite3.Error as error:
+                if self._is_repeating and code_of(error) == sqlite3.SQLITE_AUTH:
+                    raise LostSignal("interrupted by the exception of a signal handler") from None
                 # Some errors end the transaction, and a snapshot must not continue in another one.
                 if self._is_repeating:
                     self._raise_for(error)
@@ -114,6 +148,8 @@ class Reader(ParallelConnection):
         """SQLite calls this whenever it compiles a statement, which ends a repetition."""
         if self._is_repeating:
             self._is_repeating = False
+            return sqlite3.SQLITE_DENY
+        if action == sqlite3.SQLITE_FUNCTION and second in _OF_TIME and not self.purpose.is_snapshot:
             return sqlite3.SQLITE_DENY
         return super()._authorize(action, first, second, database, source)
 
@@ -142,3 +178,24 @@ class Reader(ParallelConnection):
         super().close()
         if self._guards is not None:
             self._guards.close()
+
+
+def _without_signals(work: Callable[..., T], *arguments: object) -> T:
+    """`sqlite3` drops the exception of a signal handler that runs within a callback. Only the main thread runs handlers."""
+    if threading.current_thread() is not threading.main_thread():
+        return work(*arguments)
+    outcome, done = Future[T](), new_signal()
+
+    def run() -> None:
+        try:
+            outcome.set_result(work(*arguments))
+        except BaseException as error:
+            outcome.set_exception(error)
+        done.set()
+
+    try:
+        _thread.start_new_thread(run, ())
+    except RuntimeError:  # The process ends, or has too many threads.
+        raise CallInterrupted from None
+    done.wait()
+    return outcome.result()

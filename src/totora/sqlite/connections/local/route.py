@@ -16,7 +16,7 @@ from ..statements import Answer, Sql
 from ..steps import encode
 from .freshness import Request, next_moment
 from .pool import POOL
-from .reader import Purpose, Reader
+from .reader import LostSignal, Purpose, Reader
 
 _AT_LEADER: Final = frozenset(("sqlite_master", "sqlite_schema", COMMAND_SAVEPOINT))
 """The rows of the schema differ between replicas, and the leader refuses that savepoint."""
@@ -120,6 +120,8 @@ def _answer(reader: Reader, sql: Sql, *, is_first: bool, note: _Note | None = No
         return None
     try:
         answer = reader.answer(sql)
+    except LostSignal:
+        raise
     except sqlite3.Error:
         return None
     except BaseException as error:
