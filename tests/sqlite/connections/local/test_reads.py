@@ -313,9 +313,10 @@ def test_doubt_sends_reads_to_the_leader_and_is_logged_once(host, words, monkeyp
     await_local(host)
 
 
-def test_doubt_withdraws_a_confirmation(host, monkeypatch):
+@pytest.mark.parametrize("begin", [await_local, begin_snapshot])
+def test_doubt_withdraws_a_confirmation(host, begin, monkeypatch):
     begin_request(host.db)
-    await_local(host)
+    begin(host)
     with monkeypatch.context() as patch:
         patch.setattr(*DOUBTS["another SQLite"](machine(host)))
         eventually_in_thread("the node closes the socket", lambda: not machine(host)._confirmer._workers)
@@ -384,3 +385,19 @@ def test_held_wal_is_a_fault_until_its_reader_ends(host, monkeypatch):
     host.db.rollback()
     eventually_in_thread("it ends", lambda: "a reader holds" not in faults_after_write())
     await_local(host)
+
+
+@pytest.mark.parametrize("has_worker", [False, True])
+def test_restarted_node_reports_its_wal_only_if_it_has_had_a_worker(has_worker, tmp_path):
+    async def faults_of_growth():
+        own = machine(host)._confirmer
+        for size_bytes in 300 << 20, 400 << 20:
+            own._review_wal(size_bytes)
+        return [each.kind for each in own.faults()]
+
+    with with_table(tmp_path) as host:
+        if has_worker:
+            await_local(host)
+            eventually_in_thread("that is recorded", (host.data / "reads.used").exists)
+    with running_host(tmp_path) as host:
+        assert host.nodes[1].wait(faults_of_growth) == ["wal_held"] * has_worker

@@ -9,6 +9,7 @@ import sqlite3
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 from functools import partial
+from pathlib import Path
 from typing import Final
 
 from ....environment import LOCAL_DATA
@@ -16,6 +17,7 @@ from ....errors import RaftError
 from ....ports import Ports
 from ....raft.node.health.faults import Fault
 from ....raft.node.requests.requests import Requests
+from ....raft.state.apply.progress import ignore
 from ....raft.state.observers import Observer
 from ....raft.state.replica.context import Context
 from ....raft.system.disk import RealDisk
@@ -35,6 +37,8 @@ WAL_PAUSE_NS: Final = 5_000_000_000
 """Reads that overlap keep SQLite from reusing the WAL. So they fall back for this time whenever a full one has grown."""
 HELD_WAL_BYTES: Final = 64 << 20
 """If it grows by this much all the same, a reader holds it."""
+_MARK: Final = "reads.used"
+"""An empty file, once the node has had a worker. Only such a node reports its WAL, and a worker may outlive its process."""
 
 
 class Confirmer(Observer):
@@ -53,7 +57,8 @@ class Confirmer(Observer):
         self._context, self._ports, self._requests = context, ports, requests
         self._machine, self._doubt, self._has_methods = machine, doubt, has_methods
         self.confirmations = 0
-        self._path = ""
+        self._directory = Path()
+        self._has_had_worker = False
         self._listener: socket.socket | None = None
         self._file: Changes | None = None
         """The one with which all present workers were greeted."""
@@ -70,7 +75,8 @@ class Confirmer(Observer):
         with suppress(OSError):
             if isinstance(disk, RealDisk) and os.path.samefile(disk.path, os.environ.get(LOCAL_DATA, "")):
                 self._loop = asyncio.get_running_loop()
-                self._path = os.path.abspath(os.path.join(disk.path, SOCKET_NAME))
+                self._directory = Path(disk.path).absolute()
+                self._has_had_worker = (self._directory / _MARK).exists()
                 self._listener = open_socket(disk.path, _listen)
                 self._watch_listener()
 
@@ -80,7 +86,7 @@ class Confirmer(Observer):
                 self._close(each)
             self._listener = None
             with suppress(OSError):
-                os.unlink(self._path)
+                os.unlink(self._directory / SOCKET_NAME)
 
     # -- doubts
 
@@ -113,11 +119,11 @@ class Confirmer(Observer):
 
     @property
     def _is_wal_held(self) -> bool:
-        return self.confirmations > 0 and 0 < self._full_wal_bytes <= self._wal_bytes - HELD_WAL_BYTES
+        return self._has_had_worker and 0 < self._full_wal_bytes <= self._wal_bytes - HELD_WAL_BYTES
 
     def faults(self) -> Iterator[Fault]:
         if self._is_wal_held:
-            remedy = "continue or end any stopped worker on its host"
+            remedy = "unless it takes a snapshot, continue or end any stopped worker on its host"
             yield Fault(
                 "wal_held", f"has a WAL of {self._wal_bytes >> 20:,} MiB that a reader holds: {remedy}"
             )
@@ -135,6 +141,9 @@ class Confirmer(Observer):
             self._loop.remove_reader(listener.fileno())
             self._context.clock.call_at(self._context.after_timeouts(1), self._watch_listener)
             return
+        if not self._has_had_worker:
+            self._has_had_worker = True
+            self._ports.reader.submit((self._directory / _MARK).touch, ignore)
         worker.setblocking(False)
         keep_socket_from_children(worker)
         greeting = self.review() or self._greeting()

@@ -93,7 +93,7 @@ class Reader(ParallelConnection):
             if rows is not None:
                 definitions = known.definitions if rows and sql.wants_types else []
                 return Answer(known.names, rows, -1, sql.last_rowid, None, definitions)
-        return _without_signals(self.call, self._answer_with_checks, sql)
+        return _without_signals(lambda: self.call(self._answer_with_checks, sql))
 
     def _answer_with_checks(self, sql: Sql) -> Answer:
         known = self._known.pop(sql.text, None)

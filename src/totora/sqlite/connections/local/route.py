@@ -43,7 +43,7 @@ class LocalRoute:
         if (reader := POOL.take(cluster_id, self._for_reads, first_read)) is None:
             return None
         try:
-            return _answer(reader, sql, is_first=True)
+            return _answer(reader, sql)
         finally:
             POOL.give_back(reader)
 
@@ -81,7 +81,7 @@ class Snapshot:
         is_first, self._has_read = not self._has_read, True
         reader, self._reader = self._take() if is_first else self._reader, None
         try:
-            return None if reader is None else _answer(reader, sql, is_first=is_first, note=self._note)
+            return None if reader is None else _answer(reader, sql, note=self._note)
         finally:
             self._reader = reader
 
@@ -114,8 +114,7 @@ def _first_read_of(request: Request | None) -> int:
     return request.first_read
 
 
-def _answer(reader: Reader, sql: Sql, *, is_first: bool, note: _Note | None = None) -> Answer | None:
-    """is_first: it begins the reader's transaction."""
+def _answer(reader: Reader, sql: Sql, note: _Note | None = None) -> Answer | None:
     if sql.why_unsendable() is not None:
         return None
     try:
@@ -129,8 +128,8 @@ def _answer(reader: Reader, sql: Sql, *, is_first: bool, note: _Note | None = No
         if isinstance(error, OverflowError | LocalFailure | CallInterrupted | MemoryError):
             return None
         raise
-    # The node may have withdrawn its confirmation, and then applied entries that are in doubt.
-    if answer.failure is not None or (is_first and reader.node.is_closed):
+    # Meanwhile the node may have found damage, or applied entries that are in doubt.
+    if answer.failure is not None or reader.node.is_closed:
         return None
     if note is not None:
         note(sql, encode(answer))
