@@ -55,7 +55,9 @@ WITHOUT_ALERT = {
         volatile development_only flags_ignored replay_accepted command_skipped command_not_skipped fields_dropped
         objects_not_exported passwords_not_exported
     """,
-    "The caller gets an error.": "query_interrupted command_interrupted wal_limit_reached http_closed entry_passed_over",
+    "The caller gets an error.": """
+        query_interrupted command_interrupted wal_limit_reached http_closed entry_passed_over session_lost_transaction
+    """,
     "It is advice for the developer, which a program that has always worked may get all the time.": """
         wake_missed many_lookups large_attribute possible_copy change_lost unsafe_command call_dropped error_not_received
         lease_orphaned mirror_value_left_out snapshot_is_lazy reads_not_local
