@@ -45,4 +45,6 @@ def test_suite_of_sqlalchemy_passes(query, driver, part, tmp_path):
     assert done.returncode == 0, done.stdout[-10_000:] + done.stderr[-2_000:]
     summary = done.stdout.splitlines()[-1]
     assert int(re.search(r"(\d+) passed", summary)[1]) >= least, summary
-    assert not query or int(re.search(r"(\d+) local reads", done.stdout)[1]) >= least
+    # Reflection reads the schema at the leader, and most other tests read within a transaction that has written.
+    if query and part == "statements":
+        assert int(re.search(r"(\d+) local reads", done.stdout)[1]) >= 200
