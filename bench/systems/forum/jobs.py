@@ -83,7 +83,8 @@ def migrate_data(rows: int) -> Figures:
 
 def rebuild() -> Figures:
     """Django copies the whole table for a column with a default."""
-    return _migrate(migrations.AddField("post", "score", models.IntegerField(db_default=0)))
+    score = models.IntegerField(db_default=0)  # pyright: ignore[reportArgumentType]
+    return _migrate(migrations.AddField("post", "score", score))
 
 
 def _migrate(operation: object) -> Figures:

@@ -38,6 +38,13 @@ def ignoring_server_signals() -> AbstractContextManager[None]:
     return handling_signals(numbers, lambda _: None)
 
 
+async def until_restart_request() -> None:
+    """Wait for SIGURG, which asks for a restart of the command alone."""
+    loop, requested = asyncio.get_running_loop(), asyncio.Event()
+    with handling_signals([signal.SIGURG], lambda _: loop.call_soon_threadsafe(requested.set)):
+        await requested.wait()
+
+
 async def until_ready(node: Node[Any]) -> None:
     """Wait until the cluster can answer a client of this node, and log the reason meanwhile."""
     readiness, logged, next_line_s = Readiness(node, ASK_S), None, time.monotonic() + SILENT_S

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import logging
-import signal
 from collections.abc import Callable, Coroutine
 from typing import Any, Final
 
@@ -14,9 +13,9 @@ from ...raft.system.log_messages import log_event
 from ..support import ctrl_c
 from ..support.exits import Failed
 from ..support.text import why
-from .children import first_of, handling_signals
+from .children import first_of
 from .server_probe import ServerProbe
-from .server_start import ignoring_server_signals, until_ready
+from .server_start import ignoring_server_signals, until_ready, until_restart_request
 
 PAUSE_S_MIN: Final = 1.0
 PAUSE_S_MAX: Final = 30.0
@@ -90,13 +89,10 @@ class ServerWatch:
             self.state.delay = None
 
     async def _drain_on_request(self, watching: asyncio.Task[None], drain_s: float) -> None:
-        loop, requested = asyncio.get_running_loop(), asyncio.Event()
-        with handling_signals([signal.SIGURG], lambda _: loop.call_soon_threadsafe(requested.set)):
-            await requested.wait()
+        await until_restart_request()
         watching.cancel()
-        self.state.problem = (
-            "its command is being restarted"  # deploy/host/restart-server looks for these words.
-        )
+        # deploy/host/restart-server looks for these words.
+        self.state.problem = "its command is being restarted"
         await asyncio.sleep(drain_s)
 
     async def _watch(self) -> None:
