@@ -8,8 +8,10 @@ from contextlib import ExitStack, closing
 import msgspec
 import pytest
 
+from support.ports import free_addresses
 from support.waiting import HANG_S
 from tests.sqlite.connections.play import begin, play
+from totora import Node, Service
 from totora.sim.sqlite_connections import execute, read
 from totora.sqlite import SqlDatabase
 from totora.sqlite.connections import rows as encoding
@@ -98,3 +100,11 @@ def test_ended_statements_wait_for_no_collection_of_garbage(monkeypatch):
             with pytest.raises(sqlite3.DataError):
                 db.execute("SELECT zeroblob(9000)")
         assert count() <= before + 2  # A thread may still have its last job.
+
+
+def test_database_can_be_copied_for_a_test_after_a_node_has_used_it(tmp_path):
+    database = SqlDatabase()
+    with Node(1, free_addresses(1), machine=database, data_dir=tmp_path):
+        pass
+    with Service(machine=database).testing(), closing(database.connect(timeout=HANG_S)) as db:
+        assert db.execute("SELECT 1").fetchall() == [(1,)]
