@@ -285,6 +285,15 @@ def test_block_raises_a_loss_whose_error_the_program_has_replaced(cluster):
         catch_failed_flush(session)
 
 
+@pytest.mark.parametrize("writer", [0, 1])
+def test_block_raises_the_loss_of_any_of_its_engines(cluster, writer):
+    engines = simulated_engine(), simulated_engine()
+    with pytest.raises(exc.PendingRollbackError), Session(engines[writer]) as session, session.begin():  # noqa: PT012
+        for engine in engines:
+            session.execute(select(1), bind_arguments={"bind": engine})
+        catch_failed_flush(session)
+
+
 def test_session_of_a_connection_logs_a_loss_and_raises_it_with_the_advice(cluster, caplog):
     engine = simulated_engine()
     with engine.begin() as connection, Session(connection) as session:

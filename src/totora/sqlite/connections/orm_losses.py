@@ -10,7 +10,7 @@ import logging
 from typing import Any, Final
 from weakref import WeakKeyDictionary
 
-from sqlalchemy import Connection, event
+from sqlalchemy import Connection, Engine, event
 from sqlalchemy.orm import Session, SessionTransaction
 
 from ...raft.system.log_messages import log_event
@@ -18,7 +18,8 @@ from ...raft.system.log_messages import log_event
 _LOSS: Final = "totora_loss"
 """A key in the `info` of a pooled connection. Its value says why the transaction of its last rollback was lost."""
 
-_connection_infos: Final = WeakKeyDictionary[SessionTransaction, dict[str, Any]]()
+_connection_infos: Final = WeakKeyDictionary[SessionTransaction, list[dict[str, Any]]]()
+"""A session has a connection for each of its engines."""
 
 
 def before_rollback(pooled: Any) -> None:
@@ -30,22 +31,23 @@ def before_rollback(pooled: Any) -> None:
 def _after_begin(_: Session, transaction: SessionTransaction, connection: Connection) -> None:
     if connection.dialect.driver == "totora":
         connection.info.pop(_LOSS, None)
-        _connection_infos[transaction] = connection.info
+        _connection_infos.setdefault(transaction, []).append(connection.info)
 
 
 def _after_rollback(session: Session, _: SessionTransaction) -> None:
     root = session.get_transaction()
     if root is None:  # The program itself has ended it.
         return
-    loss = _connection_infos.get(root, {}).pop(_LOSS, None)
-    if loss is None:
+    losses = [info.pop(_LOSS) for info in _connection_infos.get(root, ()) if _LOSS in info]
+    if not losses:
         return
     # No event tells the end of a block from `rollback()`, so this replaces a private method, which a test watches.
     # The block then tries to commit, and SQLAlchemy raises the error of the flush as a PendingRollbackError.
     vars(root).update(_transaction_is_active=lambda: session.get_transaction() is root)
-    if isinstance(session.bind, Connection):
+    if not isinstance(session.bind, Engine):
+        # It may use a connection of the program, also through `binds` or `get_bind`.
         # The transaction of `engine.begin()` has neither such an event nor a method that could be replaced.
-        log_event(logging.ERROR, "session_lost_transaction", {"why": loss})
+        log_event(logging.ERROR, "session_lost_transaction", {"why": losses[0]})
 
 
 event.listen(Session, "after_begin", _after_begin)
