@@ -102,10 +102,9 @@ class Reader(ParallelConnection):
         if answer.failure is None and len(sql.text) <= CHECKED_CHARACTERS_MAX and WITHOUT not in sql.text:
             definitions = self._definitions_for(sql.text, execute)
             if known is None or known.definitions != definitions:
-                texts = sql.text, *(each for each in definitions if each.startswith("CREATE VIEW"))
-                known = _Known(
-                    answer.names, definitions, any(self._in_python & calls_in(each) for each in texts)
-                )
+                # A view or a generated column may call a function too.
+                calls_python = any(self._in_python & calls_in(each) for each in (sql.text, *definitions))
+                known = _Known(answer.names, definitions, calls_python)
             self._known[sql.text] = known
             if len(self._known) > CHECKED_STATEMENTS_MAX:
                 del self._known[next(iter(self._known))]
