@@ -2,6 +2,8 @@
 
 # The patterns in the file ship or omit, with the ./ that find prints. Only * is special.
 patterns_in() { [ ! -e "$1" ] || sed -E 's/[[?\\]/\\&/g; /^(#|$)/d; s,^\.?/,,; s,/$,,; s,^,./,' "$1"; }
+# paths_in PATTERNS: the same lines, without their escapes.
+paths_in() { sed -E 's/\\(.)/\1/g' <<<"$1"; }
 SHIP=$(patterns_in ship)
 OMIT=$(patterns_in omit)
 
@@ -57,12 +59,18 @@ summary() { awk -F/ '++count[$2] <= 5 { print "    " substr($0, 3) } count[$2] =
 # Prints the paths to leave out. It fails at an ignored file that is not listed, because only you can
 # tell local settings from a generated file that production needs.
 omitted_files() {
-    local ignored tracked optional unmatched undecided
+    local ignored tracked optional unmatched undecided omitted
     ignored=$(git_files --others --ignored --exclude-standard) && tracked=$(git_files --cached) &&
         optional=$(optional_files) && unmatched=$(find_except "$OMIT") || exit 1
     undecided=$(only_in "$ignored" <<<"$optional" | only_in "$unmatched")
     [ -z "$undecided" ] || fail "git ignores these files, so they may be meant only for your computer:
 $(summary "$undecided")
 Add each file or its folder as a line to the file ship or omit, beside environment. Nothing was uploaded."
-    find_except '' ! -type d | only_in "$optional" | not_in "$unmatched" | not_in "$tracked"
+    omitted=$(find_except '' ! -type d | not_in "$unmatched" | not_in "$(paths_in "$SHIP")")
+    # A guess would drop a file that production needs, or send a private one. So only its own line decides.
+    undecided=$(not_in "$(not_in "$tracked" <<<"$optional")" <<<"$omitted" | not_in "$(paths_in "$OMIT")")
+    [ -z "$undecided" ] || fail "the file omit matches these files, but they are tracked, built, or matched by ship:
+$(summary "$undecided")
+Narrow that line, or add the whole path of each file to ship or omit. Nothing was uploaded."
+    printf '%s\n' "$omitted"
 }

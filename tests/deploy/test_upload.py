@@ -71,11 +71,15 @@ def test_failure_of_git_stops_the_upload(desk):
     assert "git cannot tell" in desk.run(UPLOAD, code=1)
 
 
-def test_omit_names_what_it_drops_and_keeps_tracked_shipped_and_built_files(desk):
-    kept = {"media/two\nlines.png", ".env.production", "www/staticfiles.json"}
-    create_project(desk, [*kept, "media/up.png", ".env"])
-    desk.run("git -C ../shop add -f 'media/two*'")
-    desk.write("omit", "media\n.env*\n*.json")
-    desk.write("ship", ".env.production")
-    assert uploaded(desk) == kept
-    assert {".env", "media/up.png"} <= set(desk.run(UPLOAD).split())
+@pytest.mark.parametrize("choice", ["ship", "omit"])
+@pytest.mark.parametrize("name", ["media/tracked[1].png", "media/static/key.pem", "config/.env"])
+def test_omit_neither_drops_nor_sends_a_contested_file_without_its_own_line(desk, name, choice):
+    create_project(desk, [name, "media/up.png", "two\nlines.png"])
+    desk.run("cd ../shop; git add -f two* $(find . -name 'tracked*')")
+    lists = {"omit": "media\n*.env", "ship": "config"}
+    for each, lines in lists.items():
+        desk.write(each, lines)
+    assert f"    {name}\n" in desk.run(UPLOAD, code=1)
+    desk.write(choice, f"{lists[choice]}\n{name}")
+    assert uploaded(desk) == {"two\nlines.png"} | ({name} if choice == "ship" else set())
+    assert "media/up.png" in desk.run(UPLOAD).split()
