@@ -156,9 +156,8 @@ def test_transaction_that_has_lost_its_turn_while_its_socket_was_lent_is_repeate
         )
         count = db.execute("SELECT count(*) FROM chain").fetchone()[0]
         other = [sys.executable, "-c", WRITING]
-        subprocess.run(
-            other, check=True, capture_output=True, timeout=HANG_S
-        )  # It waits half of its timeout.
+        # It waits for half of its timeout.
+        subprocess.run(other, check=True, capture_output=True, timeout=HANG_S)
         db.execute(APPEND, ["later"])
         db.commit()
         assert db.execute("SELECT count(*) FROM chain").fetchone() == (count + 1,)
