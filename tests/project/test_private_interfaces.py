@@ -26,11 +26,13 @@ PERMITTED = {
         "raft/state/fingerprint/",
         "raft/machine/discarded_calls.py",
         "raft/machine/lines.py",
+        "raft/system/native_threads.py",
         "sim/determinism/",
     ),
     "sys._current_frames": ("raft/system/call_threads.py", "raft/system/interpreter.py"),  # And this one.
     "os._exit": ("",),  # So does that of `os`.
     "_thread.RLock": ("raft/system/native_threads.py",),  # The only one that gevent leaves unchanged.
+    "_thread.start_new_thread": ("sqlite/connections/local/reader.py",),  # It is documented too.
     # Django has no public list of its SQL functions. tests/django/test_functions.py notices a change.
     **{
         f"django.db.backends.sqlite3._functions{name}": ("django/functions.py",) for name in ("", ".register")

@@ -14,6 +14,7 @@ from typing import IO, Final
 
 import msgspec
 
+from ...class_names import encoded_as
 from ...raft.schema.depth import array_head
 from ...raft.system.files import file_calls, spare_bytes_of
 from ..db.kept_rows import Row
@@ -28,6 +29,7 @@ _sizes: Final[dict[IO[bytes], int]] = {}
 """Of the open files. It has no lock, because the garbage collector may close a file in a thread that holds it."""
 
 
+@encoded_as("totora.sqlite.connections.result_files:NoRoomForResult")
 class NoRoomForResult(Exception):
     """It is no OSError or sqlite3.Error, because a node would take those for a failure of its database."""
 

@@ -11,6 +11,7 @@ from typing import Final
 
 import msgspec
 
+from ....class_names import encoded_as
 from .freshness import Question, next_moment
 from .protocol import CONFIRM, GREETING_BYTES_MAX, Greeting, open_socket
 
@@ -20,6 +21,7 @@ ANSWER_S: Final = 0.25
 _LATE: Final = "its node is late"
 
 
+@encoded_as("totora.sqlite.connections.local.node_socket:Unusable")
 class Unusable(Exception):
     """The process cannot read the file now. The text says why."""
 

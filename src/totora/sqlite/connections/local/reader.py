@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-import _thread
 import sqlite3
 import threading
+from _thread import start_new_thread
 from collections.abc import Callable
 from concurrent.futures import Future
 from functools import lru_cache
@@ -12,6 +12,7 @@ from operator import length_hint
 from pathlib import Path
 from typing import Any, Final, NamedTuple, NoReturn, TypeVar
 
+from ....class_names import encoded_as
 from ....ports import CallInterrupted
 from ....raft.system.machine_directory import MACHINE_DIRECTORY
 from ....raft.system.native_threads import new_signal
@@ -51,6 +52,7 @@ class _Known(NamedTuple):
     calls_python: bool
 
 
+@encoded_as("totora.sqlite.connections.local.reader:LostSignal")
 class LostSignal(sqlite3.OperationalError):
     """It takes the place of the exception of a signal handler, which `sqlite3` has dropped."""
 
@@ -193,7 +195,8 @@ def _without_signals(work: Callable[..., T], *arguments: object) -> T:
         done.set()
 
     try:
-        _thread.start_new_thread(run, ())
+        # `Thread.start` would wait in Python code, whose locks the exception of a handler can leave in any state.
+        start_new_thread(run, ())
     except RuntimeError:  # The process ends, or has too many threads.
         raise CallInterrupted from None
     done.wait()
