@@ -40,8 +40,8 @@ DETECTOR_MAX_S: Final = 3.0
 FILE_MAX_S: Final = 0.5
 """`make test` contains a case of each file, unless the cheapest one costs more than this."""
 
-CI_S: Final = 1_100.0
-"""The budget of the tests that CI runs after `make test`. Two cores need about ten minutes for it."""
+CI_S: Final = 1_200.0
+"""The budget of the tests that CI runs after `make test`. Two cores need about eleven minutes for it."""
 
 ROTATION_SHARE: Final = 0.25
 """The share of that budget which the required cases must leave to the others."""
