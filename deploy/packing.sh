@@ -59,7 +59,11 @@ summary() { awk -F/ '++count[$2] <= 5 { print "    " substr($0, 3) } count[$2] =
 # Prints the paths to leave out. It fails at an ignored file that is not listed, because only you can
 # tell local settings from a generated file that production needs.
 omitted_files() {
-    local ignored tracked optional unmatched undecided omitted
+    local ignored tracked optional unmatched undecided omitted both
+    both=$(paths_in "$SHIP" | only_in "$(paths_in "$OMIT")")
+    [ -z "$both" ] || fail "both ship and omit have these lines:
+$(summary "$both")
+Remove each from one of them. Nothing was uploaded."
     ignored=$(git_files --others --ignored --exclude-standard) && tracked=$(git_files --cached) &&
         optional=$(optional_files) && unmatched=$(find_except "$OMIT") || exit 1
     undecided=$(only_in "$ignored" <<<"$optional" | only_in "$unmatched")

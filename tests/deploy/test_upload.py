@@ -83,3 +83,10 @@ def test_omit_neither_drops_nor_sends_a_contested_file_without_its_own_line(desk
     desk.write(choice, f"{lists[choice]}\n{name}")
     assert uploaded(desk) == {"two\nlines.png"} | ({name} if choice == "ship" else set())
     assert "media/up.png" in desk.run(UPLOAD).split()
+
+
+def test_line_in_both_lists_stops_the_upload(desk):
+    create_project(desk, [".env"])
+    desk.write("ship", ".env")
+    desk.write("omit", "/.env")
+    assert "both ship and omit have these lines:\n    .env\n" in desk.run(UPLOAD, code=1)
