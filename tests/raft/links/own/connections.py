@@ -95,6 +95,12 @@ class Switch:
         self.tasks.append(asyncio.create_task(self.nodes[address].serve(other)))
         return own
 
+    async def until_served(self):
+        """A node in another thread starts tasks on this event loop, so its connections must end before the loop does."""
+        for end in self.ends:
+            end.incoming.put_nowait(b"")
+        await asyncio.wait(self.tasks)
+
 
 class Socket:
     def __init__(self, reader, writer):

@@ -167,6 +167,7 @@ def test_client_waits_for_a_slow_snapshot(monkeypatch, tmp_path):
             await client.apply(1)
             await client.snapshot(1)
             assert machine.calls == 1
+        await switch.until_served()
 
     with Node(1, ALONE, machine=machine, data_dir=tmp_path, **switch.options) as switch.nodes[NAMES[1]]:
         run(scenario())

@@ -43,6 +43,7 @@ def play(machine, directory, scenario):
         async with Client(ALONE, machine=machine, **switch.options) as client:
             await client.apply(1)
             await scenario(client, switch)
+        await switch.until_served()
 
     with Node(1, ALONE, machine=machine(), data_dir=directory, **switch.options) as switch.nodes[NAMES[1]]:
         run(main())
