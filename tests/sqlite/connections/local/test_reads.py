@@ -6,6 +6,8 @@ import shutil
 import signal
 import sqlite3
 import stat
+import subprocess
+import sys
 import threading
 from contextlib import closing, contextmanager, suppress
 
@@ -369,6 +371,35 @@ def test_node_starts_without_its_socket(tmp_path, monkeypatch):
     monkeypatch.setattr(protocol, "SOCKET_NAME", "missing/reads.sock")
     with with_table(tmp_path) as host:
         assert read(host) == (0, "leader")
+
+
+# The bytes of the WAL's index that a reader may lock (https://sqlite.org/walformat.html#locks).
+LOCKS_OF_READERS = {"write": [120], "first read": [123], "all reads": range(123, 128)}
+HOLD_LOCKS = """
+import fcntl, sys
+with open(sys.argv[1]) as index:
+    for at in sys.argv[2:]:
+        fcntl.lockf(index, fcntl.LOCK_SH, 1, int(at))
+    print("locked", flush=True)
+    sys.stdin.read()
+"""
+
+
+@pytest.mark.parametrize("lock", LOCKS_OF_READERS)
+def test_node_continues_whichever_lock_a_stopped_worker_holds(lock, tmp_path, monkeypatch):
+    """A reader takes the write lock for an instant, if it has met a header that the node was just writing."""
+    monkeypatch.setattr("totora.sqlite.disk.files.LOCK_TIMEOUT_S", 0.1)
+    with with_table(tmp_path) as host:
+        await_local(host)
+        index = host.data / "machine/state.sqlite-shm"
+        command = [sys.executable, "-c", HOLD_LOCKS, index, *map(str, LOCKS_OF_READERS[lock])]
+        with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as worker:
+            assert worker.stdout.readline() == b"locked\n"
+            for _ in range(3):
+                host.far.execute("UPDATE t SET n = n + 1")
+            await_local(host)
+            assert read(host) == (3, "local")
+        assert index.with_name("former").exists() == (lock == "write"), "only that one causes a rebuild"
 
 
 def test_held_wal_is_a_fault_until_its_reader_ends(host, monkeypatch):
