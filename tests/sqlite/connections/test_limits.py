@@ -163,8 +163,8 @@ def test_limit_of_a_size_costs_only_its_own_client(nodes, name):
 
 
 def test_nodes_hold_the_largest_transaction_at_most_twice(tmp_path):
-    """`pytest -s` prints the figures of the guide."""
-    pids, count = [], RECORD_BYTES_MAX // 2_030
+    """`pytest -s` prints the figures of the guide. That of the client is right only if no other test ran before."""
+    pids, count = ["self"], RECORD_BYTES_MAX // 2_030
 
     def peaks():
         texts = (Path(f"/proc/{pid}/status").read_text() for pid in pids)
@@ -173,12 +173,12 @@ def test_nodes_hold_the_largest_transaction_at_most_twice(tmp_path):
     with cluster(tmp_path, "--command-timeout", "600", on_start=pids.extend) as (connect, _), connect() as db:
         before = peaks()
         with db:
-            db.executemany("INSERT INTO t VALUES (?)", [["x" * 2_000]] * count)
+            db.executemany("INSERT INTO t VALUES (?)", ([f"{n:2000}"] for n in range(count)))
         for file in (tmp_path / f"{id}/machine/state.sqlite" for id in (1, 2, 3)):
             eventually_in_thread("it has the rows", lambda file=file: file.stat().st_size >= 2_000 * count)
-        growth = sorted(after - each for after, each in zip(peaks(), before, strict=True))
-    sys.stdout.write(f"MB more memory: {[each // 10**6 for each in growth]}\n")
-    assert growth[-1] < 3 * RECORD_BYTES_MAX, "the third part is for the caches of SQLite and the log"
+        client, *nodes = (after - each for after, each in zip(peaks(), before, strict=True))
+    sys.stdout.write(f"MB more memory: client {client // 10**6}, nodes {[each // 10**6 for each in nodes]}\n")
+    assert max(nodes) < 3 * RECORD_BYTES_MAX, "the third part is for the caches of SQLite and the log"
 
 
 def test_row_that_exceeds_the_memory_costs_only_its_own_client(nodes):
