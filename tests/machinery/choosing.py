@@ -49,7 +49,8 @@ class Choosing:
         config.addinivalue_line("markers", "lacks(what): this machine lacks programs that the test needs")
 
     def pytest_collection_modifyitems(self, items: list[pytest.Item]) -> None:
-        self._outcome[_GAPS] = _gaps_of(items)
+        runs_marked = level() != "quick" or is_narrowed(self._config)
+        self._outcome[_GAPS] = _gaps_of([item for item in items if runs_marked or not _has_mark(item, "ci")])
         cases = _cases_of([item for item in items if not _has_mark(item, "lacks")])
         try:
             chosen = self._of_command_line(cases) if is_narrowed(self._config) else self._of_level(cases)

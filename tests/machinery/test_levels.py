@@ -329,6 +329,10 @@ import pytest
 
 @pytest.mark.lacks("a server")
 def test_server(): assert False
+
+@pytest.mark.ci
+@pytest.mark.lacks("a cluster")
+def test_cluster(): assert False
 """
 
 
@@ -339,6 +343,7 @@ def test_missing_program_is_reported_without_failing_the_run(project, level, wor
     code, output = run_pytest(project, level, *words.split())
     assert code == 0, output
     assert "not run: tests/test_lacking.py::test_server needs a server" in output
+    assert ("test_cluster needs a cluster" in output) == (level == "ci"), "`make test` never runs it"
 
 
 TABLES = """
