@@ -17,8 +17,7 @@ from totora.raft.api.futures import asked
 from totora.sim import Cluster
 from totora.sim.sqlite_connections import SMALL_PIECES, execute, read, rows_of
 from totora.sqlite import SqlDatabase
-from totora.sqlite.connections import result_files
-from totora.sqlite.connections.client import decoding
+from totora.sqlite.connections import decoding, result_files
 from totora.sqlite.connections.client.attempt import backend_of
 from totora.sqlite.connections.client.link import Link
 from totora.sqlite.connections.leader.kept_results import KEPT_NS, KeptResults

@@ -43,6 +43,21 @@ def count(text):
     with connect(timeout=TIMEOUT, detect_types=sqlite3.PARSE_DECLTYPES) as db:
         return sum(1 for _ in db.execute("BEGIN IMMEDIATE").execute(text))
 """,
+    **{
+        name: f"""
+from totora.sqlite.connections.local.freshness import Request
+from totora.sqlite.connections.local.pool import POOL
+def count(text):
+    with connect(timeout=TIMEOUT, detect_types=sqlite3.PARSE_DECLTYPES, read="local") as db:
+        db.follow_requests(lambda request=Request(uses_snapshots=True): request)
+        while not POOL._idle:
+            db.execute("SELECT 1")
+        db.execute("{first}")
+        # A statement takes a shorter way once it has returned few rows.
+        return [sum(1 for _ in db.execute(text + " LIMIT ?", [limit])) for limit in (1, -1)][-1]
+"""
+        for name, first in (("local read", "SELECT 1"), ("local snapshot", "BEGIN"))
+    },
     "asyncio": """
 import sqlalchemy.ext.asyncio
 async def stream(text):
@@ -72,6 +87,7 @@ def peaks_in(status):
         ("read", 1_000_000, 10),
         ("read", 900_000, 10),  # These two fit into a message.
         ("transaction with types", 250_000, 30),
+        *((name, count, 10) for name in ("local read", "local snapshot") for count in (600_000, 1_000_000)),
         ("read", 10, 16_000_000),
         ("transaction with types", 40, 4_000_000),
     ],
@@ -81,7 +97,7 @@ def test_memory_does_not_grow_with_a_result(program, count, width, tmp_path):
         sizes = map(str, (int(HANG_S), count, width))
         ended = subprocess.run(
             [sys.executable, "-c", BEGINNING + PROGRAMS[program] + END, *sizes],
-            env={**os.environ, "TOTORA_NODES": nodes},
+            env={**os.environ, "TOTORA_NODES": nodes, "TOTORA_LOCAL_DATA": str(tmp_path / "1")},
             stdout=subprocess.DEVNULL,
             stderr=subprocess.PIPE,
             text=True,

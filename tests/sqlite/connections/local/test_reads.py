@@ -290,6 +290,17 @@ def test_exception_of_a_signal_handler_reaches_the_program(host, is_repeated):
     assert read(host) == (0, "local")
 
 
+@pytest.mark.parametrize("count", [1, 300, 3_000])
+def test_result_of_any_length_is_local_and_has_the_digest_of_the_leader(host, count):
+    sql = COUNT.format("?") + "SELECT i, zeroblob(1000) FROM c"
+    begin_snapshot(host)
+    for limit in 1, count, count:
+        assert host.db.execute(sql, [limit]).fetchall() == [(i + 1, bytes(1_000)) for i in range(limit)]
+        assert host.local.pop() == sql
+    host.db.execute("UPDATE t SET n = 1")
+    host.db.commit()
+
+
 def test_result_beyond_a_message_comes_from_the_leader(host):
     assert read(host, COUNT.format(18) + "SELECT i, zeroblob(1000000) FROM c") == (1, "leader")
 

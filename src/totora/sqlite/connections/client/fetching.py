@@ -16,10 +16,10 @@ from ....raft.api.futures import asked
 from ....raft.client.client_link import ClientLink
 from ....raft.system.worker import ThreadWorker, on_worker
 from ...db.kept_rows import Row
+from ..decoding import answer_in
 from ..result_files import NoRoomForResult, ResultFile
 from ..statements import Answer, decode_large, is_large, no_room
 from ..steps import Fetch, encode
-from .decoding import answer_in
 from .errors import Lost
 
 T = TypeVar("T")

@@ -25,8 +25,8 @@ from ...running.checked import OF_USER, ROW_BYTES_MAX
 from ...running.parallel_connection import ParallelConnection
 from ...schema.own_tables import OWN
 from ...schema.sql_text import CHECKED_CHARACTERS_MAX, CHECKED_STATEMENTS_MAX, calls_in
-from ..rows import ENCODED_BYTES_MAX
-from ..statements import WITHOUT, Answer, Sql, answer_of, decode_answer, definitions_for
+from ..decoding import DECODED_BYTES_MAX, answer_in
+from ..statements import WITHOUT, Answer, Sql, answer_of, definitions_for
 from .node_socket import NodeSocket, Unusable
 from .protocol import PROCESS
 
@@ -35,6 +35,11 @@ T = TypeVar("T")
 _OF_TIME: Final = frozenset((*TIME_POSITIONS, *CALLS_WITHOUT_PARENTHESES))
 """They may use the clock or the time zone of this process. Checking each call is slow, and worth it only to save a turn."""
 _RANDOM_IN_DJANGO: Final = frozenset(("rand", "uuidv4", "uuidv7"))
+
+_VALUE_BYTES: Final = 9
+"""An encoded value needs at most so much, and 4 more bytes for each character."""
+_REPEATED_BYTES_MAX: Final = _VALUE_BYTES * DECODED_BYTES_MAX
+"""A repetition keeps its rows as objects. By that estimate, this is enough for any answer that a client decodes at once."""
 
 
 class Purpose(NamedTuple):
@@ -100,8 +105,10 @@ class Reader(ParallelConnection):
     def _answer_with_checks(self, sql: Sql) -> Answer:
         known = self._known.pop(sql.text, None)
         execute = self._execute_and_read
-        answer = decode_answer(answer_of(sql, execute, self.functions_of, None, self._definitions_for))
-        if answer.failure is None and len(sql.text) <= CHECKED_CHARACTERS_MAX and WITHOUT not in sql.text:
+        encoded = answer_of(sql, execute, self.functions_of, None, self._definitions_for)
+        answer = answer_in(encoded)
+        is_short = len(sql.text) <= CHECKED_CHARACTERS_MAX and len(encoded) <= DECODED_BYTES_MAX
+        if answer.failure is None and is_short and WITHOUT not in sql.text:
             definitions = self._definitions_for(sql.text, execute)
             if known is None or known.definitions != definitions:
                 # A view or a generated column may call a function too.
@@ -115,19 +122,18 @@ class Reader(ParallelConnection):
     def _repeat(self, sql: Sql) -> list[Row] | None:
         """Execute a statement that is still compiled, so that neither its checks nor its schema have changed.
 
-        None: it is not, or it may exceed a message.
+        None: it is not, or it has too many rows.
         """
         rows: list[Row] = []
         with self._using:
             self._require_not_interrupted()
             if self.purpose.is_snapshot and not self._connection.in_transaction:
                 self._execute_own(f"{OWN}BEGIN")
-            cursor, room_bytes = self._connection.cursor(), ENCODED_BYTES_MAX
+            cursor, room_bytes = self._connection.cursor(), _REPEATED_BYTES_MAX
             self._is_repeating = True
             try:
                 for row in cursor.execute(OF_USER + sql.text, sql.parameters[0]):
-                    # A value needs at most 9 bytes, and 4 for each character.
-                    room_bytes -= 9 * (1 + len(row)) + 4 * sum(map(length_hint, row))
+                    room_bytes -= _VALUE_BYTES * (1 + len(row)) + 4 * sum(map(length_hint, row))
                     if room_bytes < 0:
                         return None
                     rows.append(row)

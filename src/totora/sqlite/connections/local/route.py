@@ -13,7 +13,6 @@ from ...db.python_functions import Declaration
 from ...guards.authorizer import COMMAND_SAVEPOINT
 from ...schema.sql_text import CHECKED_CHARACTERS_MAX, CHECKED_STATEMENTS_MAX, statement_of
 from ..statements import Answer, Sql
-from ..steps import encode
 from .freshness import Request, next_moment
 from .pool import POOL
 from .reader import LostSignal, Purpose, Reader
@@ -22,7 +21,7 @@ _AT_LEADER: Final = frozenset(("sqlite_master", "sqlite_schema", COMMAND_SAVEPOI
 """The rows of the schema differ between replicas, and the leader refuses that savepoint."""
 
 _Kind: TypeAlias = Literal["read", "savepoint", "other"]
-_Note: TypeAlias = Callable[[Sql, bytes], None]
+_Note: TypeAlias = Callable[[Sql, Answer], None]
 
 
 class LocalRoute:
@@ -58,7 +57,7 @@ class LocalRoute:
 class Snapshot:
     """The statements of a transaction before its turn. They see the file as it was at the first read.
 
-    note: gets each statement with its encoded answer, so that a later turn can repeat and compare it.
+    note: gets each statement with its answer, so that a later turn can repeat and compare it.
     """
 
     def __init__(self, request: Request, take: Callable[[], Reader | None], note: _Note) -> None:
@@ -73,7 +72,7 @@ class Snapshot:
         """None: it needs the turn, and so do all later statements."""
         # The connection has checked the name, and there is nothing to undo.
         if (kind := _kind_of(sql.text)) == "savepoint":
-            self._note(sql, encode(answer := Answer(last_rowid=sql.last_rowid)))
+            self._note(sql, answer := Answer(last_rowid=sql.last_rowid))
             return answer
         return self._read(sql) if kind == "read" else None
 
@@ -132,5 +131,5 @@ def _answer(reader: Reader, sql: Sql, note: _Note | None = None) -> Answer | Non
     if answer.failure is not None or reader.node.is_closed:
         return None
     if note is not None:
-        note(sql, encode(answer))
+        note(sql, answer)
     return answer

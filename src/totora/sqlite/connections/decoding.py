@@ -8,9 +8,9 @@ from typing import Any, Final
 import msgspec
 from msgspec.structs import asdict
 
-from ....raft.schema.depth import array_head
-from ...db.kept_rows import Row
-from ..statements import Answer, decode_answer
+from ...raft.schema.depth import array_head
+from ..db.kept_rows import Row
+from .statements import Answer, decode_answer
 
 DECODED_BYTES_MAX: Final = 256 << 10
 """Of the encoded rows of a group, unless it has only one."""
@@ -31,9 +31,13 @@ _DECODE_ROWS: Final = msgspec.msgpack.Decoder(list[Row]).decode
 
 
 class _LongAnswer(Answer, kw_only=True):
-    """Its rows are in this encoded array, and not in `rows`."""
+    """Its rows are in this encoded array, which is a part of the message, and not in `rows`."""
 
     array: Any
+    message: bytes
+
+    def encoded(self) -> bytes:
+        return self.message
 
     def groups(self) -> Iterator[list[Row]]:
         data = memoryview(self.array)
@@ -46,7 +50,8 @@ def answer_in(encoded: bytes) -> Answer:
     if len(encoded) <= DECODED_BYTES_MAX:
         return decode_answer(encoded)
     names, rows, *others = _DECODE_FIELDS(encoded)
-    return _LongAnswer(**asdict(decode_answer(msgspec.msgpack.encode((names, (), *others)))), array=rows)
+    without_rows = decode_answer(msgspec.msgpack.encode((names, (), *others)))
+    return _LongAnswer(**asdict(without_rows), array=rows, message=encoded)
 
 
 def _groups_in(rows: memoryview, count: int) -> Iterator[list[Row]]:
