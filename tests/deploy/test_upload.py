@@ -38,6 +38,7 @@ def uploaded(desk):
         ("my clés/$(key).json", "my clés/", ["shop"]),
         ("a[1].txt", "a[1].txt", ["shop"]),
         ("static/.env", "./static/.env", ["shop"]),
+        ("a+(b)|c\\{d}^/e", "a+(b)|c\\{d}^", ["shop"]),
         ("vendor/local.toml", "vendor/local.toml", ["shop", "shop/vendor"]),
     ],
 )
@@ -53,6 +54,7 @@ def test_built_files_ship_and_databases_do_not(desk):
     built = {
         "totora.whl",
         "staticfiles/a.css",
+        "shop/static/a.css",
         "var/www/staticfiles.json",
         "var/www/b.js",
         "out/admin/css/base.css",
@@ -72,7 +74,7 @@ def test_failure_of_git_stops_the_upload(desk):
 
 
 @pytest.mark.parametrize("choice", ["ship", "omit"])
-@pytest.mark.parametrize("name", ["media/tracked[1].png", "media/static/key.pem", "config/.env"])
+@pytest.mark.parametrize("name", ["media/tracked[1].png", "staticfiles/a.env", "config/.env"])
 def test_omit_neither_drops_nor_sends_a_contested_file_without_its_own_line(desk, name, choice):
     create_project(desk, [name, "media/up.png", "two\nlines.png"])
     desk.run("cd ../shop; git add -f two* $(find . -name 'tracked*')")
@@ -82,7 +84,7 @@ def test_omit_neither_drops_nor_sends_a_contested_file_without_its_own_line(desk
     assert f"    {name}\n" in desk.run(UPLOAD, code=1)
     desk.write(choice, f"{lists[choice]}\n{name}")
     assert uploaded(desk) == {"two\nlines.png"} | ({name} if choice == "ship" else set())
-    assert "media/up.png" in desk.run(UPLOAD).split()
+    assert "media" in desk.run(UPLOAD).split()
 
 
 def test_line_in_both_lists_stops_the_upload(desk):
@@ -90,3 +92,39 @@ def test_line_in_both_lists_stops_the_upload(desk):
     desk.write("ship", ".env")
     desk.write("omit", "/.env")
     assert "both ship and omit have these lines:\n    .env\n" in desk.run(UPLOAD, code=1)
+
+
+@pytest.mark.parametrize(
+    "name",
+    ["a.py", "admin/static/admin/css/base.css", "staticfiles/a.js", "pip.whl", "de.mo", "nested/tracked"],
+)
+def test_one_line_omits_an_untracked_folder_whatever_it_holds(desk, name):
+    create_project(desk, [f"env/{name}", "envoy/de.mo"], ["shop", "shop/env/nested"])
+    desk.run("cd ../shop/env/nested; git add -f .")
+    desk.write("omit", "env")
+    desk.write("ship", "*.mo")
+    assert uploaded(desk) == {"envoy/de.mo"}
+    with tarfile.open(desk.folder / "release-1") as archive:
+        assert "./env" not in archive.getnames(), "Python would import an empty folder"
+
+
+def test_innermost_listed_folder_decides(desk):
+    create_project(desk, ["var/a.log", "var/www/b.js", "var/www/private/c.csv"])
+    desk.write("omit", "var\nvar/www/private")
+    desk.write("ship", "var/www")
+    assert uploaded(desk) == {"var/www/b.js"}
+
+
+@pytest.mark.parametrize("tracked", ["js/shop.js", "admin/css/base.css"])
+def test_static_sources_do_not_pass_for_collected_files(desk, tracked):
+    create_project(desk, ["shop/static/config.local.js", f"shop/static/{tracked}"])
+    desk.run(f"cd ../shop; git add -f shop/static/{tracked}")
+    assert "    shop/static/config.local.js\n" in desk.run(UPLOAD, code=1)
+
+
+@pytest.mark.parametrize("line", ["postcodes.db", "media/*.css"])
+def test_line_of_ship_that_cannot_apply_stops_the_upload(desk, line):
+    create_project(desk, ["postcodes.db", "media/a.css"])
+    desk.write("omit", "media")
+    desk.write("ship", line)
+    assert f"    {line}\n" in desk.run(UPLOAD, code=1)
