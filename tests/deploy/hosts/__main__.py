@@ -225,7 +225,7 @@ def deploy_without_host_1(reader, project, load):
     expect_local_reads()  # So host 1 gets requests again.
 
 
-def restore_across_a_migration(load):
+def restore_across_a_migration(reader, load):
     def follow(id, words):
         commands = block(guide("backup"), "sh", words).replace("2 10.0.0.2", f"{id} 10.0.0.{id}")
         on(id, f". /etc/profile.d/totora.sh\n{commands}")
@@ -234,6 +234,8 @@ def restore_across_a_migration(load):
     on(1, f"set -- {BACKUPS}/*; cp $1 monday.backup")
     for id in IDS:
         follow(id, "before-restore")
+    on(1, "ln -sfT /srv/releases/1 /srv/shop")  # As after a deploy that has skipped it.
+    reader.type(block(guide("backup"), "sh", "upload.sh").strip())
     follow(1, "totora restore")
     for id in 2, 3:
         follow(id, "members add")
@@ -305,7 +307,7 @@ def follow_page(kind):
     replace_host(reader, load, start_command)
     assert reader.remaining == [], "the test types every command of the page"
     deploy_without_host_1(reader, project, load)
-    restore_across_a_migration(load)
+    restore_across_a_migration(reader, load)
     lose_all_data(reader, start_command)
     start_again_without_data(reader, load)
     stage_on_one_host(reader, project)
