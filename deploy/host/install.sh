@@ -11,9 +11,9 @@ for key in /etc/totora/node-*.key; do
     fi
 done
 
-packages="ca-certificates python3-venv curl sqlite3"
-[ ! -s crontab ] || packages="$packages cron"
-dpkg -s $packages >/dev/null 2>&1 || { apt-get -qq update; apt-get -qq install --no-install-recommends $packages; }
+add_packages() { dpkg -s "$@" >/dev/null 2>&1 || { apt-get -qq update; apt-get -qq install --no-install-recommends "$@"; }; }
+
+add_packages ca-certificates python3-venv curl sqlite3
 id totora >/dev/null 2>&1 || useradd --system --home-dir /var/lib/totora totora
 install -d -o totora -g totora -m 750 /var/lib/totora
 install -d /srv/releases
@@ -39,6 +39,8 @@ install -C -m 644 web.service host/*.service host/*.timer /etc/systemd/system
 mkdir -p /etc/cron.d
 { echo PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/bin; cat crontab; echo; } >jobs
 install -C -m 600 jobs /etc/cron.d/totora-jobs
+# cron compares the time of that folder in whole seconds, so it could miss a file that came just after its installation.
+[ ! -s crontab ] || add_packages cron
 systemctl daemon-reload
 systemctl enable --quiet totora-worker
 systemctl enable --quiet --now totora-backup.timer
