@@ -87,7 +87,7 @@ def peaks_in(status):
         ("read", 1_000_000, 10),
         ("read", 900_000, 10),  # These two fit into a message.
         ("transaction with types", 250_000, 30),
-        *((name, count, 10) for name in ("local read", "local snapshot") for count in (600_000, 1_000_000)),
+        *((name, count, 0) for name in ("local read", "local snapshot") for count in (600_000, 2_200_000)),
         ("read", 10, 16_000_000),
         ("transaction with types", 40, 4_000_000),
     ],

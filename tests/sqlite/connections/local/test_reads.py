@@ -291,11 +291,16 @@ def test_exception_of_a_signal_handler_reaches_the_program(host, is_repeated):
 
 
 @pytest.mark.parametrize("count", [1, 300, 3_000])
-def test_result_of_any_length_is_local_and_has_the_digest_of_the_leader(host, count):
-    sql = COUNT.format("?") + "SELECT i, zeroblob(1000) FROM c"
+def test_result_of_any_length_is_local_and_has_the_digest_of_the_leader(host, count, monkeypatch):
+    monkeypatch.setitem(sqlite3.converters, "ONE", float)
+    # The group with a float needs SQLite for its conversion.
+    rows = COUNT.format(count) + "SELECT iif(i = 200, 200.0, i) FROM c"
+    host.far.executescript(f"CREATE TABLE v (a one blob); INSERT INTO v {rows}")
+    sql = "SELECT a, zeroblob(1000) FROM v LIMIT ?"
     begin_snapshot(host)
     for limit in 1, count, count:
-        assert host.db.execute(sql, [limit]).fetchall() == [(i + 1, bytes(1_000)) for i in range(limit)]
+        found = [(repr(a), blob) for a, blob in host.db.execute(sql, [limit])]
+        assert found == [(f"{i + 1}.0", bytes(1_000)) for i in range(limit)]
         assert host.local.pop() == sql
     host.db.execute("UPDATE t SET n = 1")
     host.db.commit()

@@ -28,24 +28,26 @@ def converted_directly(
     sql: str, answer: Answer, detect_types: int, text_factory: Any, functions: Declaration
 ) -> Iterator[Any]:
     """The same as `converted`."""
-    rows, known = answer.rows, sqlite3.converters
+    known = sqlite3.converters
     is_usual = text_factory is str and len(sql) <= CHECKED_CHARACTERS_MAX and _AFFINITIES.isdisjoint(known)
-    types = _declared_types(sql, answer.names, *answer.definitions) if rows and is_usual else None
-    columns = [(at, known[name]) for at, name in types or () if name in known]
-    # SQLite has its own text for a float, and versions of Python differ in empty values.
-    if types is None or any(
-        type(row[at]) in (float, bytes) or row[at] == "" for at, _ in columns for row in rows
-    ):
+    if not is_usual or (types := _declared_types(sql, answer.names, *answer.definitions)) is None:
         yield from converted(sql, answer, detect_types, text_factory, functions)
         return
-    if columns:
-        changed = list(map(list, rows))
-        for values in changed:
-            for at, convert in columns:
-                if values[at] is not None:
-                    values[at] = convert(str(values[at]).encode())
-        rows = list(map(tuple, changed))
-    yield from rows
+    columns = [(at, known[name]) for at, name in types if name in known]
+    for rows in answer.groups():
+        if not columns:
+            yield from rows
+        # SQLite has its own text for a float, and versions of Python differ in empty values.
+        elif any(type(row[at]) in (float, bytes) or row[at] == "" for at, _ in columns for row in rows):
+            group = Answer(answer.names, rows, definitions=answer.definitions)
+            yield from converted(sql, group, detect_types, text_factory, functions)
+        else:
+            changed = list(map(list, rows))
+            for values in changed:
+                for at, convert in columns:
+                    if values[at] is not None:
+                        values[at] = convert(str(values[at]).encode())
+            yield from map(tuple, changed)
 
 
 @lru_cache(KEPT_MAX)
