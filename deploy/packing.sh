@@ -61,14 +61,19 @@ git_files() {
     done <<<"$1"
 }
 
-# built_files IGNORED TRACKED: the ignored files that a build is expected to make.
+# static_folders PATHS: Django's STATIC_ROOT may have any name, so the files of collectstatic identify it too.
+static_folders() {
+    LC_ALL=C sed -nE 's,(/static(files)?)/.*,\1,p' <<<"$1"
+    LC_ALL=C sed -nE 's,^(\./.+)/(staticfiles\.json|admin/css/base\.css)$,\1,p' <<<"$1"
+}
+
+# built_files IGNORED: those that a build is expected to make.
 built_files() {
-    local static='s,(/static)/.*,\1,p' lines
-    lines=$(printf '%s\n' '*.whl' '*/staticfiles'
-        # A folder with tracked files has the sources of an application.
-        sed -nE "$static" <<<"$1" | unique | not_in "$(sed -nE "$static" <<<"$2")"
-        # Django's STATIC_ROOT may have any name, so the files of collectstatic identify it too.
-        sed -nE 's,^(\./.+)/(staticfiles\.json|admin/css/base\.css)$,\1,p' <<<"$1")
+    local folder lines='*.whl'
+    while IFS= read -r folder; do
+        # Sources have the same names, but git does not ignore every file in their folder.
+        if git -C "$folder" check-ignore --quiet any-file; then lines+=$'\n'$folder; fi
+    done < <(static_folders "$1" | unique)
     within "$lines" <<<"$1" | not_in "$(matching $'*/.env*\n*.py' <<<"$1")"
 }
 
@@ -88,7 +93,7 @@ omitted_files() {
         sent=$(not_in "$omitted" <<<"$paths") &&
         ignored=$(git_files "$sent" --others --ignored --exclude-standard | only_in "$paths") &&
         tracked=$(git_files "$sent" --cached) &&
-        wanted=$(within "$SHIP" <<<"$paths" && built_files "$ignored" "$tracked") || exit 1
+        wanted=$(within "$SHIP" <<<"$paths" && built_files "$ignored") || exit 1
     refuse "$(only_in "$sent" <<<"$ignored" | not_in "$wanted")" \
         "git ignores these files, so they may be meant only for your computer" \
         "Add each file or its folder as a line to the file ship or omit, beside environment."

@@ -115,11 +115,19 @@ def test_innermost_listed_folder_decides(desk):
     assert uploaded(desk) == {"var/www/b.js"}
 
 
-@pytest.mark.parametrize("tracked", ["js/shop.js", "admin/css/base.css"])
-def test_static_sources_do_not_pass_for_collected_files(desk, tracked):
-    create_project(desk, ["shop/static/config.local.js", f"shop/static/{tracked}"])
-    desk.run(f"cd ../shop; git add -f shop/static/{tracked}")
-    assert "    shop/static/config.local.js\n" in desk.run(UPLOAD, code=1)
+@pytest.mark.parametrize("folder", ["shop/static", "staticfiles"])
+@pytest.mark.parametrize(
+    ("ignored", "is_built"),
+    [("{}/", True), ("{}/*", True), ("*.json", False), ("{}/keys.json", False)],
+)
+def test_static_folder_is_built_only_if_git_ignores_all_of_it(desk, folder, ignored, is_built):
+    names = {f"{folder}/keys.json", f"{folder}/staticfiles.json"}
+    create_project(desk, names)
+    desk.write("../shop/.git/info/exclude", ignored.format(folder))
+    if is_built:
+        assert uploaded(desk) == names
+    else:
+        assert f"    {folder}/keys.json\n" in desk.run(UPLOAD, code=1)
 
 
 @pytest.mark.parametrize("line", ["postcodes.db", "media/*.css"])
