@@ -67,12 +67,18 @@ static_folders() {
     LC_ALL=C sed -nE 's,^(\./.+)/(staticfiles\.json|admin/css/base\.css)$,\1,p' <<<"$1"
 }
 
+# is_all_ignored FOLDER: git ignores a new file there, and all present ones apart from .gitkeep and the like.
+# That tells collected files from the sources of an application, whose folder has the same name.
+is_all_ignored() {
+    git -C "$1" check-ignore --quiet any-file &&
+        [ -z "$(git -C "$1" ls-files --cached --others --exclude-standard -- ':!.*')" ]
+}
+
 # built_files IGNORED: those that a build is expected to make.
 built_files() {
     local folder lines='*.whl'
     while IFS= read -r folder; do
-        # Sources have the same names, but git does not ignore every file in their folder.
-        if git -C "$folder" check-ignore --quiet any-file; then lines+=$'\n'$folder; fi
+        if is_all_ignored "$folder"; then lines+=$'\n'$folder; fi
     done < <(static_folders "$1" | unique)
     within "$lines" <<<"$1" | not_in "$(matching $'*/.env*\n*.py' <<<"$1")"
 }

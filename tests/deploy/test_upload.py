@@ -136,3 +136,14 @@ def test_line_of_ship_that_cannot_apply_stops_the_upload(desk, line):
     desk.write("omit", "media")
     desk.write("ship", line)
     assert f"    {line}\n" in desk.run(UPLOAD, code=1)
+
+
+@pytest.mark.parametrize(
+    ("ignored", "command"),
+    [("static/", "git add -f static/shop.js"), ("*\n!*/\n!*.js", "git add ."), ("*\n!*/\n!*.js", "true")],
+)
+def test_static_folder_with_a_source_is_not_built(desk, ignored, command):
+    create_project(desk, ["static/shop.js", "static/keys.json"])
+    desk.write("../shop/.git/info/exclude", ignored)
+    desk.run(f"cd ../shop; {command}")
+    assert "    static/keys.json\n" in desk.run(UPLOAD, code=1)
