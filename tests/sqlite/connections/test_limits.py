@@ -162,7 +162,7 @@ def test_limit_of_a_size_costs_only_its_own_client(nodes, name):
         require_service()
 
 
-def test_nodes_hold_the_largest_transaction_at_most_twice(tmp_path):
+def test_nodes_hold_the_largest_transaction_only_once(tmp_path):
     """`pytest -s` prints the figures of the guide. That of the client is right only if no other test ran before."""
     pids, count = ["self"], RECORD_BYTES_MAX // 2_030
 
@@ -178,7 +178,7 @@ def test_nodes_hold_the_largest_transaction_at_most_twice(tmp_path):
             eventually_in_thread("it has the rows", lambda file=file: file.stat().st_size >= 2_000 * count)
         client, *nodes = (after - each for after, each in zip(peaks(), before, strict=True))
     sys.stdout.write(f"MB more memory: client {client // 10**6}, nodes {[each // 10**6 for each in nodes]}\n")
-    assert max(nodes) < 3 * RECORD_BYTES_MAX, "the third part is for the caches of SQLite and the log"
+    assert max(nodes) < 2 * RECORD_BYTES_MAX, "the second half is for the caches of SQLite and the log"
 
 
 def test_row_that_exceeds_the_memory_costs_only_its_own_client(nodes):

@@ -92,13 +92,19 @@ class RecordPieces:
     def clear(self) -> None:
         self.first_index: LogIndex = 0
         self._steps = EncodedSteps()
+        self._is_complete = False
 
-    def add(self, batch: Batch) -> None:
+    def add(self, batch: Batch, whole: EncodedSteps | None = None) -> None:
+        """whole: all steps of its record, if the caller has them. They then need no second copy."""
         piece = batch.only_payload()
         if is_first_piece(piece):  # The leader begins again, or has given up.
             self.clear()
-        if piece:
-            self.first_index = self.first_index or batch.first_index
+        if not piece:
+            return
+        self.first_index = self.first_index or batch.first_index
+        if whole is not None:
+            self._steps, self._is_complete = whole, True
+        if not self._is_complete:
             self._steps.data.extend(memoryview(piece)[1:])
 
     def join(self, payload: bytes) -> bytes:

@@ -18,7 +18,7 @@ from typing import Final, NamedTuple, Protocol
 
 from msgspec.structs import replace
 
-from ...raft.core.batch import HEADER_BYTES, join_payloads
+from ...raft.core.batch import HEADER_BYTES, Batch, join_payloads
 from ...raft.core.events import EffectsProposed, Proposed, ProposedTogether, UpgradeEnded
 from ...raft.core.messages import RefusalReason
 from ...raft.core.proposals import is_appended
@@ -39,6 +39,7 @@ from ...raft.state.supervision.usage import Usage
 from ...raft.state.supervision.waiting import REPORT_NS, Waiting
 from ...raft.state.supervision.wakeups import Wakeups
 from ...raft.state.supervision.work import Work
+from ...raft.wire.large_records import EncodedSteps
 from ...raft.wire.pieces import OF_RECORD, is_last_piece, split
 from ...types import LogIndex, Term
 from .data import Conditions, Group, RecordedData
@@ -105,6 +106,7 @@ class Proposer(Observer):
         self._group: Group | None = None
         """The one in the thread, or whose pieces are being appended."""
         self._pieces: Pieces | None = None
+        self._index_before_pieces: LogIndex = 0
         self._group_origin: _Origin | None = None
         self._began_ns = 0
         self._next_report_ns = 0
@@ -402,7 +404,15 @@ class Proposer(Observer):
     def _begin_pieces(self, steps: bytearray) -> None:
         engine, settings = self._context.engine, self._context.settings
         self._pieces = Pieces(engine, settings, partial(split, steps, piece_bytes_for(settings), OF_RECORD))
+        self._index_before_pieces = self._state.log.last_index
         self._wake()
+
+    def steps_of(self, piece: Batch) -> EncodedSteps | None:
+        """All steps of its record, if this node is still appending that. A term and an index identify an entry (§5.3)."""
+        if self._pieces is None or self._group is None or self._group_origin is None:
+            return None
+        is_own = piece.term == self._group_origin.term and piece.first_index > self._index_before_pieces
+        return self._group.large_steps if is_own else None
 
     def _continue_pieces(self, group: Group, pieces: Pieces) -> None:
         """Append the next ones, and the entry after the last. If they must wait for a commit, `applied` leads back here."""
