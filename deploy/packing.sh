@@ -71,7 +71,7 @@ static_folders() {
 # That tells collected files from the sources of an application, whose folder has the same name.
 is_all_ignored() {
     git -C "$1" check-ignore --quiet any-file &&
-        [ -z "$(git -C "$1" ls-files --cached --others --exclude-standard -- ':!.*')" ]
+        [ -z "$(git -C "$1" ls-files --cached --others --exclude-standard -- ':(exclude,glob)**/.*')" ]
 }
 
 # built_files IGNORED: those that a build is expected to make.

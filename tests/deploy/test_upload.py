@@ -147,3 +147,10 @@ def test_static_folder_with_a_source_is_not_built(desk, ignored, command):
     desk.write("../shop/.git/info/exclude", ignored)
     desk.run(f"cd ../shop; {command}")
     assert "    static/keys.json\n" in desk.run(UPLOAD, code=1)
+
+
+@pytest.mark.parametrize(("tracked", "code"), [("css/.gitkeep", 0), (".well-known/security.txt", 1)])
+def test_only_a_hidden_file_is_no_static_source(desk, tracked, code):
+    create_project(desk, [f"static/{tracked}", "static/a.css"])
+    desk.run(f"cd ../shop; git add -f static/{tracked}")
+    assert ("    static/a.css\n" in desk.run(UPLOAD, code=code)) == bool(code)
