@@ -4,7 +4,7 @@ import json
 import random
 import sqlite3
 import tracemalloc
-from contextlib import closing
+from contextlib import closing, suppress
 from functools import partial
 
 import pytest
@@ -151,6 +151,28 @@ def test_event_between_pieces_leaves_the_whole_transaction_once(event, count, pa
         for host in members(world):
             await rebuild(host)
             assert await numbers(host.machine) == [1, 2]
+        await require_rows(world, ROWS)
+
+
+def test_interrupted_record_does_not_mix_with_the_next_one(pace):
+    @play(**SMALL)
+    async def _(world, client, leader, follower):
+        async def commit(database, number):
+            with suppress(sqlite3.OperationalError):  # The second one overtakes the first, which then fails.
+                await (await large(database, number)).commit()
+
+        pace.allowed = ROWS
+        first = world.task(commit(await client(), 1))
+        await world.until(lambda: pace.taken == pace.allowed)
+        second = world.task(commit(await client(), 2))
+        await world.sleep(0.3)
+        probe.engine(leader.running).executor.abandon()
+        pace.allowed = Pace.allowed
+        await first
+        await second
+        for host in members(world):
+            assert await numbers(host.machine) == [2]
+            await rebuild(host)
         await require_rows(world, ROWS)
 
 
