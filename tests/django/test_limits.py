@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.django.test_backend import CLUSTER, run
+from tests.django.programs import CLUSTER, run
 
 PROGRAM = """
     from django.contrib.auth.models import Group

@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.django.test_backend import ENGINE, run
+from tests.django.programs import ENGINE, run
 from tests.machinery.levels import by_level
 from tests.machinery.pages import ROOT
 

@@ -8,18 +8,10 @@ from support.ports import free_addresses
 from support.processes import Processes
 from support.settling import make_leader, settled
 from support.waiting import HANG_S
-from tests.released.release import RULES_OF, python, since
+from tests.released.release import NODE, RULES_OF, python, since
 from totora import Client, Settings
 from totora.sqlite import SqlDatabase
 
-NODE = """
-import runpy, sys
-sys.path[:0] = {}
-from totora import Settings
-from support.long_timeouts import TIMEOUTS
-Settings.__init__.__kwdefaults__.update(TIMEOUTS)
-runpy.run_module("totora.cli", run_name="__main__")
-"""
 CLIENT = f"""
 import os, sqlite3, sys
 os.environ["TOTORA_NODES"] = sys.argv[1]

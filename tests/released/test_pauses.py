@@ -10,8 +10,7 @@ from support.ports import free_addresses
 from support.processes import Processes
 from support.settling import make_leader, settled
 from support.waiting import HANG_S, eventually_in_thread
-from tests.released.release import python
-from tests.released.test_large_results import NODE
+from tests.released.release import NODE, python
 from totora import Client, Settings
 from totora.sqlite import SqlDatabase
 

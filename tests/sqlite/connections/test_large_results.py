@@ -10,8 +10,7 @@ from types import SimpleNamespace
 import pytest
 from sqlalchemy.util import await_only, greenlet_spawn
 
-from tests.sqlite.connections.play import append, appending, begin, numbers, play
-from tests.sqlite.connections.test_outcomes import kill, stop, transfer
+from tests.sqlite.connections.play import append, appending, begin, kill, numbers, play, stop, transfer
 from totora.errors import InvalidRequest
 from totora.raft.api.futures import asked
 from totora.sim import Cluster

@@ -7,7 +7,7 @@ import pytest
 
 from tests.machinery import probe
 from tests.machinery.levels import by_level
-from tests.sqlite.connections.play import append, appending, begin, numbers, play
+from tests.sqlite.connections.play import append, appending, begin, kill, numbers, play, stop, transfer
 from totora import OutcomeUnknown
 from totora.raft.core.rules import Rule
 from totora.raft.core.version_numbers import library_of
@@ -25,18 +25,6 @@ def test_concurrent_transactions_have_a_serial_history_under_faults(has_pieces, 
     assert cluster.counts["committed"] > 3
     assert cluster.counts["written as a command"] > 0
     assert bool(cluster.counts["in pieces"]) == has_pieces
-
-
-async def kill(world, leader, follower):
-    leader.kill()
-
-
-async def stop(world, leader, follower):
-    await leader.stop()
-
-
-async def transfer(world, leader, follower):
-    await leader.running.transfer(follower.id)
 
 
 async def idle(world, leader, follower):
