@@ -36,10 +36,19 @@ def expect_release(load, edition, hall, workers=IDS):
     )
 
 
-def expect_local_reads():
-    for id in IDS:
+def expect_local_reads(load):
+    """A browser makes three requests in a row, so its only read may always reach the same host."""
+
+    def confirmations(id):
         metrics = on(id, "curl -s 127.0.0.1:8080/metrics")
-        assert re.search(r"^totora_local_confirmations_total [1-9]", metrics, re.MULTILINE), metrics
+        return int(re.search(r"^totora_local_confirmations_total (\d+)", metrics, re.MULTILINE)[1])
+
+    before = {id: confirmations(id) for id in IDS}
+    for _ in range(10 * len(IDS)):  # The first read of each worker goes to the leader.
+        load.get("/about")
+    added = [confirmations(id) - before[id] for id in IDS]
+    say(f"of 10 requests each, the hosts have confirmed {added}")
+    assert all(added)
 
 
 def add_cron_job(reader):
@@ -159,7 +168,7 @@ def deploy_and_go_back(reader, project, load):
     reader.follow("upload.sh")
     with load.during("the deploy", is_planned=True, uploaders=3):
         reader.follow("deploy.sh")
-    expect_local_reads()
+    expect_local_reads(load)
     expect_release(load, 2, "main")
 
     reader.write("environment", project.with_another_database + FOR_TEST + FAILING)
@@ -222,7 +231,7 @@ def deploy_without_host_1(reader, project, load):
         expect_release(load, 3, "main", workers=(2, 3))
         assert "Host 1 may serve again" in type_block(reader, "switch.sh")
     expect_release(load, 3, "main")
-    expect_local_reads()  # So host 1 gets requests again.
+    expect_local_reads(load)  # So host 1 gets requests again.
 
 
 def restore_across_a_migration(reader, load):
