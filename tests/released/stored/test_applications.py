@@ -175,3 +175,18 @@ def test_service_for_django_has_its_rows_and_continues(release, released, tmp_pa
             assert before == site.expected["killed" if directory == "killed" else "stopped"], directory
             assert len(after[0]) == len(before[0]) + 16
             assert node.status().diverged is None
+
+
+@pytest.mark.parametrize("release", since("15bb28a"))
+def test_large_transactions_have_their_rows(release, released, tmp_path):
+    """Two transactions exceed one batch. One of them lies before the snapshot, and one after it."""
+    program = definitions(released / "write_pieces.py", "pieces")["PROGRAM"]
+    site = Site(tmp_path, release, "pieces")
+    shutil.copytree(tmp_path / "stopped", tmp_path / "rebuilt", ignore=shutil.ignore_patterns("machine"))
+    listed = f"1={format_address(site.nodes[1])}"
+    for directory in (*DIRECTORIES, "rebuilt"):
+        with Node(1, site.nodes, machine=SqlDatabase(), data_dir=tmp_path / directory) as node:
+            before, after = (printed_by(program, listed, step, "later") for step in ("show", "add"))
+            assert before == site.expected["killed" if directory == "killed" else "stopped"], directory
+            assert after[0] == before[0] + 201
+            assert node.status().diverged is None
