@@ -5,8 +5,8 @@ from msgspec.structs import replace
 
 from tests.cli.statuses import status
 from totora import PeerStatus, Unavailable
+from totora.cli.support.stopping import why_not_stop
 from totora.raft.client.diagnosis import diagnose
-from totora.raft.client.stopping import why_not_stop
 
 COMMIT_INDEX = 50
 DOWN = Unavailable("connection refused")

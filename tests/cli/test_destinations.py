@@ -24,7 +24,7 @@ from totora.cli.support.destinations import destination
 from totora.cli.support.exits import Failed
 from totora.cli.support.output_file import output_file
 from totora.objects import Dict
-from totora.raft.storage.backup_format import MAGIC
+from totora.offline.backup_format import MAGIC
 
 PRICES = [Dict(int, "prices")]
 RUN = "simulate --replay 1 --seconds 1 --size 1 --faults none --workload kv --rate 10"

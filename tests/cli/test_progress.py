@@ -15,7 +15,7 @@ from totora.cli.commands.backup import backup, restore
 from totora.cli.commands.export import export
 from totora.cli.sql import file_export
 from totora.cli.support import progress
-from totora.raft.storage.backup import Backup, BackupWriter
+from totora.offline.backup import Backup, BackupWriter
 from totora.raft.storage.snapshots import SnapshotFiles
 from totora.sqlite.adoption import adopting
 from totora.sqlite.saving import snapshots

@@ -19,7 +19,7 @@ from totora.cli.support.etcd_import import Imported
 from totora.cli.support.served_objects import served_objects
 from totora.etcd import Etcd
 from totora.etcd.store import Store
-from totora.raft.storage.frozen import frozen
+from totora.offline.frozen import frozen
 from totora.raft.storage.identity import IDENTITY
 from totora.raft.system.disk import RealDisk
 

@@ -13,7 +13,7 @@ from tests.cli.advice.site import Site
 from tests.cli.shell import environment
 from tests.cli.statuses import status
 from tests.deploy.page import DEPLOY, FOR_DJANGO
-from totora.raft.client.stopping import _why_last_original
+from totora.cli.support.stopping import _why_last_original
 
 STEPS = ["backup", "check-file", "status"]
 

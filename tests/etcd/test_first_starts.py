@@ -24,7 +24,7 @@ from totora.cli.etcd.configuration import translate
 from totora.cli.etcd.listening import with_chosen_ports
 from totora.cli.etcd.members import find_members
 from totora.cli.support.exits import Failed, Unusable
-from totora.raft.storage import restoring
+from totora.offline import restoring
 from totora.raft.storage.file_names import is_of_a_node
 
 SETTINGS = Settings(**TIMEOUTS | {"request_timeout_s": HANG_S})

@@ -9,9 +9,9 @@ from pathlib import Path
 from support.waiting import HANG_S
 from tests.machinery.nodes import QUICK
 from totora import Address, NodeId
-from totora.raft.client.backup import back_up
-from totora.raft.storage.backup import BackupContents, BackupWriter, Details, open_backup
-from totora.raft.storage.restoring import plan, restore
+from totora.offline.backup import BackupContents, BackupWriter, Details, open_backup
+from totora.offline.download import back_up
+from totora.offline.restoring import plan, restore
 from totora.raft.system.disk import RealDisk
 from totora.raft.system.real import real_ports
 

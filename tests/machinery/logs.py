@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 
 from totora import Entry
+from totora.offline.frozen import frozen
 from totora.raft.api.ranges import entries_of
-from totora.raft.storage.frozen import frozen
 from totora.raft.system.disk import RealDisk
 from totora.raft.wire.entries import EntryCodec
 

@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from types import CodeType, FunctionType, TracebackType
 from typing import Any, Final, TypeAlias
 
-from totora.raft.schema.analyses import forget_analyses
+from totora.schema.analyses import forget_analyses
 from totora.sim.simulation import WorkloadName
 
 __all__ = ["Bug", "InvalidPatch", "Mistake"]

@@ -22,9 +22,9 @@ from totora import (
     StorageError,
     Unavailable,
 )
+from totora.offline.backup import open_backup
+from totora.offline.rescue import rescue
 from totora.raft.state.apply.machine_state import MachineState
-from totora.raft.storage.backup import open_backup
-from totora.raft.storage.rescue import rescue
 from totora.sim.env.clock import EPOCH_NS
 from totora.sim.world import Host
 from totora.sqlite import store

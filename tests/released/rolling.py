@@ -6,7 +6,7 @@ from abc import ABC, abstractmethod
 from support.ports import free_addresses
 from tests.released.release import RULES_OF, python
 from tests.released.shelves import Shelf
-from totora.raft.core.rules import RULES
+from totora.rules import RULES
 
 
 class Process(Shelf):

@@ -17,8 +17,8 @@ import pytest
 
 import totora
 from totora.class_names import class_encoded_as, encoded_name
-from totora.raft.schema.entry_types import json_schema_digest
 from totora.raft.wire.exceptions import Raised, class_on_node, decode_typed, encode_exception, encode_typed
+from totora.schema.entry_types import json_schema_digest
 
 RECORDED = json.loads(Path(__file__).with_name("class_names.json").read_text())
 PUBLIC = "totora", "totora.objects", "totora.etcd", "totora.sqlite", "totora.stored"

@@ -11,7 +11,7 @@ import pytest
 from support.ports import free_addresses
 from tests.released.release import python
 from tests.released.shelves import ROOT
-from totora.raft.core.rules import RULES
+from totora.rules import RULES
 
 pytestmark = pytest.mark.ci
 

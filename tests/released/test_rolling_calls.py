@@ -10,7 +10,7 @@ from support.waiting import HANG_S, eventually_in_thread
 from tests.machinery.programs import Program
 from tests.released.release import RULES_OF, since
 from totora import Client, NodeStatus, __version__
-from totora.raft.core.rules import RULES
+from totora.rules import RULES
 from totora.types import format_address
 
 PROGRAM = f"""

@@ -598,7 +598,7 @@ def test_faults_run_concurrently_with_script() -> None:
 
 def test_nothing_is_left_pending() -> None:
     """This applies to all running tasks and however the script ends."""
-    from totora.raft.state.fingerprint import interception
+    from totora.determinism import interception
 
     cluster = Cluster(3, seed=1)
 

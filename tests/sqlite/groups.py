@@ -4,9 +4,9 @@ from collections import deque
 
 import msgspec
 
+from totora.execution.work import Work
 from totora.raft.core.batch import join_payloads
 from totora.raft.core.events import Proposed
-from totora.raft.state.supervision.work import Work
 from totora.sqlite.methods.data import Conditions, Group
 
 

@@ -19,9 +19,9 @@ from tests.sqlite.existing import execute, export, machine_of, select, totora
 from tests.sqlite.files import damage_rows
 from tests.sqlite.words import Words, add, lasting_leader, start_all
 from totora import Node
-from totora.raft.client.backup import Unconfirmed, back_up
-from totora.raft.storage import restoring
-from totora.raft.storage.backup import BackupWriter, open_backup
+from totora.offline import restoring
+from totora.offline.backup import BackupWriter, open_backup
+from totora.offline.download import Unconfirmed, back_up
 from totora.raft.storage.segment import opened
 from totora.raft.wire.client import NOT_COMPARED, Agreement
 from totora.sim import World

@@ -14,8 +14,8 @@ from tests.sqlite.words import Words, add, lasting_leader, start_all, words
 from totora import ConfigurationError, RaftError, Settings, Unavailable
 from totora.errors import RepairFailed, SnapshotFailed
 from totora.raft.client.diagnosis import diagnose
-from totora.raft.state.stored.executors import Executors
 from totora.sim import Cluster, World
+from totora.sqlite.methods.executors import Executors
 
 
 @pytest.fixture

@@ -11,9 +11,9 @@ import pytest
 from tests.sqlite.existing import execute, restore
 from tests.sqlite.groups import run_group
 from totora import SqliteMachine, command
-from totora.raft.core.rules import RULES
 from totora.raft.state.stored.data import Commands, Run
 from totora.raft.wire.recorded import Stamp
+from totora.rules import RULES
 from totora.sqlite.guards.definitions import definitions_of, last_kept_by
 from totora.sqlite.methods.data import RecordedData
 from totora.sqlite.schema.own_tables import OwnTables, Position

@@ -12,10 +12,10 @@ from tests.machinery.sqlite_versions import NEW, OLD, versioned_start
 from tests.sqlite.words import Words, add, lasting_leader, start_all, words
 from totora import Settings
 from totora.errors import RepairFailed
-from totora.raft.client.backup import back_up
+from totora.offline.backup import BackupWriter
+from totora.offline.download import back_up
 from totora.raft.client.diagnosis import diagnose
 from totora.raft.session.differences import CHOOSE_A_STATE
-from totora.raft.storage.backup import BackupWriter
 from totora.raft.storage.segment import opened
 from totora.sim import World
 from totora.sim.env.disk import MemoryDisk

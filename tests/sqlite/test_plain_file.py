@@ -12,7 +12,7 @@ from support.waiting import HANG_S, eventually_in_thread
 from tests.machinery.nodes import QUICK
 from tests.sqlite.existing import execute, export, machine_of, select, totora
 from totora import Node, command
-from totora.raft.offline.upgrade_check import check_upgrade
+from totora.offline.upgrade_check import check_upgrade
 from totora.sqlite import SqliteMachine
 
 TABLES = "CREATE TABLE t (a)"

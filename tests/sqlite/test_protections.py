@@ -11,10 +11,11 @@ from support.ports import free_addresses
 from support.waiting import HANG_S
 from tests.machinery.clients import link
 from totora import Client, Node, Settings, SqliteMachine, command
+from totora import execution as shared
 from totora.classes.node import execution
 from totora.errors import CommandInterrupted, OutcomeUnknown, Overloaded
+from totora.execution import waiting
 from totora.raft.state import supervision
-from totora.raft.state.supervision import waiting
 from totora.sim.workloads.sqlite_overload import ENDLESS, OverloadedCluster
 from totora.types import TimeUsed
 
@@ -91,11 +92,22 @@ PROTECTIONS = {
     "A waiting query misses no change.": (None, "test_waiting_query_ends_with_a_change_or_its_timeout"),
     "A result has a limit.": (None, "test_fetched_rows_have_a_limit_but_a_loop_has_none"),
 }
-NO_PROTECTIONS = {"__init__", "range_writer", "wakeups"}
+NO_PROTECTIONS = {
+    "__init__",
+    "range_writer",
+    "wakeups",
+    "pacing",
+    "pieces",
+    "large_records",
+    "releases",
+    "other_releases",
+}
 
 
 def test_list_has_each_module_of_the_execution_and_names_existing_tests():
-    modules = {path.stem for each in (execution, supervision) for path in Path(*each.__path__).glob("*.py")}
+    modules = {
+        path.stem for each in (execution, shared, supervision) for path in Path(*each.__path__).glob("*.py")
+    }
     assert {module for module, _ in PROTECTIONS.values()} - {None} == modules - NO_PROTECTIONS
     tests = Path(__file__).parents[1]
     files = [

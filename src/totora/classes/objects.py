@@ -10,11 +10,11 @@ from typing import Any, Final
 
 from msgspec.structs import astuple
 
-from ..raft.core.version_numbers import joined
 from ..raft.machine.listing import Listed
 from ..raft.machine.steps import Steps, complete, finish, steps_of
 from ..raft.methods.binding import Caller, Relay
-from ..raft.schema.catalog import Catalog
+from ..schema.catalog import Catalog
+from ..version_numbers import joined
 from .declaring.call_types import CallType
 from .declaring.finished import call_hook
 from .declaring.listing import require_free

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Any, Protocol, cast
 from ..types import Address, NodeId
 
 if TYPE_CHECKING:  # Each command needs only some of these modules.
-    from ..raft.offline.points import Wanted
+    from ..offline.points import Wanted
     from .inspection.entries import LogDecoder
     from .support.callee import Callee
     from .support.cluster_options import ClusterOptions

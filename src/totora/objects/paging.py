@@ -7,7 +7,7 @@ from typing import Any, TypeVar
 
 from ..classes.declaring.replicated import Replicated
 from ..errors import InvalidRequest, VersionTooNew
-from ..raft.core.rules import Rule
+from ..rules import Rule
 from .requests import Stream
 
 R = TypeVar("R")

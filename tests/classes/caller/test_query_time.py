@@ -10,7 +10,7 @@ from totora.classes.caller.execution import marked
 from totora.classes.declaring.replicated import moment_of
 from totora.classes.node.user_code.short_code import is_short
 from totora.machines import Objects
-from totora.raft.core.rules import Rule
+from totora.rules import Rule
 from totora.sim import World
 
 DAY = timedelta(days=1)

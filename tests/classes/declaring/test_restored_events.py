@@ -7,7 +7,7 @@ import pytest
 from totora import Compacted, Events, NotYet, Replicated, command
 from totora.classes.caller.execution import marked
 from totora.machines import Objects
-from totora.raft.core.rules import Rule
+from totora.rules import Rule
 
 
 def notes_with(history):

@@ -15,10 +15,10 @@ from totora.sim import Host, World
 from totora.sim.env.disk import MemoryDisk
 
 try:
-    from totora.raft.client.backup import back_up
+    from totora.offline import restoring
+    from totora.offline.backup import BackupWriter, open_backup
+    from totora.offline.download import back_up
     from totora.raft.core import versions
-    from totora.raft.storage import restoring
-    from totora.raft.storage.backup import BackupWriter, open_backup
 except ModuleNotFoundError:  # This also runs with release 0.7.0.
     from totora.aio.remote.backup import back_up
     from totora.core import versions

@@ -15,7 +15,7 @@ from tests.classes.deploys.programs import smallest
 from tests.classes.deploys.source import outline
 
 try:
-    from totora.raft.core.rules import RULES
+    from totora.rules import RULES
 except ModuleNotFoundError:  # This also runs with release 0.7.0.
     from totora.core.rules import RULES
 

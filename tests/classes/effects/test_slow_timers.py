@@ -15,7 +15,7 @@ from totora.classes.effects import timer_pauses
 from totora.classes.effects.timer_pauses import TimerPauses
 from totora.machines import Objects
 from totora.raft.client.diagnosis import diagnose
-from totora.raft.core.rules import Rule
+from totora.rules import Rule
 from totora.sim import World
 from totora.sim.env.sleepers import Sleepers
 

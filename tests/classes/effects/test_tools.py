@@ -27,9 +27,9 @@ from totora import (
     state_at,
 )
 from totora.classes.node.execution import appender
+from totora.execution import pacing
 from totora.objects import Queue
 from totora.raft.core.batch import Kind
-from totora.raft.session import pacing
 from totora.raft.state.replica.checkpoints import Checkpoints
 
 SETTINGS = Settings(request_timeout_s=HANG_S)

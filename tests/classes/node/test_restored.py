@@ -17,8 +17,8 @@ from tests.machinery.nodes import QUICK, running
 from totora import Address, Client, Compacted, ConfigurationError, Node, NodeId, Replicated, command
 from totora.classes.declaring.listing import Handle
 from totora.objects import Dict, Locks, Queue
+from totora.offline.rescue import rescue
 from totora.raft.core import versions
-from totora.raft.storage.rescue import rescue
 from totora.raft.system.disk import RealDisk
 
 HOUR_NS = 3_600 * 10**9

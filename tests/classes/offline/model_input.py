@@ -8,8 +8,8 @@ from totora import Table, Transactional
 from totora.classes.program.records.sources import sources_of
 from totora.cli.records.line_format import Formats
 from totora.cli.support.callee import Callee, arguments_of
-from totora.raft.schema.copies import copied
-from totora.raft.schema.models import encode
+from totora.schema.copies import copied
+from totora.schema.models import encode
 
 
 def called(model, data):

@@ -14,7 +14,7 @@ from totora.classes.store.containers.pages import PAGE_MAX
 from totora.cli.records.cluster import Cluster
 from totora.cli.records.line_format import LineFormat
 from totora.objects import Dict
-from totora.raft.schema.depth import DEPTH_MAX
+from totora.schema.depth import DEPTH_MAX
 
 
 @pytest.fixture

@@ -16,9 +16,9 @@ from totora.classes.program.records.sources import sources_of
 from totora.cli.records.line_format import Formats
 from totora.cli.support.exits import Failed
 from totora.objects import Dict, Set
-from totora.raft.schema.json_scalars import parse
-from totora.raft.schema.json_values import JsonForm
-from totora.raft.schema.models import encode
+from totora.schema.json_scalars import parse
+from totora.schema.json_values import JsonForm
+from totora.schema.models import encode
 
 
 @dataclass(frozen=True)

@@ -13,8 +13,8 @@ import pytest
 from tests.classes.offline.samples import SAMPLES, Account, Cat, Circle, Packed, Point, Square, described
 from totora import evolved
 from totora.cli.support.text import to_json
-from totora.raft.schema.json_scalars import parse
-from totora.raft.schema.json_values import JsonForm
+from totora.schema.json_scalars import parse
+from totora.schema.json_values import JsonForm
 
 
 @pytest.mark.parametrize("name", SAMPLES)

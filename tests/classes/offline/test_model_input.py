@@ -16,7 +16,7 @@ from pydantic.alias_generators import to_camel
 from tests.classes.offline.model_input import Person, Rows, called, called_with
 from tests.classes.offline.samples import described
 from totora.cli.support.exits import Failed
-from totora.raft.schema.models import encode, pydantic_version
+from totora.schema.models import encode, pydantic_version
 
 CONFIGS = [
     {},

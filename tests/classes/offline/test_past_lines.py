@@ -21,7 +21,7 @@ from tests.machinery.pages import ROOT
 from totora import Baseline, Context, command, migration
 from totora.cli.records import importing, line_memory
 from totora.objects import Counter
-from totora.raft.offline.points import find_point
+from totora.offline.points import find_point
 
 
 @pytest.fixture(autouse=True)

@@ -24,7 +24,7 @@ from totora.cli.records.line_format import Formats, LineFormat
 from totora.cli.records.sqlite_file import sqlite_file
 from totora.cli.support.exits import Failed
 from totora.objects import Dict
-from totora.raft.schema.models import encode
+from totora.schema.models import encode
 
 
 @pytest.fixture

@@ -41,10 +41,10 @@ from totora.cli.records.cluster import Cluster
 from totora.cli.records.importing import Import
 from totora.cli.records.undo_writer import UndoWriter
 from totora.objects import Counter, Dict, Queue, Set
+from totora.offline.past import open_past
+from totora.offline.points import find_point
 from totora.raft.core.batch import Kind
-from totora.raft.core.rules import RULES
-from totora.raft.offline.past import open_past
-from totora.raft.offline.points import find_point
+from totora.rules import RULES
 
 
 @dataclass

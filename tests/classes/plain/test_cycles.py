@@ -14,7 +14,7 @@ from tests.machinery.levels import by_level
 from totora import ConfigurationError, SnapshotFailed, evolved
 from totora.classes.values.attributes import PART
 from totora.machines import Buckets, Objects
-from totora.raft.schema.type_info import fields_of
+from totora.schema.type_info import fields_of
 
 
 @evolved(renamed={"parent": "above"})

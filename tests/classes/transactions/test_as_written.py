@@ -18,7 +18,7 @@ from tests.classes.transactions.machines import Running, holder
 from totora import Context, Events, InvalidRequest, Table, command, evolved
 from totora.errors import LocalFailure
 from totora.objects import Queue
-from totora.raft.core.rules import RULES, Rule
+from totora.rules import RULES, Rule
 
 T = TypeVar("T")
 

@@ -23,7 +23,7 @@ from totora import (
     query,
 )
 from totora.objects import Dict, Queue
-from totora.raft.core.rules import RULES, Rule
+from totora.rules import RULES, Rule
 
 
 class Counts(Transactional):

@@ -8,9 +8,9 @@ from pydantic import BaseModel, Field
 from support.ports import free_addresses
 from totora import Context, Node, Table, Transactional, command, query
 from totora.classes.values.written.before_rules_7 import encode_in_order
-from totora.raft.schema.copies import copied
-from totora.raft.schema.models import pydantic_version
 from totora.raft.wire.entries import EntryCodec
+from totora.schema.copies import copied
+from totora.schema.models import pydantic_version
 
 if pydantic_version() < (2, 7):
     pytest.skip("fields cannot be deprecated", allow_module_level=True)

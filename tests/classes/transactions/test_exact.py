@@ -20,11 +20,11 @@ from totora import Page
 from totora.classes.values.row_codec import RowCodec
 from totora.classes.values.written.check import Check
 from totora.classes.values.written.comparison import Comparison
-from totora.raft.schema.decoding import decoder_of, instance_check, model_with, reader_of
-from totora.raft.schema.evolution import evolved
-from totora.raft.schema.exact import exact_test
-from totora.raft.schema.lossless import losses_of
-from totora.raft.schema.models import UNSET_KEY, encode, model_data
+from totora.schema.decoding import decoder_of, instance_check, model_with, reader_of
+from totora.schema.evolution import evolved
+from totora.schema.exact import exact_test
+from totora.schema.lossless import losses_of
+from totora.schema.models import UNSET_KEY, encode, model_data
 
 general_encode = msgspec.msgpack.Encoder(enc_hook=model_data).encode
 

@@ -32,9 +32,9 @@ from totora.classes.values.row_codec import RowCodec
 from totora.machines import Objects
 from totora.objects import Queue
 from totora.raft.core import versions
-from totora.raft.core.rules import Rule
-from totora.raft.core.version_numbers import library_of
+from totora.rules import Rule
 from totora.sim import Cluster
+from totora.version_numbers import library_of
 
 EARLIER = Rule.OWN_VIEWS - 1
 

@@ -22,7 +22,7 @@ from totora.classes.transactions import draft
 from totora.classes.transactions.local import LocalTransaction
 from totora.classes.transactions.running import CurrentCall
 from totora.ports import CallInterrupted
-from totora.raft.core.rules import Rule
+from totora.rules import Rule
 
 EARLIER = Rule.OWN_VIEWS - 1
 

@@ -75,8 +75,8 @@ class Deployment:
     async def backup(self):
         """A disk with a backup of node 1."""
         # `tests.released.histories` imports this module with earlier releases, which lack `totora.raft`.
-        from totora.raft.client.backup import back_up
-        from totora.raft.storage.backup import BackupWriter
+        from totora.offline.backup import BackupWriter
+        from totora.offline.download import back_up
 
         folder = MemoryDisk()
         await self.hosts[3].stop()
@@ -85,8 +85,8 @@ class Deployment:
         return folder
 
     async def restored_disk(self):
-        from totora.raft.storage.backup import open_backup
-        from totora.raft.storage.restoring import plan, restore
+        from totora.offline.backup import open_backup
+        from totora.offline.restoring import plan, restore
 
         disk = MemoryDisk()
         with open_backup(await self.backup(), "backup") as backup:

@@ -5,7 +5,7 @@ from totora.classes.effects.catalog_changes import CatalogChanges
 from totora.classes.program.edits.judging import conflicts
 from totora.classes.store.changes import CatalogAgreed, NameRemoved, TypeAgreed
 from totora.raft.api.machine_api import codec_of
-from totora.raft.schema.catalog import Catalog
+from totora.schema.catalog import Catalog
 
 
 class Log:

@@ -10,12 +10,12 @@ import pytest
 from tests.classes.upgrades.callers import Cluster
 from tests.classes.upgrades.places import PLACES
 from totora import InvalidRequest, VersionTooNew, evolved
-from totora.raft.schema.compatibility import SchemaComparison, Use
-from totora.raft.schema.decoding import decoder_of
-from totora.raft.schema.fitting import Fitting, Unfit
-from totora.raft.schema.matching import Matching, Mismatch, Purpose
-from totora.raft.schema.models import encode
-from totora.raft.schema.schema_reader import schema_of
+from totora.schema.compatibility import SchemaComparison, Use
+from totora.schema.decoding import decoder_of
+from totora.schema.fitting import Fitting, Unfit
+from totora.schema.matching import Matching, Mismatch, Purpose
+from totora.schema.models import encode
+from totora.schema.schema_reader import schema_of
 
 
 def struct(**options):

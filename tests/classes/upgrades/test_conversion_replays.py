@@ -9,7 +9,7 @@ from tests.classes.upgrades.shop import Shops
 from tests.machinery.levels import by_level
 from totora import RaftError
 from totora.raft.core import versions
-from totora.raft.core.rules import RULES, Rule
+from totora.rules import RULES, Rule
 
 PLAIN = """
 from totora import Replicated, Table, Transactional, command, query

@@ -11,8 +11,8 @@ import pytest
 from msgspec import Meta, Struct
 
 from tests.classes.upgrades.places import PLACES
-from totora.raft.schema.fitting import Fitting, Unfit
-from totora.raft.schema.schema_reader import schema_of
+from totora.schema.fitting import Fitting, Unfit
+from totora.schema.schema_reader import schema_of
 
 
 class Rights(enum.IntFlag):

@@ -18,9 +18,9 @@ from totora import ConfigurationError, Node, RaftError, Unavailable, VersionTooN
 from totora.classes.node.replica.tentative_migration import TentativeMigration
 from totora.cli.commands.status import report
 from totora.raft.core import versions
-from totora.raft.core.rules import Rule
-from totora.raft.core.version_numbers import program_of
 from totora.raft.session import engine
+from totora.rules import Rule
+from totora.version_numbers import program_of
 
 
 @pytest.mark.parametrize("transport", ["tcp", "udp"])

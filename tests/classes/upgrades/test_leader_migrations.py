@@ -21,11 +21,12 @@ from totora import ConfigurationError, Node, RaftError, check_upgrade
 from totora.classes.effects import leader_state, migrating
 from totora.classes.store.containers import rows as rows_module
 from totora.classes.store.containers.rows import Rows
+from totora.execution import pacing
 from totora.raft.core import versions
 from totora.raft.core.batch import Kind
-from totora.raft.core.rules import Rule
-from totora.raft.core.version_numbers import library_of, program_of
-from totora.raft.session import engine, pacing
+from totora.raft.session import engine
+from totora.rules import Rule
+from totora.version_numbers import library_of, program_of
 
 RUNS = []
 """A number for each execution of a migration. So no two of them have the same effect."""

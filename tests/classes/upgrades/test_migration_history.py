@@ -16,9 +16,9 @@ from totora.classes.program.program import Program
 from totora.machines import Objects
 from totora.raft.api.machine_api import codec_of
 from totora.raft.core.configuration import Configuration, Member
-from totora.raft.schema.entry_types import NodeTypes
 from totora.raft.wire.frames import HANDSHAKE_BYTES_MAX, FrameReader
 from totora.raft.wire.handshake import Local, Refusal, check_hello, decode_hello, encode_handshake
+from totora.schema.entry_types import NodeTypes
 from totora.sim import World
 
 SOURCE = """

@@ -7,7 +7,7 @@ from tests.classes.upgrades.ledger import RELEASES, WAYS, Site
 from tests.machinery.levels import by_level
 from totora import ConfigurationError
 from totora.raft.client.diagnosis import describe_release
-from totora.raft.schema.declarations import VERSIONS_MAX, Declarations, Fact
+from totora.schema.declarations import VERSIONS_MAX, Declarations, Fact
 
 
 def replacing(*texts):

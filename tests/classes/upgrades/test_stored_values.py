@@ -15,8 +15,8 @@ from tests.machinery.levels import by_level
 from totora import ConfigurationError, Context, Replicated, check_upgrade, command
 from totora.classes.node.user_code.decoding_code import DecodingCode
 from totora.machines import Objects
-from totora.raft.schema.catalog import DECODING_CODES_MAX, Catalog
 from totora.raft.storage.identity import _write, read_identity
+from totora.schema.catalog import DECODING_CODES_MAX, Catalog
 from totora.sim import World
 
 PROGRAM = """

@@ -8,8 +8,8 @@ from msgspec import msgpack
 
 from tests.classes.upgrades.shop import run, with_items
 from totora import InvalidRequest
-from totora.raft.schema import fitting
 from totora.raft.wire.entries import EntryCodec
+from totora.schema import fitting
 
 pytestmark = pytest.mark.ci
 

@@ -22,10 +22,10 @@ from totora.classes.program.edits.wording import describe
 from totora.classes.program.previous_release import PreviousRelease
 from totora.classes.program.program import Program
 from totora.classes.store.changes import JobAdded
-from totora.raft.core.rules import Rule
-from totora.raft.schema.catalog import Release
-from totora.raft.schema.conflicts import Missing
-from totora.raft.schema.upgrade import Upgrade
+from totora.rules import Rule
+from totora.schema.catalog import Release
+from totora.schema.conflicts import Missing
+from totora.schema.upgrade import Upgrade
 
 
 def program_of(source):

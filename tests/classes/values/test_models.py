@@ -40,12 +40,12 @@ from totora.errors import SnapshotFailed, VersionTooNew
 from totora.machines import Buckets, Objects
 from totora.objects import Dict, Set
 from totora.raft.api.machine_api import codec_of
-from totora.raft.schema import models
-from totora.raft.schema.compatibility import difference
-from totora.raft.schema.schema_reader import schema_of
 from totora.raft.wire.entries import EntryCodec
 from totora.raft.wire.exceptions import decode_exception, encode_exception
 from totora.raft.wire.results import encode_with_digests
+from totora.schema import models
+from totora.schema.compatibility import difference
+from totora.schema.schema_reader import schema_of
 
 T = TypeVar("T")
 Color = enum.Enum("Color", "RED")

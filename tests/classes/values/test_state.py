@@ -17,8 +17,8 @@ import pytest
 from tests.classes.example_store import Label, Store
 from totora.errors import ConfigurationError, SnapshotFailed
 from totora.machines import Objects, Replicated
-from totora.raft.core.version_numbers import program_of
 from totora.raft.methods.method import command
+from totora.version_numbers import program_of
 
 ReplicatedT = TypeVar("ReplicatedT", bound=Replicated)
 

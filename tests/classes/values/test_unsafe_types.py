@@ -15,8 +15,8 @@ from typing_extensions import TypeAliasType, TypedDict
 from tests.classes.transactions.machines import Machine, holder, with_table
 from totora import ConfigurationError, Events, Replicated, Table, command, query
 from totora.objects import Dict, Queue
-from totora.raft.schema.decoding import decoder_of
 from totora.raft.wire.entries import EntryCodec
+from totora.schema.decoding import decoder_of
 
 T = TypeVar("T")
 

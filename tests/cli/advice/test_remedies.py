@@ -20,7 +20,7 @@ JUDGES = [
     for name in (
         *("raft/state/replica", "raft/state/stored", "raft/session/differences.py", "raft/storage/audit.py"),
         *("sqlite/methods/auditor.py", "sqlite/disk", "sqlite/saving", "sqlite/store.py"),
-        *("raft/node/requests/backups.py", "raft/node/requests/backup_check.py", "raft/client/backup.py"),
+        *("raft/node/requests/backups.py", "raft/node/requests/backup_check.py", "offline/download.py"),
         *("cli/support/cluster_copy.py", "sqlite/running/damage.py"),
     )
 ]

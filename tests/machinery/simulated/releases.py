@@ -2,9 +2,9 @@
 
 from totora import Client
 from totora.machines import Objects
-from totora.raft.client.backup import back_up
-from totora.raft.storage.backup import BackupWriter, open_backup
-from totora.raft.storage.restoring import plan, restore
+from totora.offline.backup import BackupWriter, open_backup
+from totora.offline.download import back_up
+from totora.offline.restoring import plan, restore
 from totora.sim.env.disk import MemoryDisk
 from totora.sim.world import Gate
 

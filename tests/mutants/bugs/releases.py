@@ -18,12 +18,12 @@ from totora.classes.program.edits.release_diff import ReleaseDiff
 from totora.classes.program.edits.type_diff import TypeDiff
 from totora.classes.program.previous_release import PreviousRelease
 from totora.classes.program.usability import Usability
-from totora.raft.schema import additions, migration_history
-from totora.raft.schema.catalog import Catalog
-from totora.raft.schema.compatibility import SchemaComparison
-from totora.raft.schema.migration_history import MigrationHistory
-from totora.raft.schema.upgrade import Upgrade
 from totora.raft.storage.identity import DataDirectory
+from totora.schema import additions, migration_history
+from totora.schema.catalog import Catalog
+from totora.schema.compatibility import SchemaComparison
+from totora.schema.migration_history import MigrationHistory
+from totora.schema.upgrade import Upgrade
 
 __all__ = ["BUGS"]
 

@@ -5,9 +5,10 @@ from __future__ import annotations
 from typing import Final
 
 from tests.mutants.bug import Bug
+from totora.offline import restoring
 from totora.raft.core import skipping
 from totora.raft.core.batch import Batch
-from totora.raft.storage import identity, record, recovery, restoring, snapshots
+from totora.raft.storage import identity, record, recovery, snapshots
 from totora.raft.storage.wal import WriteAheadLog
 from totora.raft.wire import handshake
 

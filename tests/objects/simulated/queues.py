@@ -4,8 +4,8 @@ from typing import Any
 
 from tests.machinery import probe
 from totora.objects import Queue
-from totora.raft.core.version_numbers import library_of
 from totora.sim import Cluster
+from totora.version_numbers import library_of
 
 
 async def listed(jobs: Queue[Any]) -> list[tuple[int, int, str]]:

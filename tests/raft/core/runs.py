@@ -17,7 +17,7 @@ from totora.raft.core import effects as fx
 from totora.raft.core import events as ev
 from totora.raft.core.configuration import Change, Wanted
 from totora.raft.core.effects import Persist
-from totora.raft.core.rules import Rule
+from totora.rules import Rule
 
 from .cluster import Cluster
 

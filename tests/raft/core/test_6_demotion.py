@@ -2,12 +2,12 @@
 
 import pytest
 
+from totora.offline.restoring import _single_member
 from totora.raft.core import effects as fx
 from totora.raft.core.configuration import Wanted
 from totora.raft.core.messages import TimeoutNow
 from totora.raft.core.roles import Follower
-from totora.raft.core.rules import Rule
-from totora.raft.storage.restoring import _single_member
+from totora.rules import Rule
 from totora.trace.spec.specification import Specification
 
 from .changes import ask, wanted

@@ -8,9 +8,9 @@ from totora.config import Settings
 from totora.raft.core import effects as fx
 from totora.raft.core import events as ev
 from totora.raft.core.batch import Batch, Kind
-from totora.raft.core.rules import Rule
-from totora.raft.core.version_numbers import library_of, program_of
 from totora.raft.core.versions import may_have_older_members
+from totora.rules import Rule
+from totora.version_numbers import library_of, program_of
 
 from .changes import ask, in_force
 from .cluster import Cluster, chosen, store_id

@@ -9,7 +9,7 @@ import pytest
 from totora.errors import ConfigurationError
 from totora.raft.core import events as ev
 from totora.raft.core import versions
-from totora.raft.core.version_numbers import includes, joined, library_of, library_version, program_of
+from totora.version_numbers import includes, joined, library_of, library_version, program_of
 
 from .changes import in_force, upgraded
 from .cluster import Cluster

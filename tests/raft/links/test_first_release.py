@@ -18,7 +18,7 @@ from tests.machinery import probe
 from tests.machinery.nodes import QUICK
 from totora import Client, Node, Replicated, command
 from totora.errors import ConfigurationError
-from totora.raft.schema.entry_types import EntryTypes
+from totora.schema.entry_types import EntryTypes
 
 FINGERPRINT: Final = b"of the cluster"
 

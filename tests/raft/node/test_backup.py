@@ -17,9 +17,9 @@ from tests.machinery import probe
 from tests.machinery.backups import copied, restored
 from tests.machinery.nodes import QUICK, running
 from totora import Address, Client, ConfigurationError, Node, NodeId, Settings, StorageError, Unavailable
-from totora.raft.client import backup as copying
+from totora.offline import download as copying
+from totora.offline.backup import BackupContents, BackupWriter, Details
 from totora.raft.core.batch import Batch
-from totora.raft.storage.backup import BackupContents, BackupWriter, Details
 from totora.raft.system.disk import RealDisk
 from totora.sim.workloads.key_value import Append, Command, Get, KeyValue, Put
 

@@ -21,10 +21,10 @@ from tests.machinery.strangers import Stranger, hello, ignore_existing_streams, 
 from totora import ConfigurationError, Discovery, Node, NodeStopped, Settings, id_of_host
 from totora.raft.core.configuration import Member
 from totora.raft.node.discovery import UNIDENTIFIED_MAX, BootstrapRunner
-from totora.raft.schema.entry_types import NodeTypes
 from totora.raft.wire.frames import HANDSHAKE_BYTES_MAX
 from totora.raft.wire.handshake import Refusal
 from totora.raft.wire.presence import discovery_hello
+from totora.schema.entry_types import NodeTypes
 from totora.types import Address, NodeId
 
 SHORT = replace(QUICK, handshake_timeout_s=2.5)

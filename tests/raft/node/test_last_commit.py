@@ -8,7 +8,7 @@ from pathlib import Path
 from support.ports import free_addresses
 from support.waiting import run
 from totora import Node
-from totora.raft.storage.frozen import frozen
+from totora.offline.frozen import frozen
 from totora.raft.system.disk import RealDisk
 
 

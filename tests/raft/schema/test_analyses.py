@@ -1,4 +1,4 @@
-"""The cache of `raft.schema.analyses` saves work, and changes no result."""
+"""The cache of `schema.analyses` saves work, and changes no result."""
 
 import enum
 import gc
@@ -17,13 +17,13 @@ from tests.mutants.bug import Bug
 from totora import ConfigurationError, Replicated, command, evolved
 from totora.classes.values.unset_fields import has_added_fields, may_be_incomplete
 from totora.machines import Objects
-from totora.raft.schema import analyses, annotations, schema_reader
-from totora.raft.schema.analyses import forget_analyses, once_per_type
-from totora.raft.schema.annotations import require_safe
-from totora.raft.schema.entry_types import json_schema_digest
-from totora.raft.schema.hints import custom_types
-from totora.raft.schema.schema_reader import schema_of
-from totora.raft.schema.type_info import fields_of, has_models
+from totora.schema import analyses, annotations, schema_reader
+from totora.schema.analyses import forget_analyses, once_per_type
+from totora.schema.annotations import require_safe
+from totora.schema.entry_types import json_schema_digest
+from totora.schema.hints import custom_types
+from totora.schema.schema_reader import schema_of
+from totora.schema.type_info import fields_of, has_models
 
 UNSAFE = tuple[int, int] | Annotated[int, msgspec.Meta(gt=0)]
 

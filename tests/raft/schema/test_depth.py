@@ -7,7 +7,7 @@ from datetime import UTC, datetime
 import msgspec
 import pytest
 
-from totora.raft.schema.depth import DEPTH_MAX, is_too_deep
+from totora.schema.depth import DEPTH_MAX, is_too_deep
 
 encode = msgspec.msgpack.encode
 

@@ -31,9 +31,9 @@ from tests.raft.schema.schema_types import (
     Tree,
 )
 from totora.errors import ConfigurationError
-from totora.raft.schema.compatibility import difference
-from totora.raft.schema.schema import Schema
-from totora.raft.schema.schema_reader import schema_of
+from totora.schema.compatibility import difference
+from totora.schema.schema import Schema
+from totora.schema.schema_reader import schema_of
 
 KNOWN: Final = """
 any 15796df97133ff845ca50e8a4eaab3aa

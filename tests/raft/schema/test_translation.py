@@ -8,9 +8,9 @@ import pytest
 
 from tests.raft.schema.schema_types import EVERYTHING
 from totora import ConfigurationError, VersionTooNew, evolved
-from totora.raft.schema.compatibility import difference
-from totora.raft.schema.schema_reader import schema_of
 from totora.raft.wire.entries import EntryCodec
+from totora.schema.compatibility import difference
+from totora.schema.schema_reader import schema_of
 
 
 @evolved(added={"DELETE": 2})

@@ -8,9 +8,9 @@ import pytest
 from msgspec import inspect as mi
 from pydantic import create_model
 
-from totora.raft.schema.hints import custom_types, refused
-from totora.raft.schema.schema_reader import schema_of
-from totora.raft.schema.type_info import fields_of, types_in
+from totora.schema.hints import custom_types, refused
+from totora.schema.schema_reader import schema_of
+from totora.schema.type_info import fields_of, types_in
 
 RECORDS = {
     "dataclass": make_dataclass,

@@ -7,16 +7,16 @@ from typing import Any, Literal, NamedTuple
 import msgspec
 import pytest
 
-from totora.raft.schema.entry_types import (
+from totora.raft.wire.frames import HANDSHAKE_BYTES_MAX
+from totora.raft.wire.handshake import MAGIC, Hello, encode_handshake
+from totora.schema.entry_types import (
     COMMANDS_NAMED_MAX,
     RECENT_BYTES,
     RECENT_MAX,
     SHORT_BYTES,
     CommandDigests,
 )
-from totora.raft.schema.value_forms import OBJECTS_MAX, Form, conflict, encode_forms, form_of
-from totora.raft.wire.frames import HANDSHAKE_BYTES_MAX
-from totora.raft.wire.handshake import MAGIC, Hello, encode_handshake
+from totora.schema.value_forms import OBJECTS_MAX, Form, conflict, encode_forms, form_of
 
 
 class Price(msgspec.Struct):

@@ -16,8 +16,8 @@ from support.waiting import HANG_S, run
 from totora import InvalidRequest, Node, Replicated, Service, Settings, command, query
 from totora.etcd import Etcd, PutRequest
 from totora.objects import Dict, Queue, Set
-from totora.raft.schema.copies import copied
-from totora.raft.schema.models import encode
+from totora.schema.copies import copied
+from totora.schema.models import encode
 
 SETTINGS = Settings(request_timeout_s=HANG_S)
 

@@ -6,8 +6,8 @@ import pytest
 
 from tests.raft.session.cluster import MS, Clock, Cluster, S, is_kind
 from totora.raft.core.messages import ClockAnswer, ClockReport, RequestClock
-from totora.raft.core.rules import RULES, Rule
 from totora.raft.session.clocks import ASK_NS, CHECK_NS, RECENT_NS, REPORT_NS, Clocks
+from totora.rules import RULES, Rule
 from totora.types import FAR_NS
 
 HOUR = 3_600 * S

@@ -15,7 +15,6 @@ from totora.raft.core.batch import HEADER_BYTES, join_payloads
 from totora.raft.core.configuration import Configuration
 from totora.raft.core.effects import HardState, Persist
 from totora.raft.core.log import Recovered
-from totora.raft.schema.entry_types import EntryTypes
 from totora.raft.storage.identity import DataDirectory, open_directory
 from totora.raft.storage.record import RECORD_HEADER_BYTES, RecordType
 from totora.raft.storage.segment import (
@@ -27,6 +26,7 @@ from totora.raft.storage.segment import (
 )
 from totora.raft.storage.wal import WriteAheadLog
 from totora.raft.wire.entries import EntryCodec
+from totora.schema.entry_types import EntryTypes
 from totora.sim.env.disk import Inode, MemoryDisk, MemoryFile
 
 SEGMENT_BYTES: Final = 8 << 10

@@ -14,15 +14,15 @@ from tests.raft.storage.crashing import Crash, crashes_before, end
 from tests.raft.storage.directory import TYPES, WatchedDisk, disk_of, files_of
 from tests.raft.storage.model import CONFIGURATION
 from totora.errors import ConfigurationError, RaftError, StorageError
+from totora.offline.backup import BackupContents, BackupWriter, Details, open_backup
+from totora.offline.frozen import frozen
+from totora.offline.restoring import plan, restore
 from totora.raft.core.batch import Batch, Kind, join_payloads
 from totora.raft.core.configuration import Configuration, Member
 from totora.raft.core.effects import HardState, Persist
 from totora.raft.core.skipping import resume_index, skips_to
 from totora.raft.core.summary import LogSummary, Snapshot
-from totora.raft.storage.backup import BackupContents, BackupWriter, Details, open_backup
-from totora.raft.storage.frozen import frozen
 from totora.raft.storage.identity import open_directory
-from totora.raft.storage.restoring import plan, restore
 from totora.raft.storage.snapshots import SnapshotFiles
 from totora.raft.system.disk import RealDisk
 from totora.sim.env.disk import Inode, MemoryDisk

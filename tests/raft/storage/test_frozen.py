@@ -22,8 +22,8 @@ from tests.raft.storage.directory import (
 )
 from tests.raft.storage.model import CONFIGURATION, batch
 from totora.errors import ConfigurationError, StorageError
+from totora.offline.frozen import frozen
 from totora.raft.core.configuration import Configuration
-from totora.raft.storage.frozen import frozen
 from totora.raft.storage.identity import open_directory
 from totora.raft.storage.record import RecordType
 from totora.raft.storage.segment import FIRST_RECORD

@@ -30,10 +30,10 @@ from tests.raft.storage.directory import (
 from tests.raft.storage.model import CONFIGURATION
 from totora.errors import ConfigurationError, RaftError, StorageError
 from totora.raft.core.configuration import Configuration, Member
-from totora.raft.schema.entry_types import EntryTypes
 from totora.raft.storage.identity import open_directory, read_identity, require_same_list
 from totora.raft.system.disk import RealDisk
 from totora.raft.wire.entries import EntryCodec
+from totora.schema.entry_types import EntryTypes
 from totora.sim.env.disk import MemoryDisk
 
 FILES, MODEL = closed_directory()

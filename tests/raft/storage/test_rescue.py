@@ -13,12 +13,12 @@ from tests.raft.storage.compacted import bytes_of, compacted_past, receive
 from tests.raft.storage.directory import TYPES, WatchedDisk, closed_directory, disk_of, open_node, unchanged
 from tests.raft.storage.model import CONFIGURATION, batch
 from totora.errors import ConfigurationError
+from totora.offline.frozen import frozen
+from totora.offline.rescue import inspect, rescue
 from totora.raft.core.batch import Kind
 from totora.raft.core.configuration import Configuration
 from totora.raft.core.skipping import resume_index, skips_to
-from totora.raft.storage.frozen import frozen
 from totora.raft.storage.identity import open_directory
-from totora.raft.storage.rescue import inspect, rescue
 from totora.sim.env.disk import MemoryDisk
 
 FILES, MODEL = closed_directory()

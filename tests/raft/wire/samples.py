@@ -13,14 +13,14 @@ from totora.raft.core import messages as m
 from totora.raft.core.batch import Batch, Kind, join_payloads
 from totora.raft.core.configuration import Change, Wanted
 from totora.raft.core.summary import Snapshot
-from totora.raft.schema.declarations import VERSIONS_MAX, Marks
-from totora.raft.schema.entry_types import CommandDigests
 from totora.raft.wire import client as c
 from totora.raft.wire import codec
 from totora.raft.wire.codec import WireMessage
 from totora.raft.wire.frames import FRAME_BYTES_MAX, FrameReader
 from totora.raft.wire.handshake import Hello, Refusal, Welcome
 from totora.raft.wire.results import Raised, Results
+from totora.schema.declarations import VERSIONS_MAX, Marks
+from totora.schema.entry_types import CommandDigests
 from totora.types import (
     Membership,
     MemberStatus,

@@ -10,9 +10,6 @@ import pytest
 
 from totora.errors import InvalidRequest
 from totora.raft.core.configuration import Configuration, Member
-from totora.raft.core.version_numbers import library_version
-from totora.raft.schema.declarations import Declarations, Fact
-from totora.raft.schema.entry_types import COMMANDS_NAMED_MAX, EntryTypes, NodeTypes
 from totora.raft.wire.entries import EntryCodec
 from totora.raft.wire.frames import HANDSHAKE_BYTES_MAX
 from totora.raft.wire.handshake import (
@@ -24,6 +21,9 @@ from totora.raft.wire.handshake import (
     disputed_version,
     encode_handshake,
 )
+from totora.schema.declarations import Declarations, Fact
+from totora.schema.entry_types import COMMANDS_NAMED_MAX, EntryTypes, NodeTypes
+from totora.version_numbers import library_version
 
 
 def command(name: str, *fields: tuple[Any, ...], doc: str = "") -> Any:

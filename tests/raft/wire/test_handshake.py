@@ -15,7 +15,6 @@ from tests.machinery.levels import by_level
 from tests.raft.wire.samples import HANDSHAKES, SAMPLES, any_message, bits_flipped, framed
 from totora.errors import ProtocolError
 from totora.raft.core.configuration import Configuration, Member
-from totora.raft.schema.entry_types import NodeTypes
 from totora.raft.wire.frames import HANDSHAKE_BYTES_MAX, FrameReader
 from totora.raft.wire.handshake import (
     VERSION_MAX,
@@ -32,6 +31,7 @@ from totora.raft.wire.handshake import (
     encode_handshake,
     hash_of_list,
 )
+from totora.schema.entry_types import NodeTypes
 
 EXAMPLES: Final = by_level(quick=25, ci=100)
 

@@ -18,9 +18,9 @@ import pytest
 
 from tests.machinery.levels import by_level
 from totora.errors import EntryTooLarge, InvalidRequest, RaftError
-from totora.raft.schema.depth import DEPTH_MAX
-from totora.raft.schema.sizes import SMALL_BYTES_MAX, encode_small
 from totora.raft.wire.entries import EntryCodec
+from totora.schema.depth import DEPTH_MAX
+from totora.schema.sizes import SMALL_BYTES_MAX, encode_small
 
 
 class Point(msgspec.Struct):

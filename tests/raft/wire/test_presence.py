@@ -16,7 +16,6 @@ from tests.machinery.levels import by_level
 from tests.raft.wire.samples import bits_flipped
 from totora.errors import ProtocolError
 from totora.raft.core.configuration import Configuration, Member
-from totora.raft.schema.entry_types import NodeTypes
 from totora.raft.wire.frames import HANDSHAKE_BYTES_MAX, FrameReader
 from totora.raft.wire.handshake import (
     Hello,
@@ -36,6 +35,7 @@ from totora.raft.wire.presence import (
     encode_presence,
     present_of,
 )
+from totora.schema.entry_types import NodeTypes
 
 EXAMPLES: Final = by_level(quick=50, ci=500)
 TYPE: Final = NodeTypes(b"t" * 16)

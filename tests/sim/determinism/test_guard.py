@@ -26,9 +26,9 @@ from typing import Any, Final
 
 import pytest
 
+from totora.determinism import callers, interception
 from totora.errors import RaftError
 from totora.raft.node.runtime import Runtime
-from totora.raft.state.fingerprint import callers, interception
 from totora.sim import Cluster, NondeterminismError, Plan, Simulation, World
 from totora.sim.determinism import guard
 from totora.sim.determinism.guard import guarded

@@ -8,8 +8,8 @@ import pytest
 from sqlalchemy.util import greenlet_spawn
 
 from totora.raft.core import versions
-from totora.raft.core.rules import Rule
 from totora.raft.session import engine
+from totora.rules import Rule
 from totora.sim.sqlite_connections import APPEND, LAST
 from totora.sqlite.connections.dialect import AsyncConnection
 from totora.sqlite.connections.leader.execution import Execution

@@ -17,8 +17,7 @@ from tests.sqlite.connections.play import begin, play
 from tests.sqlite.connections.scenarios import former_release
 from tests.sqlite.files import damage_rows
 from totora import ConfigurationError, Node, command
-from totora.raft.core.rules import Rule
-from totora.raft.core.version_numbers import library_of
+from totora.rules import Rule
 from totora.sim import Cluster
 from totora.sim.sqlite_connections import PAUSES_S, ConnectedCluster, Journal, execute, read
 from totora.sqlite import SqlDatabase
@@ -28,6 +27,7 @@ from totora.sqlite.guards.rowids import INSERTS_WITH_TRIGGER
 from totora.sqlite.methods.deferred_keys import DeferredKeys, refusal_of_build
 from totora.sqlite.methods.runtime import RecordedApplier
 from totora.sqlite.schema.sql_text import statements_of
+from totora.version_numbers import library_of
 
 DEFERRED = "DEFERRABLE INITIALLY DEFERRED"
 SCHEMA = f"""

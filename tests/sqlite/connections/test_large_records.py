@@ -18,21 +18,21 @@ from tests.sqlite.files import damage_rows
 from totora import Node, Settings
 from totora.cli.inspection.effect_text import effect_text
 from totora.cli.inspection.statements import record_in
-from totora.raft.client.backup import back_up
+from totora.execution import pacing
+from totora.execution.large_records import AfterPieces, EncodedSteps, decode_with_steps
+from totora.offline.backup import BackupWriter
+from totora.offline.download import back_up
 from totora.raft.core import versions
-from totora.raft.core.rules import Rule
-from totora.raft.core.version_numbers import library_of
-from totora.raft.session import pacing
-from totora.raft.storage.backup import BackupWriter
 from totora.raft.wire import recorded
-from totora.raft.wire.large_records import AfterPieces, EncodedSteps, decode_with_steps
 from totora.raft.wire.recorded import FORMAT, Recorded, Step, with_texts
+from totora.rules import Rule
 from totora.sim.env.disk import MemoryDisk
 from totora.sim.sqlite_connections import TABLES, execute, read
 from totora.sqlite import SqlDatabase
 from totora.sqlite.connections.steps import encode
 from totora.sqlite.methods import record
 from totora.sqlite.methods.record import Record
+from totora.version_numbers import library_of
 
 SMALL = {"batch_max_bytes": 4_096, "entry_max_bytes": 4_096}
 ROWS = 8

@@ -15,7 +15,7 @@ from support.ports import free_addresses
 from support.processes import Processes
 from support.waiting import HANG_S, eventually_in_thread
 from totora import Client
-from totora.raft.wire.large_records import RECORD_BYTES_MAX
+from totora.execution.large_records import RECORD_BYTES_MAX
 from totora.sqlite import SqlDatabase
 from totora.sqlite.connections.leader.turns import STEPS_BYTES_MAX
 from totora.sqlite.connections.rows import ENCODED_BYTES_MAX, RESULT_BYTES_MAX

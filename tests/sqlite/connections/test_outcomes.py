@@ -9,11 +9,11 @@ from tests.machinery import probe
 from tests.machinery.levels import by_level
 from tests.sqlite.connections.play import append, appending, begin, kill, numbers, play, stop, transfer
 from totora import OutcomeUnknown
-from totora.raft.core.rules import Rule
-from totora.raft.core.version_numbers import library_of
+from totora.rules import Rule
 from totora.sim import Cluster
 from totora.sim.sqlite_connections import APPEND, LAST, ConnectedCluster, execute, read
 from totora.sqlite import SqlDatabase
+from totora.version_numbers import library_of
 
 
 @pytest.mark.ci

@@ -10,10 +10,9 @@ from tests.machinery.connections import in_async_transaction
 from tests.sqlite.connections.play import begin, play
 from tests.sqlite.groups import run_group
 from totora import command
-from totora.raft.core.rules import Rule
-from totora.raft.core.version_numbers import library_of
 from totora.raft.state.stored.failures import UnrepeatableRecord
 from totora.raft.wire.recorded import decode_recorded
+from totora.rules import Rule
 from totora.sim.sqlite_connections import Journal, read
 from totora.sqlite.connections.statements import Sql
 from totora.sqlite.db.python_functions import NO_FUNCTIONS, Declaration
@@ -22,6 +21,7 @@ from totora.sqlite.methods.data import RecordedData
 from totora.sqlite.methods.function_results import FunctionResults
 from totora.sqlite.methods.recording import RecordingConnection
 from totora.sqlite.schema.own_tables import OwnTables, Position
+from totora.version_numbers import library_of
 
 CALLS = []
 """Of all nodes. Each result tells how many came before it."""

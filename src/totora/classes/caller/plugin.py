@@ -13,8 +13,8 @@ from ...raft.machine.listing import Listed
 from ...raft.machine.signature import Described
 from ...raft.methods.binding import Caller, Relay
 from ...raft.methods.results import read_result
-from ...raft.schema.matching import Mismatch
 from ...raft.wire.results import KeptOutcome
+from ...schema.matching import Mismatch
 from ..declaring.metadata import binding_of
 from ..declaring.state_guard import guard, unguard
 from ..objects import Objects

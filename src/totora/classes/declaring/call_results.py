@@ -12,13 +12,13 @@ from typing import Any
 import msgspec
 
 from ...errors import ConfigurationError
-from ...raft.core.rules import Rule
 from ...raft.deferred import DEFERRED
 from ...raft.methods.results import result_decoder, result_translation
-from ...raft.schema.exact import exact_test, never
-from ...raft.schema.models import encode
-from ...raft.schema.schema import Schema
-from ...raft.schema.type_info import format_type, has_models
+from ...rules import Rule
+from ...schema.exact import exact_test, never
+from ...schema.models import encode
+from ...schema.schema import Schema
+from ...schema.type_info import format_type, has_models
 from ..transactions.running import HERE, follows, running_here
 from ..values.unset_fields import completed, incomplete_records
 from .finished import require_finished_call
@@ -64,7 +64,7 @@ def copying_result(
         except Exception as error:
             if not follows(Rule.CHECKED_RESULTS):
                 raise
-            # Replicas compare this text. A different text needs a new number in `raft.core.rules.RULES`.
+            # Replicas compare this text. A different text needs a new number in `rules.RULES`.
             done = "took effect, but its result" if changes else "returned a value that"
             raise ConfigurationError(
                 f"{name} {done} is not of type {format_type(returns)}, as the method says: {error}"

@@ -8,14 +8,14 @@ from inspect import Parameter
 from types import MethodType
 from typing import Any, get_args
 
-from ...raft.core.version_numbers import joined
 from ...raft.machine.steps import Steps, advance, steps_of
 from ...raft.methods.messages import declaring_class, hints_of, message_of
 from ...raft.methods.method import Method
 from ...raft.methods.results import query_schema, result_schema
-from ...raft.schema.interface import CallTypes
-from ...raft.schema.schema import Schema
-from ...raft.schema.schema_reader import schema_of
+from ...schema.interface import CallTypes
+from ...schema.schema import Schema
+from ...schema.schema_reader import schema_of
+from ...version_numbers import joined
 from ..values.hints import may_change
 from ..values.unset_fields import has_added_fields, may_be_incomplete, set_added_fields
 from .call_results import copying_result, requiring_finished, with_complete_result, with_stored_result

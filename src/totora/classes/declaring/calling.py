@@ -7,9 +7,9 @@ from functools import partial
 from typing import Any, TypeVar
 
 from ...errors import ConfigurationError
-from ...raft.core.rules import Rule
 from ...raft.methods.binding import Caller
 from ...raft.methods.call import Call, MethodOwner
+from ...rules import Rule
 from ..transactions.running import RUNNING, running_here
 from ..transactions.sent_records import WATCHERS, check_sent
 from ..transactions.transaction import current
@@ -28,7 +28,7 @@ def attached_caller(replica: MethodOwner) -> Caller:
     if own.binding.caller is not None:
         return own.binding.caller
     if running_here() is not None:
-        # Replicas compare this text. A different text needs a new number in `raft.core.rules.RULES`.
+        # Replicas compare this text. A different text needs a new number in `rules.RULES`.
         raise ConfigurationError(
             f"{own.name} is not attached to a node or client: pass it to Node(..., objects=[...]) or "
             "Client(..., objects=[...]); a method that calls another, or a test, uses .direct()"
@@ -59,7 +59,7 @@ class ObjectCalling:
         running = running_here()
         if running is not None and running.rules >= Rule.REFUSE_NESTED_CALLS:
             owner, name = object_name(call._owner), call._method.name
-            # Replicas compare this text. A different text needs a new number in `raft.core.rules.RULES`.
+            # Replicas compare this text. A different text needs a new number in `rules.RULES`.
             raise ConfigurationError(
                 f"{owner}.{name} is called within a command or a query, which cannot send a request to the "
                 f"cluster: call {name}.direct(...) there"

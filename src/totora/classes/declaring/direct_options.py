@@ -5,8 +5,8 @@ from __future__ import annotations
 from typing import Any
 
 from ...errors import ConfigurationError
-from ...raft.core.rules import Rule
 from ...raft.methods.wrapper import Wrapper
+from ...rules import Rule
 from ..transactions.group import Group
 from ..transactions.running import running_here
 

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Any
 
-from ...raft.core.rules import Rule
 from ...raft.deferred import DEFERRED, is_generator_expression, require_finished
+from ...rules import Rule
 from ..transactions.running import follows, running_here
 from ..transactions.transaction import current
 from .metadata import group_of

@@ -7,9 +7,9 @@ from dataclasses import is_dataclass
 from typing import Final, Protocol, cast, runtime_checkable
 
 from ...errors import ConfigurationError
-from ...raft.core.version_numbers import joined
 from ...raft.machine.listing import Listed, flattened
-from ...raft.schema.evolution import require_version
+from ...schema.evolution import require_version
+from ...version_numbers import joined
 from .replicated import Replicated
 from .state_guard import unguard
 

@@ -9,10 +9,10 @@ from operator import attrgetter
 from typing import Any, Final, NamedTuple, Protocol
 
 from ...errors import ConfigurationError, InvalidRequest, SnapshotFailed
-from ...raft.core.version_numbers import program_of
 from ...raft.machine.waiters import Waiters
 from ...raft.methods.binding import Binding
-from ...raft.schema.catalog import ValueType
+from ...schema.catalog import ValueType
+from ...version_numbers import program_of
 from ..transactions.group import Group, Helpers, Owner
 
 

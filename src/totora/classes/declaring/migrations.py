@@ -7,13 +7,13 @@ from collections.abc import Callable
 from typing import Final, TypeVar
 
 from ...errors import ConfigurationError
-from ...raft.core.version_numbers import program_of
 from ...raft.deferred import is_asynchronous, is_generator
 from ...raft.machine.migration_failed import MigrationFailed
 from ...raft.methods.marks import note_mark
 from ...raft.methods.parameters import function_signature
-from ...raft.schema.evolution import require_version
-from ...raft.schema.migration_history import Migration
+from ...schema.evolution import require_version
+from ...schema.migration_history import Migration
+from ...version_numbers import program_of
 
 F = TypeVar("F", bound=Callable[..., None])
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 from typing import Any, TypeVar, cast
 
 from ...errors import ConfigurationError
-from ...raft.core.rules import Rule
+from ...rules import Rule
 from ..transactions.group import Group
 from ..transactions.running import running_here
 from ..transactions.transaction import Transaction, current

@@ -35,8 +35,6 @@ from typing import (
 
 from ...errors import ConfigurationError
 from ...raft.core.batch import Batch, Kind
-from ...raft.core.rules import RULES
-from ...raft.core.version_numbers import joined, program_of
 from ...raft.machine.moment import Moment
 from ...raft.machine.plugin import Plugin
 from ...raft.methods.binding import Caller
@@ -49,6 +47,8 @@ from ...raft.methods.parameters import (
     require_runnable,
 )
 from ...raft.methods.wrapper import Options
+from ...rules import RULES
+from ...version_numbers import joined, program_of
 from ..plugin import PLUGIN
 from ..transactions.query_view import as_of_query, use_live_state
 from ..transactions.running import HERE, RUNNING, require_moment, running_here

@@ -14,13 +14,13 @@ from typing import ClassVar, Final
 import msgspec
 
 from ...errors import InvalidRequest
-from ...raft.core.rules import Rule
-from ...raft.core.version_numbers import library_version
 from ...raft.machine.steps import Steps, in_steps
 from ...raft.methods.method import command, query
 from ...raft.wire.object_entries import name_of_call
 from ...raft.wire.texts import escaped
+from ...rules import Rule
 from ...types import FAR_NS
+from ...version_numbers import library_version
 from ..store.changes import TimerFailed
 from ..store.containers.backlog import Backlog
 from ..transactions.running import require_moment

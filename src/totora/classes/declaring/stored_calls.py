@@ -10,15 +10,15 @@ import msgspec
 from msgspec.structs import astuple
 
 from ...errors import CommandFailed, ConfigurationError, InvalidRequest, VersionTooNew
-from ...raft.core.rules import Rule
-from ...raft.core.version_numbers import includes, joined, library_of, library_version, program_of
 from ...raft.deferred import DEFERRED
 from ...raft.machine.steps import Steps, Unfinished
 from ...raft.methods.parameters import require_arguments
-from ...raft.schema.depth import CALL_DEPTH_MAX
-from ...raft.schema.type_info import SetField, set_any_field, set_field
 from ...raft.wire.entries import EntryCodec, EntryReader
 from ...raft.wire.object_entries import name_of_call
+from ...rules import Rule
+from ...schema.depth import CALL_DEPTH_MAX
+from ...schema.type_info import SetField, set_any_field, set_field
+from ...version_numbers import includes, joined, library_of, library_version, program_of
 from ..transactions.group import Group
 from ..transactions.nesting import require_depth
 from ..transactions.running import HERE, follows, require_moment, running_here

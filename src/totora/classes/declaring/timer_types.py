@@ -17,10 +17,10 @@ from typing import Final
 import msgspec
 from msgspec.structs import replace
 
-from ...raft.schema.interface import CallMatch, CallTypes, Interface
-from ...raft.schema.matching import ALL_VERSIONS, InForce, Mismatch, Purpose, reads
-from ...raft.schema.schema import Schema
 from ...raft.wire.object_entries import name_of_call
+from ...schema.interface import CallMatch, CallTypes, Interface
+from ...schema.matching import ALL_VERSIONS, InForce, Mismatch, Purpose, reads
+from ...schema.schema import Schema
 from ..store.changes import TimerTyped
 from .metadata import group_of
 from .replicated import Replicated

@@ -21,10 +21,10 @@ from functools import cached_property, partial, wraps
 from typing import TYPE_CHECKING, Any, ClassVar, Final, Self, TypeVar
 
 from ...errors import ConfigurationError
-from ...raft.core.rules import Rule
 from ...raft.methods.call import Call
 from ...raft.methods.parameters import own_annotations
-from ...raft.schema.evolution import require_version
+from ...rules import Rule
+from ...schema.evolution import require_version
 from ..store.database import ONLY_KEY
 from ..transactions.indexes.index import Index
 from ..transactions.local import ConstructorTransaction

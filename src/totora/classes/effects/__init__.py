@@ -28,7 +28,7 @@ call uses its key even if it raises an error, unless it was interrupted, was lat
 To add a kind of effect, take these steps. `QueriesWoken` is a small example of steps 1, 3 and 5.
 
 1. Add a struct with a free tag in `classes/store/changes.py`, and add it to the union `Change`.
-2. Earlier releases cannot decode it, and would stop. So add a name to `raft.core.rules.Rule`, with a number that no
+2. Earlier releases cannot decode it, and would stop. So add a name to `rules.Rule`, with a number that no
    release has yet. Create the change only if the entry has these rules; `Context.every` raises `VersionTooNew` until
    then. If the state then depends on the change, the log must require these rules, so call `Group.depend_on` where it
    is applied. A restore forgets that call. If snapshots keep the new state, also yield its condition in

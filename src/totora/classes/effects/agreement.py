@@ -13,14 +13,14 @@ from msgspec.structs import replace
 
 from ...class_names import encoded_as
 from ...errors import InvalidRequest, VersionTooNew
-from ...raft.core.version_numbers import program_of
-from ...raft.schema.catalog import VALUES
-from ...raft.schema.compatibility import SchemaComparison, Use
-from ...raft.schema.fitting import Fitting, Unfit, without_removed
-from ...raft.schema.interface import ANY
-from ...raft.schema.models import encode
-from ...raft.schema.schema import Schema
-from ...raft.schema.type_info import set_any_field
+from ...schema.catalog import VALUES
+from ...schema.compatibility import SchemaComparison, Use
+from ...schema.fitting import Fitting, Unfit, without_removed
+from ...schema.interface import ANY
+from ...schema.models import encode
+from ...schema.schema import Schema
+from ...schema.type_info import set_any_field
+from ...version_numbers import program_of
 from ..declaring.events import event_schema
 from ..program.program import Program
 from ..program.release import narrowed

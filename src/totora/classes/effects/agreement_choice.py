@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 from typing import Final
 
-from ...raft.core.version_numbers import program_of
+from ...version_numbers import program_of
 from ..program.program import Program
 from ..store.changes import Agreed, Change, Name
 from ..store.database import Version

@@ -12,9 +12,9 @@ from typing import Any, Final
 from msgspec.structs import replace
 
 from ...errors import ConfigurationError
-from ...raft.core.version_numbers import includes
-from ...raft.schema.fitting import Fitting, Unfit, without_removed
-from ...raft.schema.schema import Schema
+from ...schema.fitting import Fitting, Unfit, without_removed
+from ...schema.schema import Schema
+from ...version_numbers import includes
 from ..declaring.events import event_log_at, event_schema
 from ..declaring.metadata import lifetime_of
 from ..program.program import Program

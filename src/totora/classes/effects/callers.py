@@ -11,9 +11,9 @@ from __future__ import annotations
 
 from ...class_names import encoded_as
 from ...errors import InvalidRequest, VersionTooNew
-from ...raft.schema.interface import CallMatch
-from ...raft.schema.matching import Mismatch
-from ...raft.schema.models import encode
+from ...schema.interface import CallMatch
+from ...schema.matching import Mismatch
+from ...schema.models import encode
 
 
 @encoded_as("totora.machines.effects.callers:CallerRefused")

@@ -16,12 +16,12 @@ from typing import Final, NamedTuple, assert_never
 from msgspec.structs import replace
 
 from ...errors import VersionTooNew
-from ...raft.core.version_numbers import program_of
-from ...raft.schema.additions import Additions, addable_objects, has_other_classes, with_added_fields
-from ...raft.schema.catalog import VALUES, Catalog
-from ...raft.schema.compatibility import SchemaComparison, Use
-from ...raft.schema.migration_history import MigrationHistory
-from ...raft.schema.schema import Schema
+from ...schema.additions import Additions, addable_objects, has_other_classes, with_added_fields
+from ...schema.catalog import VALUES, Catalog
+from ...schema.compatibility import SchemaComparison, Use
+from ...schema.migration_history import MigrationHistory
+from ...schema.schema import Schema
+from ...version_numbers import program_of
 from ..declaring.finished import call_hook
 from ..declaring.metadata import lifetime_of
 from ..declaring.tables.store import Store

@@ -29,11 +29,11 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
-from ...raft.schema.fitting import Fitting, Unfit
-from ...raft.schema.matching import Mismatch, Purpose, matching_of
-from ...raft.schema.models import encode
-from ...raft.schema.schema import Record, Schema
 from ...raft.wire.object_entries import name_of_call
+from ...schema.fitting import Fitting, Unfit
+from ...schema.matching import Mismatch, Purpose, matching_of
+from ...schema.models import encode
+from ...schema.schema import Record, Schema
 from ..store.changes import EventEmitted, JobAdded, TimerRepeats, TimerSet, TimerTyped
 from ..store.database import Version
 from ..transactions.draft import Draft, Encoded, RowStore

@@ -17,11 +17,11 @@ from msgspec.structs import replace
 
 from ...config import ENTRY_BYTES_MAX
 from ...errors import CommandFailed, EntryTooLarge, InvalidRequest
-from ...raft.core.version_numbers import program_of
 from ...raft.machine.local_failures import is_local
 from ...raft.machine.steps import Steps, finish
-from ...raft.schema.catalog import VALUES
-from ...raft.schema.matching import reads
+from ...schema.catalog import VALUES
+from ...schema.matching import reads
+from ...version_numbers import program_of
 from ..program.program import Program
 from ..program.records.records import compare, decode_undo
 from ..program.records.sources import RowSource, SetSource, Source

@@ -13,9 +13,9 @@ from typing import Any, Final
 import msgspec
 
 from ...errors import EntryTooLarge
-from ...raft.schema.catalog import VALUES
-from ...raft.schema.interface import CallMatch
 from ...raft.wire.object_entries import name_of_call
+from ...schema.catalog import VALUES
+from ...schema.interface import CallMatch
 from ..declaring.events import COUNTERS as EVENT_COUNTERS
 from ..declaring.events import event_logs_of
 from ..declaring.timers import COUNTERS as TIMER_COUNTERS

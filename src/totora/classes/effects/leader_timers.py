@@ -8,10 +8,10 @@ from typing import Final
 
 import msgspec
 
-from ...raft.core.rules import Rule
-from ...raft.core.version_numbers import library_of
-from ...raft.schema.interface import CallMatch
 from ...raft.wire.object_entries import name_of_call
+from ...rules import Rule
+from ...schema.interface import CallMatch
+from ...version_numbers import library_of
 from ..declaring.timers import OWN_IDS, next_run
 from ..program.program import Program
 from ..store.changes import Change, TimerCancelled, TimerRepeats, TimerSet, TimerTyped

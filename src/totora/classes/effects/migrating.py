@@ -10,9 +10,9 @@ from itertools import chain, pairwise
 from typing import Any, Final
 
 from ...errors import EntryTooLarge, NotUnique, VersionTooNew
-from ...raft.core.version_numbers import joined, program_of
 from ...raft.machine.migration_failed import MigrationFailed
 from ...raft.machine.steps import STEP_ITEMS, finish
+from ...version_numbers import joined, program_of
 from ..declaring.metadata import lifetime_of, object_name
 from ..declaring.tables.attribute import row_attributes
 from ..declaring.tables.store import stores_of

@@ -6,11 +6,11 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from ...raft.schema.compatibility import SchemaComparison, Use
-from ...raft.schema.fitting import Fitting, Unfit, without_removed
-from ...raft.schema.matching import Matching, Purpose
-from ...raft.schema.schema import Field, Kind, Schema
-from ...raft.schema.translation import ARRAYS, MAPS
+from ...schema.compatibility import SchemaComparison, Use
+from ...schema.fitting import Fitting, Unfit, without_removed
+from ...schema.matching import Matching, Purpose
+from ...schema.schema import Field, Kind, Schema
+from ...schema.translation import ARRAYS, MAPS
 
 
 class PutFitting(Fitting):

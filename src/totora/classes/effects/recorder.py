@@ -12,16 +12,16 @@ from ...class_names import encoded_as
 from ...errors import CommandInterrupted, InvalidRequest, VersionTooNew
 from ...ports import CallInterrupted
 from ...raft.core.batch import Batch
-from ...raft.core.version_numbers import program_of
 from ...raft.machine.moment import Moment
-from ...raft.schema.depth import CALL_DEPTH_MAX, TOO_DEEP, is_too_deep
-from ...raft.schema.interface import CallMatch, refusal_in
-from ...raft.schema.matching import Mismatch
-from ...raft.schema.models import encode
 from ...raft.session.expiry import too_late
 from ...raft.wire.exceptions import Raised, encode_exception, encode_typed
 from ...raft.wire.object_entries import name_of_call
 from ...raft.wire.texts import escaped
+from ...schema.depth import CALL_DEPTH_MAX, TOO_DEEP, is_too_deep
+from ...schema.interface import CallMatch, refusal_in
+from ...schema.matching import Mismatch
+from ...schema.models import encode
+from ...version_numbers import program_of
 from ..declaring.call_types import CallType
 from ..declaring.idempotency import KEYS, full_fingerprint, id_of_type
 from ..declaring.metadata import as_owner, object_name

@@ -12,7 +12,7 @@ from typing import Any, Final
 
 import msgspec
 
-from ...raft.core.rules import Rule
+from ...rules import Rule
 from ..store.changes import Name, UnchangedKeys
 from ..transactions.draft import Draft, Encoded
 

@@ -6,8 +6,8 @@ from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from typing import Final
 
+from ...determinism.checking import CheckingSide, InspectedObjects
 from ...errors import SnapshotFailed
-from ...raft.machine.checking import CheckingSide, InspectedObjects
 from ...raft.machine.listing import Listed
 from ...raft.methods.call import Call
 from ...types import NodeId

@@ -7,11 +7,11 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from ...raft.core.version_numbers import includes, library_of, library_version, program_of
 from ...raft.core.versions import is_held, must_prepare
 from ...raft.session.engine import Engine
 from ...raft.state.observers import Observer
 from ...types import LogIndex
+from ...version_numbers import includes, library_of, library_version, program_of
 from ..objects import Objects
 
 

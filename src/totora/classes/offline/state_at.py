@@ -11,11 +11,11 @@ from typing import Any, cast
 
 from ...config import Settings
 from ...errors import Compacted, ConfigurationError, OutOfRange, StorageError
+from ...offline.past import Past, _rest_of, open_past
 from ...raft.api.machine_api import codec_of
 from ...raft.core.batch import Batch
 from ...raft.machine.listing import Listed
 from ...raft.machine.signature import signature_of
-from ...raft.offline.past import Past, _rest_of, open_past
 from ...raft.service.service import Service
 from ...raft.state.apply.parts import pieces_of
 from ...raft.state.apply.progress import Surroundings

@@ -19,7 +19,7 @@ import msgspec
 
 from ...errors import ConfigurationError
 from ...raft.machine.buckets import Buckets
-from ...raft.schema.type_info import set_field
+from ...schema.type_info import set_field
 from ..declaring.replicated import Replicated
 from ..declaring.tables.attribute import RowAttribute
 from ..snapshots.findings import Path

@@ -15,8 +15,8 @@ from zlib import crc32
 import msgspec
 
 from ...errors import SnapshotFailed
-from ...raft.schema.models import encode
-from ...raft.schema.wide_values import encode_each, encode_wide
+from ...schema.models import encode
+from ...schema.wide_values import encode_each, encode_wide
 from ..snapshots.findings import Path
 from ..values.attributes import Attribute
 from ..values.builder import Members

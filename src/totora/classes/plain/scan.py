@@ -24,9 +24,9 @@ from typing import Any, Final
 import msgspec
 
 from ...errors import SnapshotFailed
-from ...raft.schema.decoding import decoder_of
-from ...raft.schema.models import encode, is_model
-from ...raft.schema.wide_values import encode_each, encode_wide, is_wide
+from ...schema.decoding import decoder_of
+from ...schema.models import encode, is_model
+from ...schema.wide_values import encode_each, encode_wide, is_wide
 from ..snapshots.findings import Findings, Path
 from ..values.attributes import wide_refused
 from ..values.builder import Builder, Members

@@ -14,7 +14,7 @@ from collections.abc import Callable
 from typing import Any, ClassVar, Final, TypeVar
 
 from ...errors import InvalidRequest, LocalFailure
-from ...raft.core.rules import Rule
+from ...rules import Rule
 from ..declaring.conversion import is_before_conversion
 from ..declaring.metadata import as_owner, group_of
 from ..declaring.replicated import Replicated

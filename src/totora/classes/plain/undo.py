@@ -15,8 +15,8 @@ from typing import Any, NamedTuple
 from msgspec import UNSET
 
 from ...raft.machine.buckets import Buckets
-from ...raft.schema.models import is_model
-from ...raft.schema.type_info import set_field
+from ...schema.models import is_model
+from ...schema.type_info import set_field
 from ..values.attributes import state_of
 from ..values.layout import Access, Layout, positions_by_class
 from .corrections import variant_for

@@ -1,11 +1,11 @@
-"""What replicated objects declare about their stored data, for the comparison of two releases (`raft.schema.declarations`)."""
+"""What replicated objects declare about their stored data, for the comparison of two releases (`schema.declarations`)."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator
 
-from ...raft.core.version_numbers import program_of
-from ...raft.schema.declarations import Declarations, Fact, facts_of
+from ...schema.declarations import Declarations, Fact, facts_of
+from ...version_numbers import program_of
 from ..declaring.metadata import is_ready_made, lifetime_of, value_types_of
 from ..declaring.migrations import first_name_of, migrations_of, table_of
 from ..declaring.replicated import Replicated

@@ -4,7 +4,7 @@ The directory records each program that was started on it, also one that joined 
 
 While the log is empty, `IDENTITY` restricts no program. If the leader executes the commands, the same holds after a new host
 has refused its first snapshot, which `IDENTITY` records. The next program is then checked against that snapshot. The checks
-of commands and migrations are in `raft.schema.upgrade`, because they also apply to logs without a catalog.
+of commands and migrations are in `schema.upgrade`, because they also apply to logs without a catalog.
 """
 
 from __future__ import annotations
@@ -13,11 +13,11 @@ from collections.abc import Iterator
 
 from msgspec.structs import replace
 
-from ...raft.core.version_numbers import program_of
-from ...raft.schema.additions import addable_objects, shared_parts
-from ...raft.schema.catalog import Catalog, Command
-from ...raft.schema.conflicts import Conflict
-from ...raft.schema.upgrade import Upgrade
+from ...schema.additions import addable_objects, shared_parts
+from ...schema.catalog import Catalog, Command
+from ...schema.conflicts import Conflict
+from ...schema.upgrade import Upgrade
+from ...version_numbers import program_of
 from .edits.release_diff import upgrade_conflicts
 
 

@@ -26,13 +26,13 @@ from typing import Any, Final
 from msgspec.structs import replace
 
 from ...errors import VersionTooNew
-from ...raft.core.rules import Rule
-from ...raft.core.version_numbers import program_of
-from ...raft.schema.catalog import UNKNOWN_CODE, VALUES, ObjectTypes, Release
-from ...raft.schema.compatibility import Difference, SchemaComparison, Use, paired_fields
-from ...raft.schema.fitting import Fitting, Unfit, unreadable_additions
-from ...raft.schema.schema import Schema
-from ...raft.schema.translation import ToStored
+from ...rules import Rule
+from ...schema.catalog import UNKNOWN_CODE, VALUES, ObjectTypes, Release
+from ...schema.compatibility import Difference, SchemaComparison, Use, paired_fields
+from ...schema.fitting import Fitting, Unfit, unreadable_additions
+from ...schema.schema import Schema
+from ...schema.translation import ToStored
+from ...version_numbers import program_of
 from ..declaring.events import event_schema
 from ..declaring.metadata import lifetime_of, object_name
 from ..declaring.replicated import Replicated

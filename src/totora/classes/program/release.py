@@ -8,10 +8,10 @@ from zlib import crc32
 
 from msgspec.structs import replace
 
-from ...raft.core.version_numbers import program_of
-from ...raft.schema.catalog import VALUES, Catalog
-from ...raft.schema.compatibility import Difference, SchemaComparison, Use
-from ...raft.schema.schema import Schema
+from ...schema.catalog import VALUES, Catalog
+from ...schema.compatibility import Difference, SchemaComparison, Use
+from ...schema.schema import Schema
+from ...version_numbers import program_of
 from ..declaring.events import EventLog, event_log_at
 from ..declaring.metadata import lifetime_of
 from ..declaring.replicated import Replicated

@@ -17,13 +17,13 @@ from msgspec.structs import replace
 from ...errors import InvalidRequest
 from ...raft.core.batch import Batch
 from ...raft.machine.steps import Steps, finish, portions
-from ...raft.schema.catalog import VALUES, Catalog
-from ...raft.schema.compatibility import SchemaComparison, Use
-from ...raft.schema.conflicts import Conflict
-from ...raft.schema.fitting import Fitting, Unfit, shared_part
-from ...raft.schema.models import encode
-from ...raft.schema.schema import Schema
-from ...raft.schema.translation import ToStored
+from ...schema.catalog import VALUES, Catalog
+from ...schema.compatibility import SchemaComparison, Use
+from ...schema.conflicts import Conflict
+from ...schema.fitting import Fitting, Unfit, shared_part
+from ...schema.models import encode
+from ...schema.schema import Schema
+from ...schema.translation import ToStored
 from ..snapshots.agreed_values import reading_of, values_of
 from ..store.changes import (
     Agreed,

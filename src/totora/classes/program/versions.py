@@ -6,11 +6,11 @@ from collections.abc import Callable, Iterator
 from itertools import filterfalse
 from typing import Final, Protocol, runtime_checkable
 
-from ...raft.core.rules import RULES, Rule
-from ...raft.core.version_numbers import includes, joined, library_of, library_version, program_of
 from ...raft.deferred import require_finished
 from ...raft.machine.migration_failed import MigrationFailed
 from ...raft.machine.steps import Steps
+from ...rules import RULES, Rule
+from ...version_numbers import includes, joined, library_of, library_version, program_of
 from ..declaring.events import skip_positions
 from ..declaring.finished import call_hook, require_finished_hooks
 from ..declaring.metadata import is_ready_made, lifetime_of, object_name
@@ -77,7 +77,7 @@ class Versions:
         return is_used(replica) and not _has_only_skipped(replica, self._group.next_number)
 
     def use_version(self, version: int) -> None:
-        """Execute the next commands with this version (`raft.core.version_numbers`). Each object gets the program version."""
+        """Execute the next commands with this version (`version_numbers`). Each object gets the program version."""
         self._group.version = version
         is_ahead = self._in_force < self.previous.latest
         self._group.restrict = self._restrict if is_ahead else None

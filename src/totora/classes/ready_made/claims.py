@@ -1,7 +1,7 @@
 """State machine of claims: a delivery counts only if its worker has received the job.
 
 A queue gives a job to a waiting worker, which may have died or given up since it asked. Claims are a
-separate object because earlier releases do not know them (`raft.core.version_numbers`).
+separate object because earlier releases do not know them (`version_numbers`).
 """
 
 from __future__ import annotations

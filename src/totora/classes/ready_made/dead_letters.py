@@ -1,6 +1,6 @@
 """State machine of dead letters: jobs that a queue no longer delivers because they failed too often or were rejected.
 
-Dead letters are a separate object because release 0.1.0 of totora does not know them (`raft.core.version_numbers`).
+Dead letters are a separate object because release 0.1.0 of totora does not know them (`version_numbers`).
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """State machine of delayed jobs. They are in their queue, and a timer makes each of them ready.
 
-Delays are a separate object because earlier releases do not know them (`raft.core.version_numbers`).
+Delays are a separate object because earlier releases do not know them (`version_numbers`).
 """
 
 from __future__ import annotations

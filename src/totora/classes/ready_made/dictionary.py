@@ -16,7 +16,7 @@ from ...raft.machine.deadlines import Deadlines
 from ...raft.machine.sorted_keys import SortedKeys
 from ...raft.machine.steps import Steps, in_steps
 from ...raft.methods.method import command, query
-from ...raft.schema.value_forms import Form
+from ...schema.value_forms import Form
 from ..declaring.metadata import as_waiting
 from ..declaring.replicated import Replicated
 from ..store.containers.pages import page_of

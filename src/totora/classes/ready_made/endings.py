@@ -1,14 +1,14 @@
 """State machine of the deliveries that have ended without the job being done, so that no job blocks its queue.
 
-Endings are a separate object because earlier releases do not know them (`raft.core.version_numbers`).
+Endings are a separate object because earlier releases do not know them (`version_numbers`).
 """
 
 from __future__ import annotations
 
 from typing import Final
 
-from ...raft.core.rules import Rule
 from ...raft.methods.method import command
+from ...rules import Rule
 from ..declaring.replicated import Replicated
 from ..store.containers.backlog import Backlog
 from ..transactions.running import running_here

@@ -16,7 +16,7 @@ from ...raft.deferred import DEFERRED
 from ...raft.machine.deadlines import Deadlines
 from ...raft.machine.steps import Steps, in_steps
 from ...raft.methods.method import command
-from ...raft.schema.additions import LEASES
+from ...schema.additions import LEASES
 from ..declaring.finished import require_finished_hooks
 from ..declaring.replicated import Replicated
 from ..store.containers.backlog import Backlog

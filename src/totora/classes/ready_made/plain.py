@@ -5,7 +5,7 @@ from __future__ import annotations
 from ...raft.machine.sorted_keys import SortedKeys
 from ...raft.machine.steps import Steps, collect, in_steps
 from ...raft.methods.method import command, query
-from ...raft.schema.value_forms import Form
+from ...schema.value_forms import Form
 from ..declaring.replicated import Replicated
 from ..store.containers.pages import page_of
 

@@ -11,7 +11,7 @@ import msgspec
 from ...class_names import encoded_as
 from ...raft.machine.sorted_keys import SortedKeys
 from ...raft.methods.method import command, query
-from ...raft.schema.value_forms import Form
+from ...schema.value_forms import Form
 from ..declaring.metadata import object_name
 from ..declaring.waiting import not_yet, wake
 from ..store.containers.backlog import Backlog

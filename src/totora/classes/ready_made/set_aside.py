@@ -1,6 +1,6 @@
 """State machine of the jobs that wait for a worker with another release (docs/design/schemas.md#calls-between-releases).
 
-They are a separate object because earlier releases do not know them (`raft.core.version_numbers`).
+They are a separate object because earlier releases do not know them (`version_numbers`).
 
 A worker first asks for the types of the queue, to learn whether the unknown part is a default. A job counts as having the
 defaults that its struct omits.

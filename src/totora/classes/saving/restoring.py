@@ -9,8 +9,8 @@ from typing import Any
 import msgspec
 
 from ...errors import ConfigurationError
-from ...raft.core.version_numbers import program_of
 from ...raft.machine.steps import finish
+from ...version_numbers import program_of
 from ..declaring.conversion import follow_conversion
 from ..declaring.events import event_log_at
 from ..declaring.finished import call_hook

@@ -9,11 +9,11 @@ from typing import Final
 from msgspec.structs import replace
 
 from ...errors import ConfigurationError, SnapshotFailed
-from ...raft.core.version_numbers import includes, program_of
-from ...raft.schema.additions import LEASES
-from ...raft.schema.catalog import Catalog
-from ...raft.schema.models import encode
 from ...raft.wire.object_entries import name_of_call
+from ...schema.additions import LEASES
+from ...schema.catalog import Catalog
+from ...schema.models import encode
+from ...version_numbers import includes, program_of
 from ..declaring.metadata import lifetime_of, object_name
 from ..declaring.replicated import Replicated
 from ..plain.plain_values import PlainValues

@@ -7,11 +7,11 @@ from typing import Final, NamedTuple, TypeAlias
 
 from msgspec.structs import replace
 
-from ...raft.schema.compatibility import SchemaComparison, Use, paired_fields
-from ...raft.schema.defaults import are_equal, format_default
-from ...raft.schema.fitting import Fitting, Unfit
-from ...raft.schema.schema import Compound, Field, Record, Schema, members_of
-from ...raft.schema.translation import FromStored, Rewriter, ToStored
+from ...schema.compatibility import SchemaComparison, Use, paired_fields
+from ...schema.defaults import are_equal, format_default
+from ...schema.fitting import Fitting, Unfit
+from ...schema.schema import Compound, Field, Record, Schema, members_of
+from ...schema.translation import FromStored, Rewriter, ToStored
 
 LEFT_OUT: Final = (
     "older values that lack this field get its former default: give it a value, or keep that default"

@@ -8,9 +8,9 @@ from typing import cast
 import msgspec
 
 from ...raft.machine.steps import Steps, collect
-from ...raft.schema.catalog import ObjectTypes
-from ...raft.schema.compatibility import SchemaComparison, Use
-from ...raft.schema.schema import Schema
+from ...schema.catalog import ObjectTypes
+from ...schema.compatibility import SchemaComparison, Use
+from ...schema.schema import Schema
 from ..declaring.events import EncodedEvents, event_log_at, event_schema
 from ..declaring.replicated import Replicated
 from ..declaring.tables.attribute import RowAttribute

@@ -11,7 +11,7 @@ from zlib import crc32
 import msgspec
 
 from ...raft.machine.fragment import Fragment
-from ...raft.schema.models import encode
+from ...schema.models import encode
 from ..declaring.replicated import Replicated
 from ..store.pieces import collection_head
 from ..values.attributes import Attribute

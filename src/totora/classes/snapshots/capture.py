@@ -17,7 +17,7 @@ from ...errors import SnapshotFailed
 from ...raft.machine.buckets import Buckets
 from ...raft.machine.checksums import STRICT, Checksums
 from ...raft.machine.fragment import Fragment
-from ...raft.schema.models import is_model
+from ...schema.models import is_model
 from ..declaring.events import EncodedEvents, EventLog, event_log_at
 from ..declaring.metadata import as_owner, is_ready_made, saved_of
 from ..declaring.replicated import Replicated, is_plain

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 
-from ...raft.schema.compatibility import SchemaComparison, Use
-from ...raft.schema.conflicts import Conflict, Missing
-from ...raft.schema.renames import probable_renames
-from ...raft.schema.schema import Schema
+from ...schema.compatibility import SchemaComparison, Use
+from ...schema.conflicts import Conflict, Missing
+from ...schema.renames import probable_renames
+from ...schema.schema import Schema
 from ..declaring.metadata import object_name
 from ..declaring.replicated import Replicated
 from ..values.attributes import Attribute

@@ -12,8 +12,8 @@ from typing import Final, Literal, TypeAlias
 
 import msgspec
 
-from ...raft.schema.catalog import CATALOG_BYTES_MAX
-from ...raft.schema.models import encode
+from ...schema.catalog import CATALOG_BYTES_MAX
+from ...schema.models import encode
 from ..declaring.events import event_log_at
 from ..declaring.metadata import as_owner, is_ready_made, saved_of
 from ..declaring.replicated import Replicated

@@ -13,7 +13,7 @@ from msgspec.structs import replace
 
 from ...raft.machine.checksums import OF_ROWS
 from ...raft.machine.fragment import Fragment
-from ...raft.schema.models import encode
+from ...schema.models import encode
 from ..declaring.events import EventLog
 from ..store.history import History
 from ..values.attributes import Attribute, read_part

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Final
 
-from ...raft.schema.schema import Compound, Kind, Schema
+from ...schema.schema import Compound, Kind, Schema
 from ..declaring.replicated import Replicated
 from ..declaring.tables.attribute import RowAttribute
 from ..store.changes import Name

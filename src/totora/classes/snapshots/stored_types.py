@@ -12,16 +12,16 @@ from typing import Final, NoReturn
 import msgspec
 
 from ...errors import ConfigurationError
-from ...raft.core.version_numbers import program_of
-from ...raft.schema.additions import Additions
-from ...raft.schema.catalog import Catalog, ObjectTypes
-from ...raft.schema.compatibility import Difference, SchemaComparison, Use
-from ...raft.schema.conflicts import Conflict, Missing
-from ...raft.schema.defaults import are_equal
-from ...raft.schema.schema import Compound, Field, Record, Schema
-from ...raft.schema.translation import Rewriter, ToStored, is_default
-from ...raft.schema.upgrade import Upgrade
-from ...raft.schema.wide_values import exceeds_floats
+from ...schema.additions import Additions
+from ...schema.catalog import Catalog, ObjectTypes
+from ...schema.compatibility import Difference, SchemaComparison, Use
+from ...schema.conflicts import Conflict, Missing
+from ...schema.defaults import are_equal
+from ...schema.schema import Compound, Field, Record, Schema
+from ...schema.translation import Rewriter, ToStored, is_default
+from ...schema.upgrade import Upgrade
+from ...schema.wide_values import exceeds_floats
+from ...version_numbers import program_of
 from ..declaring.metadata import is_ready_made, lifetime_of, object_name, value_types_of
 from ..declaring.migrations import named_migrations
 from ..declaring.replicated import Replicated, is_plain

@@ -12,7 +12,7 @@ from uuid import UUID
 
 import msgspec
 
-from ...raft.schema.schema import Schema
+from ...schema.schema import Schema
 
 Name: TypeAlias = tuple[str, str]
 """The name of an object, and the stored name of its attribute."""

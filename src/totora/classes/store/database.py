@@ -17,11 +17,11 @@ import msgspec
 
 from ...errors import ConfigurationError
 from ...raft.machine.steps import Steps, collect
-from ...raft.schema.catalog import VALUES, Catalog
-from ...raft.schema.compatibility import SchemaComparison, Use
-from ...raft.schema.matching import ALL_VERSIONS, InForce
-from ...raft.schema.schema import Compound, Field, Kind, Schema
-from ...raft.schema.translation import WithoutRemovedFields, keys_and_values
+from ...schema.catalog import VALUES, Catalog
+from ...schema.compatibility import SchemaComparison, Use
+from ...schema.matching import ALL_VERSIONS, InForce
+from ...schema.schema import Compound, Field, Kind, Schema
+from ...schema.translation import WithoutRemovedFields, keys_and_values
 from .changes import (
     Agreed,
     CatalogAgreed,

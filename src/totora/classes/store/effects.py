@@ -24,12 +24,12 @@ from typing import Final, TypeAlias, cast
 import msgspec
 
 from ...errors import InvalidRequest
+from ...execution.pieces import FIRST_PIECE, LAST_PIECE, OF_RANGES, is_first_piece, split
 from ...raft.core.batch import Batch, Kind
-from ...raft.core.rules import Rule
-from ...raft.core.version_numbers import library_of
 from ...raft.wire.exceptions import Raised
-from ...raft.wire.pieces import FIRST_PIECE, LAST_PIECE, OF_RANGES, is_first_piece, split
 from ...raft.wire.results import listed
+from ...rules import Rule
+from ...version_numbers import library_of
 from .changes import Change, TypeAgreed, UnchangedKeys
 
 

@@ -10,7 +10,7 @@ from zlib import crc32
 from msgspec import Raw
 
 from ...raft.machine.checksums import OF_ROW, OF_ROWS
-from ...raft.schema.models import encode
+from ...schema.models import encode
 from .changes import Name
 from .containers.rows import CHUNK_MAX, Rows, Span
 from .history import Stream

@@ -8,7 +8,7 @@
 - `kept`: finds a command that changes a record of an earlier call, for example one from a cache.
 - `local`: transactions without a log, as in unit tests and constructors.
 - `lost_changes`: reports the changes of records that a call has made and that are not stored.
-- `nesting`: applies the limit of `raft.schema.depth` within the execution of an entry, where it depends on the rules.
+- `nesting`: applies the limit of `schema.depth` within the execution of an entry, where it depends on the rules.
 - `paging`: what the pages of tables and indexes share: their limit, and the argument `before`.
 - `query_view`: what a query in a thread sees besides rows, while commands change the state.
 - `randomness`: random numbers that are equal on all replicas.

@@ -7,7 +7,7 @@ from itertools import chain, starmap
 from typing import Any, Final, Protocol, TypeAlias
 
 from ...errors import ConfigurationError, InvalidRequest
-from ...raft.schema.type_info import SetField
+from ...schema.type_info import SetField
 from ..store.containers.rows import Rows
 from ..store.database import StoredTable
 from ..values.unknown_attributes import UnknownAttributes

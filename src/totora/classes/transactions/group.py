@@ -35,7 +35,7 @@ class Group:
     """objects: by name, because a command may use any of them.
 
     stored: encodes and executes the calls inside timers and idempotency keys.
-    version: the one in force (`raft.core.version_numbers`).
+    version: the one in force (`version_numbers`).
     used_rules: the latest ones that were passed to `depend_on`.
     on_rules, on_timer: tell the node that `used_rules` has risen, or that a timer was set. Any thread may call them.
     next_number: where numbers continue since the last restore from a backup; 0: there was none.

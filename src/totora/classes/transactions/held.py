@@ -17,7 +17,7 @@ from sys import getrefcount
 from types import ModuleType
 from typing import Final
 
-from ...raft.schema.type_info import fields_of
+from ...schema.type_info import fields_of
 
 UNCHECKED_MAX: Final = 256
 """Dropped values are freed when there are this many values more than twice those that the program had the last time."""

@@ -15,7 +15,7 @@ from operator import is_not
 from typing import Any, Final
 
 from ...errors import ConfigurationError
-from ...raft.schema.type_info import fields_of, set_field
+from ...schema.type_info import fields_of, set_field
 from .draft import Draft
 from .held import Held, in_steps
 from .running import HERE

@@ -1,10 +1,10 @@
-"""Applies the limit of `raft.schema.depth` within the execution of an entry, where it depends on the rules."""
+"""Applies the limit of `schema.depth` within the execution of an entry, where it depends on the rules."""
 
 from __future__ import annotations
 
 from ...errors import InvalidRequest
-from ...raft.core.rules import Rule
-from ...raft.schema.depth import TOO_DEEP, is_too_deep
+from ...rules import Rule
+from ...schema.depth import TOO_DEEP, is_too_deep
 from .group import Group
 from .running import running_here
 

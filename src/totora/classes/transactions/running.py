@@ -82,7 +82,7 @@ HERE: Final = _Here()
 class Running(Protocol):
     """A state machine that is executing a command or query in one thread.
 
-    rules: the rules that it follows (`raft.core.rules.RULES`).
+    rules: the rules that it follows (`rules.RULES`).
     moment: None: it executes neither a command nor a migration.
     group: its objects (`Group`); None: they are not known.
     """

@@ -12,7 +12,7 @@ from functools import lru_cache
 from typing import Any, Final
 
 from ...raft.machine.lines import Line, users_line
-from ...raft.schema.type_info import fields_of
+from ...schema.type_info import fields_of
 from ..values.layout import layout_of
 from ..values.row_codec import RowCodec
 from ..values.written.check import failure_of

@@ -17,15 +17,15 @@ import msgspec
 
 from ...errors import ConfigurationError, SnapshotFailed
 from ...raft.machine.buckets import Buckets
-from ...raft.schema.decoding import decoder_of
-from ...raft.schema.defaults import encode_default
-from ...raft.schema.generics import arguments, filled_in
-from ...raft.schema.hints import custom_types, refused, resolved, unresolved, unsupported
-from ...raft.schema.models import encode
-from ...raft.schema.schema_reader import schema_of, with_remedy
-from ...raft.schema.translation import FromStored, ToStored
-from ...raft.schema.type_info import format_type, has_models
-from ...raft.schema.wide_values import WIDE_ERRORS, encode_wide, wide_pieces
+from ...schema.decoding import decoder_of
+from ...schema.defaults import encode_default
+from ...schema.generics import arguments, filled_in
+from ...schema.hints import custom_types, refused, resolved, unresolved, unsupported
+from ...schema.models import encode
+from ...schema.schema_reader import schema_of, with_remedy
+from ...schema.translation import FromStored, ToStored
+from ...schema.type_info import format_type, has_models
+from ...schema.wide_values import WIDE_ERRORS, encode_wide, wide_pieces
 from ..store.containers.backlog import Backlog
 from ..store.pieces import LARGE_BYTES, join, split
 from .builder import Builder, has_wide
@@ -166,7 +166,7 @@ class Attribute:
 
     @property
     def encoded_initial(self) -> bytes:
-        """The initial value as a schema stores it (`raft.schema.defaults`)."""
+        """The initial value as a schema stores it (`schema.defaults`)."""
         return encode_default(self._default)
 
     def is_at_beginning(self, value: Any) -> bool:

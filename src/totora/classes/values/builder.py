@@ -18,11 +18,11 @@ from typing import Any, Final, cast
 import msgspec
 from msgspec import inspect as mi
 
-from ...raft.schema.decoding import decoder_of, model_with
-from ...raft.schema.field_types import Scalar, field_type, union_of
-from ...raft.schema.models import UNSET_KEY, is_model
-from ...raft.schema.type_info import set_field
-from ...raft.schema.wide_values import decode_wide, may_be_wide
+from ...schema.decoding import decoder_of, model_with
+from ...schema.field_types import Scalar, field_type, union_of
+from ...schema.models import UNSET_KEY, is_model
+from ...schema.type_info import set_field
+from ...schema.wide_values import decode_wide, may_be_wide
 from ..store.pieces import items_of
 from .layout import Layout, Variant
 

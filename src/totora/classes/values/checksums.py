@@ -25,8 +25,8 @@ from ...raft.machine.checksums import (
     _MASK,
     STRICT,
 )
-from ...raft.schema.wide_values import encode_each
 from ...raft.wire.keyed import canonical_number
+from ...schema.wide_values import encode_each
 from .hashed_keys import as_decoded, encoded_keys, key_fields
 from .layout import Access, Branch, Layout, Variant, positions_by_class
 

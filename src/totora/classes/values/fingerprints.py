@@ -13,8 +13,8 @@ from itertools import groupby
 from typing import Any, Self
 
 from ...raft.methods.digests import Digests, hashed, sorted_copy
-from ...raft.schema.copies import with_fields
-from ...raft.schema.type_info import SetField
+from ...schema.copies import with_fields
+from ...schema.type_info import SetField
 from .hints import in_order
 
 

@@ -8,9 +8,9 @@ from typing import Any, Final
 
 import msgspec
 
-from ...raft.schema.field_types import as_text
-from ...raft.schema.wide_values import encode_each
 from ...raft.wire.keyed import canonical_number
+from ...schema.field_types import as_text
+from ...schema.wide_values import encode_each
 from .layout import Access, Branch, Layout, Variant, positions_by_class
 from .unset_fields import class_defaults, decoded_default
 

@@ -13,16 +13,11 @@ from typing import Annotated, Any, Final, Literal, Union, get_args, get_origin
 from msgspec import inspect as mi
 
 from ...errors import ConfigurationError
-from ...raft.schema.copies import is_frozen
-from ...raft.schema.field_types import as_text
-from ...raft.schema.hints import resolved
-from ...raft.schema.models import encode
-from ...raft.schema.type_info import (
-    SetField,
-    fields_of,
-    set_field,
-    type_info,
-)
+from ...schema.copies import is_frozen
+from ...schema.field_types import as_text
+from ...schema.hints import resolved
+from ...schema.models import encode
+from ...schema.type_info import SetField, fields_of, set_field, type_info
 
 SHOWN_MAX: Final = 6
 """`shortened` shows only the number of items of a larger collection. `reprlib` would sort all of them."""
@@ -62,7 +57,7 @@ def shortened(value: Any) -> str:
 def may_change(hint: Any, outer: tuple[Any, ...] = ()) -> bool:
     """Whether a result with this annotation is copied, because it is not plainly immutable.
 
-    Copying also validates the result, so the answer is part of the rules (`raft.core.rules.RULES`). It depends on
+    Copying also validates the result, so the answer is part of the rules (`rules.RULES`). It depends on
     how the annotation is written: an alias or a `NewType` is always copied.
 
     outer: the classes that contain this annotation.

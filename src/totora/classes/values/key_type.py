@@ -13,7 +13,7 @@ import msgspec
 from msgspec import inspect as mi
 
 from ...errors import ConfigurationError
-from ...raft.schema.type_info import format_type, type_info
+from ...schema.type_info import format_type, type_info
 
 _CLASSES: Final[dict[type, type]] = {mi.StrType: str, mi.IntType: int, mi.UUIDType: UUID}
 _ENCODE: Final = msgspec.msgpack.Encoder().encode

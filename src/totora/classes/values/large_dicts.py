@@ -10,7 +10,7 @@ from typing import Any, Final
 
 import msgspec
 
-from ...raft.schema.models import encode
+from ...schema.models import encode
 from ..store.containers.buffer import BytesIO
 
 PIECE_ITEMS: Final = 8

@@ -22,9 +22,9 @@ import msgspec
 from msgspec import UNSET
 from msgspec import inspect as mi
 
-from ...raft.schema.evolution import evolution_of
-from ...raft.schema.models import is_model
-from ...raft.schema.type_info import EnumValueType, RecordInfo, TextType, class_of, type_info
+from ...schema.evolution import evolution_of
+from ...schema.models import is_model
+from ...schema.type_info import EnumValueType, RecordInfo, TextType, class_of, type_info
 
 
 class Access(enum.Enum):

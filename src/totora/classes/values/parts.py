@@ -10,11 +10,11 @@ from typing import Any, Final
 
 import msgspec
 
-from ...raft.schema.fitting import has_default, member_for, pairs_of
-from ...raft.schema.models import UNSET_KEY
-from ...raft.schema.schema import Compound, Field, Kind, Record, Schema
-from ...raft.schema.translation import ARRAYS, MAPS, Rewriter, ToStored, array_of, keys_and_values
-from ...raft.schema.type_info import set_field, types_in
+from ...schema.fitting import has_default, member_for, pairs_of
+from ...schema.models import UNSET_KEY
+from ...schema.schema import Compound, Field, Kind, Record, Schema
+from ...schema.translation import ARRAYS, MAPS, Rewriter, ToStored, array_of, keys_and_values
+from ...schema.type_info import set_field, types_in
 from .watched_dict import WatchedDict
 from .written.check import encode_written
 

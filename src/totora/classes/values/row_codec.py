@@ -9,13 +9,13 @@ from functools import cached_property, partial
 from typing import Any, Final
 
 from ...errors import LocalFailure
-from ...raft.schema.decoding import decoder_of, reader_of
-from ...raft.schema.exact import exact_test
-from ...raft.schema.fitting import Unfit
-from ...raft.schema.models import encode
-from ...raft.schema.schema_reader import schema_of
-from ...raft.schema.translation import FromStored, ToStored
-from ...raft.schema.type_info import HOOKS, ModelType, SetField, classes_in, fields_of, set_field
+from ...schema.decoding import decoder_of, reader_of
+from ...schema.exact import exact_test
+from ...schema.fitting import Unfit
+from ...schema.models import encode
+from ...schema.schema_reader import schema_of
+from ...schema.translation import FromStored, ToStored
+from ...schema.type_info import HOOKS, ModelType, SetField, classes_in, fields_of, set_field
 from ..schema.reading import LEFT_OUT, Reading
 from .hints import in_order
 from .layout import Layout

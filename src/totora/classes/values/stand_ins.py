@@ -10,10 +10,10 @@ from typing import Any, Final
 
 import msgspec
 
-from ...raft.schema.field_types import as_text
-from ...raft.schema.models import is_model
-from ...raft.schema.type_info import fields_of
-from ...raft.schema.wide_values import decode_wide, may_be_wide
+from ...schema.field_types import as_text
+from ...schema.models import is_model
+from ...schema.type_info import fields_of
+from ...schema.wide_values import decode_wide, may_be_wide
 from ..store.pieces import collection_head, items_of
 
 _PRIVATE_USE: Final = {code: code + 0xF0000 for code in range(0xD800, 0xE000)}

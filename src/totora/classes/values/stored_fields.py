@@ -8,8 +8,8 @@ from typing import Any, cast
 
 import msgspec
 
-from ...raft.schema.defaults import default_of
-from ...raft.schema.models import encode
+from ...schema.defaults import default_of
+from ...schema.models import encode
 from .builder import Builder
 from .layout import Layout, Variant
 

@@ -9,8 +9,8 @@ from inspect import getattr_static
 from types import FunctionType
 from typing import Any, Final, NamedTuple, cast
 
-from ...raft.schema.models import is_model
-from ...raft.schema.type_info import fields_of
+from ...schema.models import is_model
+from ...schema.type_info import fields_of
 from .layout import Layout
 
 KNOWN_NAMES_MAX: Final = 1_024

@@ -19,11 +19,11 @@ from typing import Any, Final, TypeVar, cast, get_type_hints
 from msgspec import UNSET
 from msgspec import inspect as mi
 
-from ...raft.schema.analyses import mark_provisional, once_per_type
-from ...raft.schema.decoding import decoder_of
-from ...raft.schema.evolution import evolution_of
-from ...raft.schema.models import encode
-from ...raft.schema.type_info import class_of, classes_in, fields_of, set_field, types_in, walk
+from ...schema.analyses import mark_provisional, once_per_type
+from ...schema.decoding import decoder_of
+from ...schema.evolution import evolution_of
+from ...schema.models import encode
+from ...schema.type_info import class_of, classes_in, fields_of, set_field, types_in, walk
 
 T = TypeVar("T")
 

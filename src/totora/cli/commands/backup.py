@@ -16,14 +16,14 @@ import click
 
 from ...config import Settings, checked_member
 from ...errors import Compacted
-from ...raft.offline.points import Wanted, find_point
-from ...raft.storage.backup import Backup, BackupWriter, open_backup
-from ...raft.storage.backup_format import BackupContents, Details
+from ...offline.backup import Backup, BackupWriter, open_backup
+from ...offline.backup_format import BackupContents, Details
+from ...offline.points import Wanted, find_point
+from ...offline.restoring import RestorePlan, plan
+from ...offline.restoring import restore as restore_data
 from ...raft.storage.checkpoints import state_of
 from ...raft.storage.etcd_files import is_etcd_snapshot, refuse_etcd_directory
 from ...raft.storage.identity import LOCK
-from ...raft.storage.restoring import RestorePlan, plan
-from ...raft.storage.restoring import restore as restore_data
 from ...raft.storage.segment import opened
 from ...raft.system.disk import RealDisk
 from ...raft.system.shared_directory import shared_disk

@@ -16,8 +16,8 @@ from ...raft.api.plugin import together
 from ...raft.client.client import Client
 from ...raft.methods.messages import hints_of
 from ...raft.methods.method import Method, methods_of
-from ...raft.schema.json_values import JsonForm
 from ...raft.service.machine import ServiceMachine
+from ...schema.json_values import JsonForm
 from .. import extensions
 from ..support.built_in import service_name
 from ..support.callee import Callee, arguments_of

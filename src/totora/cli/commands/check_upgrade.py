@@ -8,8 +8,8 @@ from pathlib import Path
 
 import click
 
-from ...raft.offline import upgrade_check
-from ...raft.offline.missing_declarations import Conflicts
+from ...offline import upgrade_check
+from ...offline.missing_declarations import Conflicts
 from ...raft.service.service import Service
 from ..support.built_in import service_name
 from ..support.exits import Failed

@@ -14,7 +14,7 @@ import click
 
 from ...classes.objects import Objects
 from ...errors import VersionTooNew
-from ...raft.offline.points import Wanted
+from ...offline.points import Wanted
 from ...raft.system import streams
 from ..records.batching import entry_limit
 from ..records.cluster import connected

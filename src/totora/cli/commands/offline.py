@@ -10,7 +10,7 @@ from typing import Any, Final
 import click
 
 from ...errors import StorageError
-from ...raft.storage.frozen import Frozen, frozen
+from ...offline.frozen import Frozen, frozen
 from ...raft.storage.segment import number_of
 from ...raft.system.disk import RealDisk
 from ...raft.system.machine_directory import MACHINE_DIRECTORY

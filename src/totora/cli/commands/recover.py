@@ -11,7 +11,7 @@ from typing import Any
 import click
 
 from ...config import Settings
-from ...raft.storage.rescue import RecoveryReport, inspect, rescue
+from ...offline.rescue import RecoveryReport, inspect, rescue
 from ...raft.system.disk import RealDisk
 from ..support.exits import Failed
 from ..support.options import json_option

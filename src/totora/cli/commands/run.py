@@ -16,9 +16,9 @@ import click
 import msgspec
 
 from ...config import checked_nodes, is_loopback
+from ...determinism.checking import checking_side
 from ...environment import DEV_NODES, LOCAL_DATA, REPLACED_ARGUMENTS, ClusterConfig, variable_of
 from ...errors import ConfigurationError
-from ...raft.machine.checking import checking_side
 from ...raft.machine.listing import required_plugin
 from ...raft.node.node import Node
 from ...raft.service.service import Service, for_new_cluster

@@ -14,7 +14,7 @@ from ...classes.declaring.metadata import is_ready_made
 from ...classes.objects import Objects
 from ...classes.offline.state_at import execute, execute_for_key
 from ...classes.values.attributes import Attribute, state_of
-from ...raft.offline.points import Wanted
+from ...offline.points import Wanted
 from ..inspection.attributes import AttributeReader, View
 from ..inspection.names import is_selected, require_known
 from ..inspection.values import WantedKey

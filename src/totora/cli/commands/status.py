@@ -29,13 +29,13 @@ from ...raft.client.diagnosis import (
     summarize,
     why_unreachable,
 )
-from ...raft.client.stopping import why_not_stop
 from ...raft.system.expiry import expiring_in
 from ...types import Address, NodeId, NodeStatus, format_address
 from ..support.cluster_options import ClusterOptions, cluster_options
 from ..support.exits import Failed
 from ..support.options import INDEX
 from ..support.running import ask
+from ..support.stopping import why_not_stop
 from ..support.text import escape, is_colorful, table, to_json
 
 COLUMNS: Final = (

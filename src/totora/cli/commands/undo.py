@@ -12,7 +12,7 @@ import click
 
 from ...classes.objects import Objects
 from ...errors import RaftError, VersionTooNew
-from ...raft.offline.points import Wanted
+from ...offline.points import Wanted
 from ...types import LogIndex
 from ..records.batching import entry_limit
 from ..records.cluster import connected

@@ -5,8 +5,8 @@ from __future__ import annotations
 import random
 from pathlib import Path
 
+from ...offline.frozen import frozen
 from ...raft.api.ranges import entries_of
-from ...raft.storage.frozen import frozen
 from ...raft.system.disk import RealDisk
 from ...raft.wire.entries import EntryCodec
 from ...types import Entry

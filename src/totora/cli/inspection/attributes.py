@@ -22,11 +22,11 @@ from ...classes.ready_made.queues import Queue
 from ...classes.values.attributes import Attribute
 from ...classes.values.unset_fields import completed
 from ...raft.machine.buckets import Buckets
-from ...raft.schema.models import is_model
-from ...raft.schema.schema import Schema
-from ...raft.schema.translation import FromStored
 from ...raft.wire.entries import EntryReader
 from ...raft.wire.results import Results
+from ...schema.models import is_model
+from ...schema.schema import Schema
+from ...schema.translation import FromStored
 from .typed_calls import TypedCallReader, values_of
 from .values import UNTYPED, WantedKey, decode_untyped, decoded_by, key_text, shown_as, time_of
 

@@ -7,7 +7,7 @@ from typing import Any, Final
 
 import msgspec
 
-from ...raft.wire.large_records import decode_with_steps
+from ...execution.large_records import decode_with_steps
 from ...raft.wire.recorded import decode_recorded, with_texts
 from ...raft.wire.source_lines import without_marks
 from .calls import Call

@@ -9,8 +9,8 @@ from typing import Any, Final
 
 import msgspec
 
-from ...raft.schema.json_scalars import dump, write_bytes
-from ...raft.schema.json_values import JsonForm
+from ...schema.json_scalars import dump, write_bytes
+from ...schema.json_values import JsonForm
 from ..support.text import to_json
 
 UNTYPED: Final = JsonForm(Any)

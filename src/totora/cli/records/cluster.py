@@ -20,10 +20,10 @@ from ...config import SECONDS_MAX, decimal_host
 from ...errors import InvalidRequest, RaftError, VersionTooNew
 from ...raft.api.backend import Backend
 from ...raft.client.client import Client, only_this_node, stay_at_node
-from ...raft.core.rules import Rule
-from ...raft.schema.fitting import Fitting, Unfit
-from ...raft.schema.schema import Schema
 from ...raft.session.requests import Stale
+from ...rules import Rule
+from ...schema.fitting import Fitting, Unfit
+from ...schema.schema import Schema
 from ...types import Address, NodeId, NodeStatus, parse_address
 from ..support.cluster_options import ClusterOptions
 from ..support.exits import Failed

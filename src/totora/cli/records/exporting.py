@@ -17,8 +17,8 @@ from ...classes.offline.state_at import execute
 from ...classes.program.records.lacked import lacked_in_values
 from ...classes.program.records.sources import Record, Source, sources_of
 from ...classes.store.containers.pages import page_of
+from ...offline.points import Point, Wanted
 from ...raft.machine.steps import finish
-from ...raft.offline.points import Point, Wanted
 from ..support.cluster_options import ClusterOptions
 from ..support.exits import Failed
 from ..support.output_file import output_file

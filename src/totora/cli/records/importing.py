@@ -20,7 +20,7 @@ from typing import Final
 
 from ...classes.program.records.sources import Source
 from ...errors import InvalidRequest, NotUnique, VersionTooNew
-from ...raft.offline.points import Wanted
+from ...offline.points import Wanted
 from ...types import LogIndex
 from ..support.exits import Failed
 from ..support.text import escape

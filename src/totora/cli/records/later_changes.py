@@ -47,11 +47,11 @@ from ...classes.store.changes import (
 )
 from ...classes.store.effects import Effects, NotedEffects
 from ...raft.core.batch import Batch, Kind
-from ...raft.core.rules import Rule
-from ...raft.core.version_numbers import program_of
-from ...raft.schema.models import encode
 from ...raft.wire.object_entries import name_of_call
+from ...rules import Rule
+from ...schema.models import encode
 from ...types import LogIndex
+from ...version_numbers import program_of
 from ..inspection.calls import Call, CallReader
 from ..inspection.pairing import EffectsOfCalls
 from ..support.text import escape

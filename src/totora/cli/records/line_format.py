@@ -21,10 +21,10 @@ import msgspec
 from ...classes.program.records.sources import NO_KEY, DictSource, Record, SetSource, Source
 from ...classes.store.changes import TTL_NS_MAX
 from ...errors import RaftError
-from ...raft.offline.points import Point
-from ...raft.schema.json_scalars import parse
-from ...raft.schema.models import encode
-from ...raft.schema.type_info import has_models
+from ...offline.points import Point
+from ...schema.json_scalars import parse
+from ...schema.models import encode
+from ...schema.type_info import has_models
 from ..support.exits import Failed
 from ..support.text import escape, to_json, to_portable_json
 from .line_memory import COPIES, require_memory

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass, field
 
+from ...offline.points import Wanted, is_after
 from ...raft.core.batch import Batch
-from ...raft.offline.points import Wanted, is_after
 from ...types import LogIndex
 from ..inspection.names import is_selected
 

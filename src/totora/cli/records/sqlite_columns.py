@@ -9,10 +9,10 @@ from typing import Any, Final, NamedTuple, TypeAlias
 
 from msgspec import inspect as mi
 
-from ...raft.schema.json_places import in_order_of_definition, is_array, members_of
-from ...raft.schema.json_scalars import dump
-from ...raft.schema.json_values import JsonForm
-from ...raft.schema.type_info import RecordInfo, TextType, type_info
+from ...schema.json_places import in_order_of_definition, is_array, members_of
+from ...schema.json_scalars import dump
+from ...schema.json_values import JsonForm
+from ...schema.type_info import RecordInfo, TextType, type_info
 
 Cell: TypeAlias = int | float | str | bytes | None
 

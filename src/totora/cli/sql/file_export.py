@@ -6,8 +6,8 @@ import sys
 from contextlib import ExitStack
 from pathlib import Path
 
-from ...raft.offline.points import Wanted
-from ...raft.offline.upgrade_check import replayed_copy
+from ...offline.points import Wanted
+from ...offline.upgrade_check import replayed_copy
 from ...raft.service.machine import ServiceMachine
 from ...sqlite import SqliteMachine
 from ...sqlite.saving.plain_file import SavedRows, saved_rows, write_plain_file

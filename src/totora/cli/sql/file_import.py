@@ -7,10 +7,10 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Final
 
+from ...offline.first_state import write_first_state
 from ...raft.api.machine_api import codec_of
-from ...raft.core.rules import RULES
-from ...raft.offline.first_state import write_first_state
 from ...raft.state.stored.local import LocalStored
+from ...rules import RULES
 from ...sqlite import SqliteMachine
 from ...sqlite.adoption.adopting import FIRST_INDEX, adopted
 from ...sqlite.adoption.report import Report

@@ -6,7 +6,7 @@ import sys
 from collections.abc import Callable, Iterator
 from typing import Any, Final, NamedTuple, Self
 
-from ...raft.schema.json_scalars import write_bytes, write_float
+from ...schema.json_scalars import write_bytes, write_float
 from ...sqlite.connections.statements import Answer
 from ..support.text import escape, is_colorful, table, to_json
 

@@ -26,6 +26,7 @@
 - `progress`: shows on stderr how far a long command is.
 - `running`: runs the coroutine of a command, handles signals meanwhile, and connects to the cluster.
 - `served_objects`: the objects of the nodes that the command line runs without a program of the user.
+- `stopping`: whether a member may be stopped, because the others can carry the cluster without it.
 - `supervised`: `--supervised`: tells a service manager by the exit code whether another start can help.
 - `systemd`: tells systemd that a service of `Type=notify` is ready, see sd_notify(3).
 - `text`: text for terminals and JSON: escapes control characters, formats counts and errors.

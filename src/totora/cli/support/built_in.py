@@ -8,14 +8,14 @@ from typing import Final, Literal
 
 import click
 
+from ...offline.past import open_past
 from ...raft.api.machine_api import codec_of
 from ...raft.api.plugin import together
-from ...raft.core.version_numbers import library_of
 from ...raft.machine.signature import signature_of
-from ...raft.offline.past import open_past
-from ...raft.schema.catalog import Catalog
-from ...raft.schema.entry_types import EntryTypes
 from ...raft.wire.handshake import Welcome
+from ...schema.catalog import Catalog
+from ...schema.entry_types import EntryTypes
+from ...version_numbers import library_of
 from .cluster_options import ClusterOptions
 from .exits import Failed
 from .running import first_welcome, run

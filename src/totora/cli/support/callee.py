@@ -7,8 +7,8 @@ from collections.abc import Sequence
 from inspect import BoundArguments, Signature
 from typing import Any, Final, NamedTuple
 
-from ...raft.schema.json_scalars import parse
-from ...raft.schema.json_values import JsonForm
+from ...schema.json_scalars import parse
+from ...schema.json_values import JsonForm
 
 
 class Callee(NamedTuple):

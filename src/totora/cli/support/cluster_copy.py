@@ -12,10 +12,10 @@ from pathlib import Path
 from typing import Final
 
 from ...errors import Unavailable
-from ...raft.client.backup import Unconfirmed, back_up
+from ...offline.backup import BackupWriter
+from ...offline.backup_format import BackupContents, Details
+from ...offline.download import Unconfirmed, back_up
 from ...raft.client.diagnosis import by_history
-from ...raft.storage.backup import BackupWriter
-from ...raft.storage.backup_format import BackupContents, Details
 from ...raft.system.disk import RealDisk
 from ...raft.system.files import temporary_directory
 from ...raft.system.rate_limit import RateLimiter

@@ -11,11 +11,11 @@ from ...classes.node.apply.local import LocalObjects
 from ...classes.objects import Objects
 from ...etcd.api import Etcd
 from ...etcd.snapshots.importing import load
+from ...offline.first_state import write_first_state
 from ...raft.api.machine_api import codec_of
-from ...raft.core.rules import Rule
-from ...raft.offline.first_state import write_first_state
 from ...raft.storage.segment import opened
 from ...raft.system.disk import RealDisk
+from ...rules import Rule
 from ...types import Address, NodeId
 from .progress import Progress
 from .served_objects import served_objects

@@ -11,7 +11,7 @@ from typing import Any, Final
 import click
 
 from ...errors import Compacted
-from ...raft.offline.points import Point, Wanted, find_point
+from ...offline.points import Point, Wanted, find_point
 from .cluster_copy import copy_of_cluster
 from .cluster_options import ClusterOptions
 from .options import INDEX

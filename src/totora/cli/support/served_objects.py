@@ -5,8 +5,8 @@ from __future__ import annotations
 from ...classes.declaring.listing import Handle, Since
 from ...etcd.api import Etcd
 from ...objects import Batteries
-from ...raft.core.rules import Rule
-from ...raft.core.version_numbers import library_version
+from ...rules import Rule
+from ...version_numbers import library_version
 
 
 def served_objects(store: Handle | None = None) -> list[Handle]:

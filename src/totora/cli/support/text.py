@@ -10,7 +10,7 @@ from collections.abc import Container, Sequence
 from typing import Final, TextIO
 
 from ...errors import Compacted
-from ...raft.schema.json_scalars import dump
+from ...schema.json_scalars import dump
 
 NEW_NUMBERS: Final = (
     "its log positions, revisions, fencing tokens and job ids are higher than those of the old cluster"

@@ -10,7 +10,7 @@ from struct import Struct
 from typing import Final
 
 from ...classes.transactions.running import running_here
-from ...raft.core.rules import Rule
+from ...rules import Rule
 from ..wire.status import Code, EtcdError
 from .answers import error
 from .state import Component

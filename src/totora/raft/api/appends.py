@@ -9,11 +9,11 @@ import msgspec
 
 from ...config import BATCH_BYTES_MAX, Settings
 from ...errors import EntryTooLarge, InvalidRequest
+from ...schema.copies import copied
+from ...schema.depth import TOO_DEEP
+from ...schema.sizes import ENCODED_BYTES_MAX, checked_size
 from ...types import LogIndex, Term
 from ..core.batch import HEADER_BYTES
-from ..schema.copies import copied
-from ..schema.depth import TOO_DEEP
-from ..schema.sizes import ENCODED_BYTES_MAX, checked_size
 from ..session.groups import LENGTH_BYTES
 from ..session.requests import AppendRequest
 from ..wire.entries import EntryCodec

@@ -9,9 +9,9 @@ from types import TracebackType
 from typing import Any, Final, ParamSpec, Self, TypeVar, overload
 
 from ...errors import ConfigurationError, InvalidRequest
+from ...schema.copies import copied_if_mutable, with_copies
 from ..methods.binding import NOT_SENT
 from ..methods.call import Call
-from ..schema.copies import copied_if_mutable, with_copies
 from .appends import copied_entries, copied_entry
 from .cleanups import finish_cleanups
 from .futures import failed

@@ -9,9 +9,9 @@ from typing import Any
 import msgspec
 
 from ...errors import ConfigurationError, InvalidRequest
+from ...schema.conversions import flat_classes
+from ...schema.copies import CONSTANT, copied_if_mutable, is_frozen
 from ..machine.lines import warn_at_users_line
-from ..schema.conversions import flat_classes
-from ..schema.copies import CONSTANT, copied_if_mutable, is_frozen
 from ..wire.entries import EntryCodec
 
 

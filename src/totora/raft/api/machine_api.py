@@ -25,16 +25,16 @@ from ...errors import (
     VersionTooNew,
 )
 from ...ports import Clock
-from ..core.version_numbers import includes, joined, library_version
+from ...schema.copies import copied
+from ...schema.depth import CALL_DEPTH_MAX, TOO_DEEP, is_too_deep
+from ...schema.schema_reader import schema_of
+from ...schema.translation import WithoutLaterFields
+from ...schema.type_info import format_type
+from ...version_numbers import includes, joined, library_version
 from ..machine.lines import warn_at_users_line
 from ..machine.signature import Described, Signature
 from ..methods.machines import calls_of
 from ..methods.wrapper import require_key
-from ..schema.copies import copied
-from ..schema.depth import CALL_DEPTH_MAX, TOO_DEEP, is_too_deep
-from ..schema.schema_reader import schema_of
-from ..schema.translation import WithoutLaterFields
-from ..schema.type_info import format_type
 from ..session.groups import LENGTH_BYTES, Appended
 from ..session.requests import LINEARIZABLE, Leased, Result, Stale, level_of
 from ..wire.client import QUERY_BYTES_MAX, VersionAnswer

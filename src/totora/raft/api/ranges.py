@@ -11,10 +11,10 @@ from collections.abc import Callable, Iterable, Sequence
 from typing import Final, Generic, TypeAlias, TypeVar
 
 from ...errors import Compacted, DecodeFailed, RaftError
+from ...schema.entry_types import READERS_FIRST
 from ...types import Entry, LogIndex
 from ..core.batch import Batch, Kind
 from ..core.skipping import require_reached
-from ..schema.entry_types import READERS_FIRST
 from ..session.requests import LINEARIZABLE, Level
 from ..wire.entries import EntryCodec
 

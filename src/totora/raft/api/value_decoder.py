@@ -7,9 +7,9 @@ from typing import Any, get_args, get_origin
 
 import msgspec
 
+from ...schema.decoding import reader_of
+from ...schema.translation import FromStored
 from ..methods.results import result_schema
-from ..schema.decoding import reader_of
-from ..schema.translation import FromStored
 from ..wire.results import listed
 
 
@@ -46,7 +46,7 @@ class ValueDecoder:
 
 
 class StoredDecoder(ValueDecoder):
-    """Decodes values in their stored form (`raft.schema.translation`)."""
+    """Decodes values in their stored form (`schema.translation`)."""
 
     def _adapted(self, kind: Any, decode: Callable[[Any], Any]) -> Callable[[Any], Any]:
         if (translate := FromStored(result_schema(kind))).is_needed:

@@ -1,6 +1,5 @@
 """A client process: its connection to a node, and its requests until they have an outcome.
 
-- `backup`: copies everything that a running cluster has committed.
 - `client`: `Client`, for processes that use a cluster and are not members.
 - `client_link`: turns the calls of a client process into requests.
 - `client_stream`: one connection of a client process to a node: Hello, Welcome, then requests and responses.
@@ -21,7 +20,6 @@
 - `routine`: the queries that a client makes again and again, which may be repeated when their node is lost.
 - `sender`: sends the pending requests of a client, and ends those whose deadline has passed.
 - `stages`: the stages of a `ClusterConnection`, one class each.
-- `stopping`: whether a member may be stopped, because the others can carry the cluster without it.
 
 During a *loan*, an idle client leaves its socket and its next sequence numbers to callers, which do their *own I/O*. If
 an answer is late or unusual, the client takes the call over with the same numbers. Only the event loop of a client

@@ -26,6 +26,7 @@ from ...errors import (
     Unavailable,
 )
 from ...ports import Ports
+from ...rules import Rule
 from ...types import FAR_NS, Address, LogIndex, Membership, NodeId, Term
 from ..api.backend import Deliver
 from ..api.futures import new_call_future, new_future, settle
@@ -33,7 +34,6 @@ from ..api.ranges import RANGES_MAX, RangeGroup, ResolveRanges
 from ..core.batch import Batch
 from ..core.configuration import Change
 from ..core.messages import RunStatement
-from ..core.rules import Rule
 from ..session.groups import Appended, RequestGroup, Resolve, ResolvePart
 from ..session.requests import LINEARIZABLE, Level, timeout_ns_of
 from ..wire import codec

@@ -10,10 +10,10 @@ import msgspec
 
 from ...errors import ProtocolError, RaftError, Unavailable
 from ...ports import Ports, Stream, Timer
+from ...schema.entry_types import CommandDigests
 from ...types import Address, NodeStatus, format_address
 from ..api.futures import new_future, settle
 from ..links.streams import StreamEnd, read_answer
-from ..schema.entry_types import CommandDigests
 from ..session.requests import timeout_ns_of
 from ..system.tls import TlsFailed
 from ..wire import codec

@@ -14,9 +14,9 @@ from typing import Any, Final, Literal
 from ...config import Settings
 from ...errors import ConfigurationError
 from ...ports import Ports
+from ...rules import RULES, Rule
 from ...types import FAR_NS, Address, LogIndex, NodeId, NodeStatus, Term, format_address
 from ..api.futures import new_future, settle
-from ..core.rules import RULES, Rule
 from ..wire import codec
 from ..wire.client import RangesRead, ReadRanges, Receiving, RequestFailed, RequestStatus, StatusReport
 from ..wire.entries import EntryCodec

@@ -7,9 +7,9 @@ from typing import Final
 
 from ...errors import OutcomeUnknown, ProtocolError, Unavailable
 from ...ports import Clock
+from ...rules import Rule
 from ...types import LogIndex
 from ..core.messages import ProposeAccepted, ProposeRejected, StatementAnswered
-from ..core.rules import Rule
 from ..wire import codec
 from ..wire.client import (
     CommandsDone,

@@ -13,6 +13,7 @@ from typing import Final
 
 import msgspec
 
+from ...rules import Rule
 from ...types import NodeId, format_address
 from . import transfer
 from .batch import Kind
@@ -24,7 +25,6 @@ from .messages import AppendAccepted
 from .progress import Progress
 from .replication import append_own
 from .roles import CatchUp, Leader, PendingChange, QuorumCheck, RemovalNotice
-from .rules import Rule
 from .state import State
 
 ROUNDS_MAX: Final = 10

@@ -14,10 +14,10 @@ from collections.abc import Sequence
 from typing import Final
 
 from ...errors import Compacted
+from ...rules import Rule
 from ...types import LogIndex, Term
+from ...version_numbers import joined, library_of, library_version
 from .batch import HEADER_BYTES, Batch, Kind
-from .rules import Rule
-from .version_numbers import joined, library_of, library_version
 
 INDEXES_PER_S: Final = 1 << 18
 """The number of indexes for each second. It is higher than the average number of entries that a cluster appends per second."""

@@ -11,15 +11,15 @@ state on which they have succeeded, and has the time with which they ran. So the
 
 from __future__ import annotations
 
+from ...rules import Rule
+from ...version_numbers import includes, joined, library_version
 from .batch import Batch, Kind
 from .events import MigrationProposed, UpgradeBegun, UpgradeEnded
 from .proposals import append_piece, can_continue
 from .reads import advance_reads
 from .replication import append, append_own, begin_upgrade, own_batch, replicate
 from .roles import Leader
-from .rules import Rule
 from .state import State
-from .version_numbers import includes, joined, library_version
 from .versions import awaits_first_version, final_rules, final_version
 
 

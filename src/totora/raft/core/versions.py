@@ -15,9 +15,9 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from ...errors import ConfigurationError
+from ...rules import RULES, Rule
+from ...version_numbers import is_undecided, joined, library_of, library_version, program_of
 from .batch import BYTE_MAX, Batch
-from .rules import RULES, Rule
-from .version_numbers import is_undecided, joined, library_of, library_version, program_of
 
 if TYPE_CHECKING:  # Clients need only the constants.
     from .state import State

@@ -8,10 +8,10 @@ from typing import Final, Protocol
 
 from ...errors import ProtocolError
 from ...ports import Clock, Stream, Timer
+from ...rules import Rule
+from ...schema.interface import Interface
 from ...types import Address, NodeId
 from ..core.messages import Message, Propose
-from ..core.rules import Rule
-from ..schema.interface import Interface
 from ..system.own_stream import OwnStream
 from ..wire import codec
 from ..wire.client import Receiving

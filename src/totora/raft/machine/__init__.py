@@ -2,7 +2,6 @@
 
 - `buckets`: a mapping for large states, which a snapshot does not copy.
 - `bytecode`: reads the instructions of functions.
-- `checking`: what the simulator and `totora run --dev` need to find mistakes in replicated objects.
 - `checksums`: compares the named checksums of two states.
 - `deadlines`: deadlines by key, in the order of their times.
 - `discarded_calls`: recognizes a call that would do nothing, because its result is discarded.

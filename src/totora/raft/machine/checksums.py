@@ -10,8 +10,8 @@ from zlib import crc32
 import msgspec
 from msgspec import inspect as mi
 
-from ..schema.field_types import as_text
-from ..schema.type_info import RecordInfo, children, class_of, types_in
+from ...schema.field_types import as_text
+from ...schema.type_info import RecordInfo, children, class_of, types_in
 
 OF_ROW: Final = "@row"
 

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from typing import Final, NamedTuple
 
 from ...errors import LocalFailure
-from ..core.rules import Rule
+from ...rules import Rule
 
 CAUSES_MAX: Final = 8
 

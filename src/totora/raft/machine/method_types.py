@@ -21,10 +21,10 @@ from typing import (
 )
 
 from ...errors import ConfigurationError
-from ..schema.copies import CONSTANT
-from ..schema.decoding import reader_of
-from ..schema.hints import custom_types, refused, unsupported
-from ..schema.schema_reader import schema_of, with_remedy
+from ...schema.copies import CONSTANT
+from ...schema.decoding import reader_of
+from ...schema.hints import custom_types, refused, unsupported
+from ...schema.schema_reader import schema_of, with_remedy
 from .lines import warn_at_users_line
 
 _AS_MESSAGEPACK: Final[dict[type, Any]] = {str: Annotated[str, "packed"], bytes: Annotated[bytes, "packed"]}

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
+from ...rules import RULES
 from ..core.batch import Batch
-from ..core.rules import RULES
 from .steps import Steps, T
 
 

@@ -21,9 +21,9 @@ class Plugin:
     caller: str
     """A `raft.api.plugin.CallerSide`."""
     checking: str
-    """A `raft.machine.checking.CheckingSide`."""
+    """A `determinism.checking.CheckingSide`."""
     offline: str
-    """A `raft.offline.plugin.OfflineSide`."""
+    """A `offline.plugin.OfflineSide`."""
     node: str
     """A `raft.node.plugin.NodeSide`."""
 

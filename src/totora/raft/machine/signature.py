@@ -9,12 +9,12 @@ from typing import Any, Protocol, get_args, runtime_checkable
 import msgspec
 
 from ...errors import ConfigurationError
+from ...schema.catalog import ObjectTypes
+from ...schema.interface import Interface
+from ...schema.schema_reader import schema_of
+from ...schema.type_info import classes_in
+from ...schema.value_forms import Form
 from ..deferred import require_synchronous
-from ..schema.catalog import ObjectTypes
-from ..schema.interface import Interface
-from ..schema.schema_reader import schema_of
-from ..schema.type_info import classes_in
-from ..schema.value_forms import Form
 from .checksums import fingerprint
 from .method_types import Annotation, MachineAnnotations, annotations_of
 from .plugin import Plugin

@@ -7,7 +7,7 @@ from contextvars import ContextVar
 from functools import partial
 from typing import Any, ClassVar, Final, Generic, ParamSpec, Protocol, TypeVar
 
-from ..schema.copies import with_copies
+from ...schema.copies import with_copies
 from .binding import NOT_SENT, Binding, Caller, own_io_of
 from .parameters import require_arguments
 from .wrapper import Wrapper

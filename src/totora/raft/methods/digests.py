@@ -13,12 +13,12 @@ import msgspec
 from msgspec.structs import replace
 
 from ...errors import VersionTooNew
-from ..schema.copies import with_fields
-from ..schema.field_types import as_text
-from ..schema.models import UNSET_KEY, encode, encode_member
-from ..schema.schema import Schema
-from ..schema.translation import ToStored
-from ..schema.type_info import SetField, set_any_field
+from ...schema.copies import with_fields
+from ...schema.field_types import as_text
+from ...schema.models import UNSET_KEY, encode, encode_member
+from ...schema.schema import Schema
+from ...schema.translation import ToStored
+from ...schema.type_info import SetField, set_any_field
 from ..wire.keyed import canonical_number
 
 FINGERPRINT_BYTES: Final = 16

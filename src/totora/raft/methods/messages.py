@@ -14,11 +14,11 @@ from typing import Any
 import msgspec
 
 from ...errors import ConfigurationError
-from ..schema.annotations import require_safe
-from ..schema.evolution import evolved
-from ..schema.generics import arguments, filled_in
-from ..schema.hints import custom_types, refused, resolved
-from ..schema.model_unions import with_unions
+from ...schema.annotations import require_safe
+from ...schema.evolution import evolved
+from ...schema.generics import arguments, filled_in
+from ...schema.hints import custom_types, refused, resolved
+from ...schema.model_unions import with_unions
 from .method import Method
 
 

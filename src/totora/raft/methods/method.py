@@ -7,8 +7,8 @@ from collections.abc import Callable, Iterator, Mapping
 from functools import update_wrapper
 from typing import TYPE_CHECKING, Any, Concatenate, Final, Generic, ParamSpec, Self, TypeVar, cast, overload
 
-from ..core.version_numbers import joined
-from ..schema.evolution import require_version
+from ...schema.evolution import require_version
+from ...version_numbers import joined
 from .call import Call, MethodOwner
 from .marks import note_mark
 
@@ -72,7 +72,7 @@ class Method(Generic[P, R]):
 
         def __call__(self, *args: object, **kwargs: object) -> None:
             """Raises the TypeError of objects that cannot be called. `help` shows signatures only of objects with this method."""
-            # Replicas compare this text. A different text needs a new number in `raft.core.rules.RULES`.
+            # Replicas compare this text. A different text needs a new number in `rules.RULES`.
             raise TypeError("'Method' object is not callable")
 
 

@@ -6,14 +6,14 @@ from collections.abc import Callable
 from typing import Any, Final
 
 from ...errors import ConfigurationError
-from ..schema.decoding import decoder_of
-from ..schema.hints import custom_types, refused
-from ..schema.matching import Mismatch, Purpose, matching_of
-from ..schema.models import is_model
-from ..schema.schema import Schema
-from ..schema.schema_reader import schema_of, unsupported
-from ..schema.translation import ToStored
-from ..schema.type_info import types_in
+from ...schema.decoding import decoder_of
+from ...schema.hints import custom_types, refused
+from ...schema.matching import Mismatch, Purpose, matching_of
+from ...schema.models import is_model
+from ...schema.schema import Schema
+from ...schema.schema_reader import schema_of, unsupported
+from ...schema.translation import ToStored
+from ...schema.type_info import types_in
 from ..wire.results import listed
 
 KEYS_MAX: Final = 250_000

@@ -7,8 +7,8 @@ from collections.abc import Awaitable, Callable, Mapping, Sequence
 from typing import Any, Final, Generic, ParamSpec, Protocol, Self, TypedDict, TypeVar
 
 from ...errors import ConfigurationError, InvalidRequest
+from ...schema.copies import with_copies
 from ..machine.discarded_calls import no_statement
-from ..schema.copies import with_copies
 from ..session.requests import Leased, Stale, level_of, timeout_ns_of
 from .binding import Caller
 from .parameters import function_signature

@@ -16,11 +16,11 @@ from typing import Any, Final, TypeVar
 from ...config import Settings
 from ...errors import ConfigurationError, ProtocolError
 from ...ports import Clock, Listener, Ports, StreamHandler
+from ...schema.entry_types import EntryTypes, NodeTypes
 from ...types import Address, NodeId, format_address
 from ..api.discovery_names import Discovery
 from ..core.configuration import Configuration, Member
 from ..links.streams import Accepted, StreamEnd
-from ..schema.entry_types import EntryTypes, NodeTypes
 from ..session.bootstrap import Begin, Bootstrap, Join, Promise, Wait
 from ..state.earlier_releases import ask_fingerprint
 from ..state.replica.opening import cannot_listen

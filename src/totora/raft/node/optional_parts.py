@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Protocol
 
+from ...schema.interface import Interface
 from ...types import LogIndex, NodeId, Term
 from ..core.batch import Batch
 from ..core.messages import ExecutorReport, InterfaceReport, Propose
 from ..machine.migration_failed import MigrationFailed
-from ..schema.interface import Interface
 from ..session.arrivals import Admits, Executes
 from ..wire.handshake import Hello
 

@@ -13,12 +13,12 @@ from ...config import Settings
 from ...environment import ClusterConfig
 from ...errors import ConfigurationError
 from ...ports import Ports
+from ...schema.copies import with_copies
 from ..api.plugin import CallerObjects
 from ..api.portal import Portal
 from ..client.client import Client
 from ..machine.signature import Described
 from ..methods.binding import NOT_SENT
-from ..schema.copies import with_copies
 from ..system.running_loop import current_loop
 from ..system.tls import tls_contexts
 from ..wire.exceptions import ANY_EXCEPTION

@@ -23,11 +23,11 @@ from ...errors import ConfigurationError, NodeStopped
 from ...ports import Ports, StateMachine
 from ...stored import StoredMachine
 from ...types import Address, NodeId, format_address
+from ...version_numbers import program_of
 from ..api.cleanups import finish_cleanups
 from ..api.leadership import Leading, no_member
 from ..api.plugin import caller_side
 from ..api.portal import Portal
-from ..core.version_numbers import program_of
 from ..machine.listing import Listed, plugin_of
 from ..machine.signature import Described, signature_of
 from ..methods.machines import calls_of

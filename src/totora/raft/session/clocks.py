@@ -18,9 +18,9 @@ from collections.abc import Collection, Mapping
 from typing import Final, NamedTuple
 
 from ...ports import Clock
+from ...rules import Rule
 from ...types import FAR_NS, NodeId
 from ..core.messages import ClockAnswer, ClockReport, RequestClock
-from ..core.rules import Rule
 
 TOLERANCE_NS: Final = 600_000_000
 """A leader corrects its time by whole seconds if it is off by more than this."""

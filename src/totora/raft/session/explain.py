@@ -7,10 +7,10 @@ from collections.abc import Set as AbstractSet
 from typing import Final
 
 from ...types import BEHIND, NodeId
+from ...version_numbers import program_of
 from ..core.quorum import has_quorum
 from ..core.raft import Raft
 from ..core.roles import Candidate, Leader, PreCandidate
-from ..core.version_numbers import program_of
 from ..core.versions import final_version, is_comparison_due, is_held, needs_migration
 
 LATE_S: Final = 1.0

@@ -11,11 +11,11 @@ from typing import Any, Final
 
 from ...errors import ConfigurationError
 from ...ports import Ports
+from ...schema.entry_types import EntryTypes, NodeTypes
 from ...types import Address, LogIndex
 from ..client.client_stream import ClientIdentity, probe
 from ..core.batch import Batch, Kind
 from ..core.log import Recovered
-from ..schema.entry_types import EntryTypes, NodeTypes
 from ..storage.wal import WriteAheadLog
 from ..wire.client import BackupStarted, BeginBackup
 from ..wire.entries import EntryCodec

@@ -19,11 +19,11 @@ import msgspec
 
 from ...errors import ConfigurationError, RaftError
 from ...ports import Disk, Lock
+from ...schema.catalog import Catalog, Command, Release
+from ...schema.entry_types import EntryTypes, NodeTypes
 from ...types import NodeId, Random
+from ...version_numbers import joined
 from ..core.configuration import Configuration, Member
-from ..core.version_numbers import joined
-from ..schema.catalog import Catalog, Command, Release
-from ..schema.entry_types import EntryTypes, NodeTypes
 from .segment import is_of_the_disk, named, storage_error
 
 FORMAT_VERSION: Final = 1
@@ -60,7 +60,7 @@ class Identity(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     was_added: the node was first started to be added to a cluster, and has not been removed since. So a removal of its ID in
         the log is that of an earlier member.
     was_refused: the last program began with an empty log, and could not use the snapshot that it got. So it has stored nothing.
-    commands: the entry type in the form that the log needs (`raft.schema.entry_types`). None: the directory was last written
+    commands: the entry type in the form that the log needs (`schema.entry_types`). None: the directory was last written
         by the first release, or has the fingerprint of its nodes, so the entries themselves have to be checked.
     schemas: the encoded `Catalog`. Empty: an earlier release wrote the file last.
     """

@@ -9,9 +9,7 @@
 - `handshake`: the first frames of a connection, and the rules for accepting it.
 - `json_datagrams`: encoding of messages as JSON datagrams.
 - `keyed`: reduces a result to the form of which replicas compare a checksum.
-- `large_records`: a SQLite record that exceeds a batch, and has its steps in pieces.
 - `object_entries`: what a reader of any log needs to recognise the entries of replicated objects.
-- `pieces`: the entries in which a leader appends effects before their calls.
 - `presence`: the messages by which new nodes discover each other.
 - `recorded`: the entry that a leader appends in place of a call of a SQLite method.
 - `results`: encodes the results of a state machine.

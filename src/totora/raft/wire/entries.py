@@ -14,20 +14,20 @@ from typing import Any, Final, Generic, TypeVar, cast, get_args
 import msgspec
 
 from ...errors import ConfigurationError, EntryTooLarge, InvalidRequest, VersionTooNew
-from ..core.version_numbers import includes, joined, library_of, program_of
-from ..schema import models
-from ..schema.catalog import Catalog
-from ..schema.conversions import first_conversion, flat_classes, is_plain_data
-from ..schema.decoding import decoder_of, instance_check
-from ..schema.depth import DEPTH_MAX, TOO_DEEP, is_too_deep
-from ..schema.entry_types import EntryTypes, commands_of, json_schema_digest, plain_types
-from ..schema.exact import exact_test, never
-from ..schema.lossless import LossCheck, Losses, losses_of
-from ..schema.schema import Schema
-from ..schema.schema_reader import schema_of, unsupported
-from ..schema.sizes import ENCODED_BYTES_MAX, checked_size, encode_small
-from ..schema.translation import FromStored, ToStored
-from ..schema.type_info import has_models
+from ...schema import models
+from ...schema.catalog import Catalog
+from ...schema.conversions import first_conversion, flat_classes, is_plain_data
+from ...schema.decoding import decoder_of, instance_check
+from ...schema.depth import DEPTH_MAX, TOO_DEEP, is_too_deep
+from ...schema.entry_types import EntryTypes, commands_of, json_schema_digest, plain_types
+from ...schema.exact import exact_test, never
+from ...schema.lossless import LossCheck, Losses, losses_of
+from ...schema.schema import Schema
+from ...schema.schema_reader import schema_of, unsupported
+from ...schema.sizes import ENCODED_BYTES_MAX, checked_size, encode_small
+from ...schema.translation import FromStored, ToStored
+from ...schema.type_info import has_models
+from ...version_numbers import includes, joined, library_of, program_of
 
 T = TypeVar("T")
 

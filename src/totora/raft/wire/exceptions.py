@@ -19,9 +19,9 @@ import msgspec
 
 from ...class_names import class_encoded_as, encoded_as, encoded_name
 from ...errors import RemoteError, describe_error
-from ..schema.decoding import decoder_of
-from ..schema.models import encode
-from ..schema.type_info import classes_in
+from ...schema.decoding import decoder_of
+from ...schema.models import encode
+from ...schema.type_info import classes_in
 from .django_advice import django_advice
 from .source_lines import FRAMES_MAX, mark_of, with_source, without_marks
 from .texts import escaped

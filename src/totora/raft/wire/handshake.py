@@ -16,13 +16,13 @@ from typing import Annotated, Final, Literal, TypeAlias
 import msgspec
 
 from ...errors import ProtocolError
+from ...schema.declarations import Declarations
+from ...schema.entry_types import CommandDigests, NodeTypes
+from ...schema.migration_history import MigrationHistory
+from ...schema.value_forms import Form, conflict
 from ...types import Address, LogIndex, NodeId, Number
+from ...version_numbers import program_of
 from ..core.configuration import Configuration, Member
-from ..core.version_numbers import program_of
-from ..schema.declarations import Declarations
-from ..schema.entry_types import CommandDigests, NodeTypes
-from ..schema.migration_history import MigrationHistory
-from ..schema.value_forms import Form, conflict
 from .frames import frame
 
 VERSION_MIN: Final = 1

@@ -20,10 +20,10 @@ from typing import Annotated, Any, Final, TypeAlias, get_args
 import msgspec
 
 from ...errors import ProtocolError
+from ...schema.entry_types import CommandDigests
 from ...types import Address, NodeId, Number
 from ..core.batch import Batch
 from ..core.messages import AppendEntries, Message
-from ..schema.entry_types import CommandDigests
 from .handshake import MAGIC, Hello, Refusal, RefusalCode
 
 DATAGRAM_BYTES_MAX: Final = 65_507

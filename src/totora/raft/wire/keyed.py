@@ -19,7 +19,7 @@ from zlib import crc32
 
 import msgspec
 
-from ..schema.models import UNSET_KEY, encode, field_values, is_model
+from ...schema.models import UNSET_KEY, encode, field_values, is_model
 
 _ENCODE: Final = msgspec.msgpack.Encoder().encode
 _DECODE: Final = msgspec.msgpack.Decoder().decode

@@ -15,9 +15,9 @@ import msgspec
 
 from ...config import check_member
 from ...errors import ConfigurationError, ProtocolError
+from ...schema.entry_types import NodeTypes
 from ...types import NodeId, Number
 from ..core.configuration import Member
-from ..schema.entry_types import NodeTypes
 from .frames import frame
 from .handshake import (
     MAGIC,

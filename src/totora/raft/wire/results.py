@@ -24,8 +24,8 @@ from ...errors import (
     RemoteError,
     ResultTooLarge,
 )
+from ...schema.models import UNSET_KEY, encode
 from ...types import LogIndex
-from ..schema.models import UNSET_KEY, encode
 from .exceptions import OWN_PROGRAM, Raised, decode_exception, encode_exception
 from .frames import FRAME_BYTES_MAX
 from .keyed import canonical_number, keyed_form

@@ -6,7 +6,7 @@ from typing import Any, TypeVar
 
 import msgspec
 
-from ..schema.copies import with_fields
+from ...schema.copies import with_fields
 
 T = TypeVar("T")
 

@@ -11,7 +11,7 @@ from typing import Any, Final, TypeAlias
 
 import msgspec
 
-from ...raft.machine.checking import checking_side
+from ...determinism.checking import checking_side
 from ...raft.machine.listing import is_replica
 
 Plain: TypeAlias = "dict[str, Any] | list[Any] | str | int | float | bool | None"

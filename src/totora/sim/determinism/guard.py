@@ -22,8 +22,8 @@ from functools import partial
 from types import FrameType
 from typing import Final, NoReturn
 
-from ...raft.state.fingerprint.callers import caller_of
-from ...raft.state.fingerprint.interception import Replacement, Report, Source, intercepted
+from ...determinism.callers import caller_of
+from ...determinism.interception import Replacement, Report, Source, intercepted
 from ...raft.system import running_loop
 from ..env.clock import VirtualLoop
 from ..env.gate import Gate

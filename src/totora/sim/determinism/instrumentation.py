@@ -19,7 +19,7 @@ from pathlib import Path
 from types import CodeType, FunctionType, MappingProxyType, ModuleType
 from typing import Any, Final
 
-from ...raft.state.fingerprint.callers import EXEMPT
+from ...determinism.callers import EXEMPT
 from ...raft.state.fingerprint.references import each_once, module_of, names_in, variables_of
 from .guard import guarded
 from .set_order import compile_with_checks

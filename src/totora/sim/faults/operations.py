@@ -11,9 +11,9 @@ from functools import partial
 from typing import Final
 
 from ...errors import ConfigurationError, RaftError
-from ...raft.client.backup import back_up
-from ...raft.storage import rescue, restoring
-from ...raft.storage.backup import BackupWriter, open_backup
+from ...offline import rescue, restoring
+from ...offline.backup import BackupWriter, open_backup
+from ...offline.download import back_up
 from ...trace.spec.rules import Violation, require
 from ..checks.data_copy import DataCopy
 from ..env.clock import EPOCH_NS, S

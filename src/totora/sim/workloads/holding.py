@@ -29,7 +29,7 @@ from ...objects import Barriers, Held, Locks, Queue
 from ...objects.holding import alarm
 from ...raft.client.client import Client
 from ...raft.node.node import Node
-from ...raft.schema.additions import LEASES
+from ...schema.additions import LEASES
 from ...trace.history.operations import Operation
 from ...types import Entry, NodeId
 from ..env.gate import Gate

@@ -20,10 +20,10 @@ import msgspec
 
 from ...config import Settings
 from ...errors import ReplayMismatch
-from ...raft.client.backup import back_up
+from ...offline import restoring
+from ...offline.backup import BackupWriter, open_backup
+from ...offline.download import back_up
 from ...raft.state.stored.auditor import NO_VOTE
-from ...raft.storage import restoring
-from ...raft.storage.backup import BackupWriter, open_backup
 from ...raft.wire.client import Agreement
 from ...types import LogIndex
 from ..env.clock import EPOCH_NS, MS

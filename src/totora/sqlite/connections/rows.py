@@ -10,8 +10,8 @@ from typing import Final, NamedTuple, NoReturn
 
 import msgspec
 
-from ...raft.schema.depth import array_head
 from ...raft.wire.results import RESULTS_BYTES_MAX
+from ...schema.depth import array_head
 from ..db.kept_rows import Row
 from .result_files import ResultFile, group_head
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 import sqlite3
 from typing import Final
 
-from ...raft.core.rules import Rule
+from ...rules import Rule
 from ..schema.own_tables import OWN_TABLES
 from ..schema.virtual_tables import MODULES
 

@@ -10,7 +10,7 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Any, Final, NoReturn
 
-from ...raft.core.rules import RULES, Rule
+from ...rules import RULES, Rule
 
 _PASS_TIME: Final = "pass the time in the command"
 _PASS_VALUE: Final = "pass the value in the command"

@@ -1,6 +1,7 @@
 """A `SqliteMachine` with `@command` and `@query`, whose commands only the leader executes (docs/design/sqlite-methods.md).
 
 - `auditor`: judges the data of a node that repeats records.
+- `call_watch`: keeps a command that runs once from blocking or ending one leader after another.
 - `calling`: what is special about the calls of these methods.
 - `changed_rows`: a digest of what an UPDATE or a DELETE changes.
 - `continuation`: lets a node pass the records that a halted majority has given its own outcomes.
@@ -8,6 +9,7 @@
 - `declared`: the types of the calls and results of a class.
 - `deferred_keys`: tells whether a commit would fail for a deferred foreign key.
 - `draws`: the clock and the random numbers of SQL.
+- `executors`: which members can execute commands that run once, and with which version of their engine.
 - `function_results`: records what Python functions return in a write, so that no other node calls them.
 - `keys`: the outcomes of the calls with an idempotency key.
 - `parameters`: turns the parameters of a statement into plain values.

@@ -16,7 +16,6 @@ from ...errors import RaftError, RepairFailed
 from ...raft.client.diagnosis import format_nodes
 from ...raft.core.batch import Batch
 from ...raft.core.messages import Halt, StateReport, StateView
-from ...raft.core.rules import Rule
 from ...raft.state.apply.checksum_entries import ChecksumEntry
 from ...raft.state.replica.repair import Need
 from ...raft.state.replica.replay_judge import Contradicted
@@ -30,6 +29,7 @@ from ...raft.state.replica.verdict import (
     passed_halt,
 )
 from ...raft.state.stored.auditor import StoredAuditor
+from ...rules import Rule
 from ...types import LISTED_MAX, LogIndex, NodeId, RepairStatus
 from .continuation import Continuation, continued_in
 

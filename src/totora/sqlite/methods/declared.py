@@ -10,7 +10,6 @@ from typing import Any, Final, TypeVar
 import msgspec
 
 from ...errors import ConfigurationError
-from ...raft.core.version_numbers import library_of, program_of
 from ...raft.deferred import DEFERRED, evaluated
 from ...raft.machine.signature import Signature
 from ...raft.methods.digests import Digests, hashed
@@ -19,15 +18,16 @@ from ...raft.methods.messages import hints_of, message_of
 from ...raft.methods.method import Method, methods_of
 from ...raft.methods.parameters import function_signature, require_parameters, require_runnable
 from ...raft.methods.results import query_schema, result_decoder, result_schema, result_translation
-from ...raft.schema.depth import TOO_DEEP, is_too_deep
-from ...raft.schema.interface import CallMatch, CallTypes, Interface
-from ...raft.schema.matching import Mismatch
-from ...raft.schema.models import encode
-from ...raft.schema.schema_reader import schema_of
-from ...raft.schema.type_info import format_type
 from ...raft.wire.entries import EntryReader
 from ...raft.wire.exceptions import ANY_EXCEPTION
 from ...raft.wire.object_entries import KeyedCall
+from ...schema.depth import TOO_DEEP, is_too_deep
+from ...schema.interface import CallMatch, CallTypes, Interface
+from ...schema.matching import Mismatch
+from ...schema.models import encode
+from ...schema.schema_reader import schema_of
+from ...schema.type_info import format_type
+from ...version_numbers import library_of, program_of
 
 T = TypeVar("T")
 

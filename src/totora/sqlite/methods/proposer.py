@@ -18,31 +18,31 @@ from typing import Final, NamedTuple, Protocol
 
 from msgspec.structs import replace
 
+from ...execution.early_refusals import EarlyRefusals
+from ...execution.large_records import EncodedSteps
+from ...execution.order import CallOrder
+from ...execution.pacing import Pieces, piece_bytes_for
+from ...execution.pieces import OF_RECORD, is_last_piece, split
+from ...execution.usage import Usage
+from ...execution.waiting import REPORT_NS, Waiting
+from ...execution.wakeups import Wakeups
+from ...execution.work import Work
 from ...raft.core.batch import HEADER_BYTES, Batch, join_payloads
 from ...raft.core.events import EffectsProposed, Proposed, ProposedTogether, UpgradeEnded
 from ...raft.core.messages import RefusalReason
 from ...raft.core.proposals import is_appended
 from ...raft.core.roles import Leader
-from ...raft.core.rules import Rule
 from ...raft.core.summary import HOLDER_MASK
-from ...raft.core.version_numbers import library_of, library_version, program_of
-from ...raft.session.pacing import Pieces, piece_bytes_for
 from ...raft.state.observers import Observer
 from ...raft.state.replica.context import Context
-from ...raft.state.stored.call_watch import CallWatch
 from ...raft.state.stored.data import RUN_NS
-from ...raft.state.stored.executors import Executors
 from ...raft.state.stored.jobs import Jobs
-from ...raft.state.supervision.early_refusals import EarlyRefusals
-from ...raft.state.supervision.order import CallOrder
-from ...raft.state.supervision.usage import Usage
-from ...raft.state.supervision.waiting import REPORT_NS, Waiting
-from ...raft.state.supervision.wakeups import Wakeups
-from ...raft.state.supervision.work import Work
-from ...raft.wire.large_records import EncodedSteps
-from ...raft.wire.pieces import OF_RECORD, is_last_piece, split
+from ...rules import Rule
 from ...types import LogIndex, Term
+from ...version_numbers import library_of, library_version, program_of
+from .call_watch import CallWatch
 from .data import Conditions, Group, RecordedData
+from .executors import Executors
 
 GROUP_MAX: Final = 4_096
 """The number of proposals in a group. Its time and its size usually end it earlier."""

@@ -7,7 +7,7 @@ from typing import Final
 import msgspec
 
 from ...class_names import encoded_as
-from ...raft.wire.large_records import EncodedSteps
+from ...execution.large_records import EncodedSteps
 from ...raft.wire.recorded import TEXT_CHARACTERS_MAX, Step
 
 _ENCODE: Final = msgspec.msgpack.Encoder().encode

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from ...raft.core.version_numbers import program_of
+from ...version_numbers import program_of
 from ..records import BatchRef, EntryId, Step, Wrote
 from .rules import Violation
 from .servers import Log, Message, Server, Stable, State, format_voters, is_quorum, voter_sets

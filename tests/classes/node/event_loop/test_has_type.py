@@ -10,8 +10,8 @@ from uuid import UUID
 import msgspec
 import pytest
 
-from totora.raft.schema.fitting import has_type
 from totora.raft.wire.entries import EntryCodec
+from totora.schema.fitting import has_type
 
 
 class Size(enum.Enum):

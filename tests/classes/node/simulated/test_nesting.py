@@ -11,11 +11,11 @@ from support.waiting import HANG_S
 from totora import CommandFailed, Context, Events, InvalidRequest, Node, Replicated, Settings, command, query
 from totora.machines import Objects
 from totora.objects import Dict, Queue, Set
-from totora.raft.core.rules import Rule
-from totora.raft.core.version_numbers import library_of
-from totora.raft.schema.depth import DEPTH_MAX
-from totora.raft.schema.models import encode
+from totora.rules import Rule
+from totora.schema.depth import DEPTH_MAX
+from totora.schema.models import encode
 from totora.sim import Cluster
+from totora.version_numbers import library_of
 
 
 @dataclass

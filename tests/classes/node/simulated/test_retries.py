@@ -14,9 +14,9 @@ from totora import KeyReused, OutcomeUnknown, Replicated, command
 from totora.classes.declaring import idempotency
 from totora.machines import Objects
 from totora.objects import Dict, Queue, Set
-from totora.raft.core.rules import Rule
-from totora.raft.core.version_numbers import library_of
+from totora.rules import Rule
 from totora.sim import Cluster
+from totora.version_numbers import library_of
 
 
 class Point(msgspec.Struct, frozen=True):

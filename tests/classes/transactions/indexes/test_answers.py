@@ -7,8 +7,8 @@ from pydantic import BaseModel
 
 from totora import Page
 from totora.raft.api.value_decoder import ValueDecoder
-from totora.raft.schema.decoding import decoder_of
-from totora.raft.schema.models import encode
+from totora.schema.decoding import decoder_of
+from totora.schema.models import encode
 
 
 class Visit(BaseModel):

@@ -11,7 +11,7 @@ from tests.classes.upgrades.bookings import Service, release
 from tests.machinery import probe
 from totora import CommandFailed, LeaseLost, NodeStopped
 from totora.objects import Counter
-from totora.raft.storage.rescue import rescue
+from totora.offline.rescue import rescue
 from totora.sim import Cluster
 from totora.sim.env.clock import EPOCH_NS
 from totora.sim.world import World

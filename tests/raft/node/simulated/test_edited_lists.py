@@ -3,8 +3,8 @@
 import pytest
 
 from totora import Settings, Unavailable
+from totora.offline.rescue import rescue
 from totora.raft.links import tcp, udp
-from totora.raft.storage.rescue import rescue
 from totora.raft.wire.handshake import Refusal, check_hello
 from totora.sim.checks.edited_list import EditedList
 from totora.sim.world import SEGMENT_BYTES, World

@@ -19,9 +19,9 @@ from totora.errors import (
     RaftError,
     Unavailable,
 )
+from totora.offline.rescue import rescue
 from totora.raft.client.diagnosis import diagnose
 from totora.raft.core.configuration import Wanted
-from totora.raft.storage.rescue import rescue
 from totora.sim.env.disk import MemoryDisk
 from totora.sim.world import PORT, Host, World
 from totora.types import Membership

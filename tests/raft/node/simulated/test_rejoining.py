@@ -6,8 +6,8 @@ import pytest
 
 from tests.machinery import probe
 from totora import Settings
+from totora.offline.rescue import rescue
 from totora.raft.core import replication
-from totora.raft.storage.rescue import rescue
 from totora.sim.world import World
 
 

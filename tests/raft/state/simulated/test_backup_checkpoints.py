@@ -8,8 +8,8 @@ import pytest
 from tests.classes.upgrades.bookings import Service, release
 from tests.machinery import probe
 from totora import Unavailable
-from totora.raft.client import backup
-from totora.raft.storage.backup import BackupWriter
+from totora.offline import download as backup
+from totora.offline.backup import BackupWriter
 from totora.raft.wire.client import BeginBackup
 from totora.sim.env.disk import MemoryDisk
 

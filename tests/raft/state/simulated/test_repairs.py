@@ -11,11 +11,11 @@ from tests.machinery.levels import by_level
 from tests.raft.state.simulated.quarantines import diverging, quarantined, snapshot
 from totora import ConfigurationError, NotYet, Replicated, Unavailable, command, query
 from totora.machines import Objects
-from totora.raft.client.backup import back_up
+from totora.offline.backup import BackupWriter, open_backup
+from totora.offline.download import back_up
+from totora.offline.rescue import inspect, rescue
 from totora.raft.state.apply.applier import SLICE_STEPS_MAX
 from totora.raft.state.replica.repair import Repair
-from totora.raft.storage.backup import BackupWriter, open_backup
-from totora.raft.storage.rescue import inspect, rescue
 from totora.sim.env.disk import MemoryDisk
 from totora.sim.simulation import Plan, simulate
 from totora.sim.world import World

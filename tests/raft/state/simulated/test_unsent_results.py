@@ -6,7 +6,7 @@ from typing import Any
 import pytest
 
 from totora import ConfigurationError, RemoteError, Replicated, Transactional, command, evolved
-from totora.raft.core.rules import Rule
+from totora.rules import Rule
 from totora.sim import Cluster
 
 

@@ -11,15 +11,15 @@ import pytest
 from tests.machinery.levels import by_level
 from tests.sqlite.files import damage_rows
 from totora import Client, ReplayMismatch, Settings, SqliteMachine
-from totora.raft.client.backup import back_up
+from totora.offline import restoring
+from totora.offline.backup import BackupWriter, open_backup
+from totora.offline.download import back_up
 from totora.raft.state.replica.checkpoints import Checkpoints
 from totora.raft.state.replica.comparing import Comparer
 from totora.raft.state.replica.divergence import Auditor
 from totora.raft.state.stored.auditor import StoredAuditor
 from totora.raft.state.stored.comparing import StoredComparer
 from totora.raft.state.stored.state import NAMES
-from totora.raft.storage import restoring
-from totora.raft.storage.backup import BackupWriter, open_backup
 from totora.sim import World
 from totora.sim.env.clock import EPOCH_NS, MS
 from totora.sim.env.disk import MemoryDisk

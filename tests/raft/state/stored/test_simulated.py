@@ -26,10 +26,10 @@ from totora import (
     SnapshotFailed,
     SqliteMachine,
 )
-from totora.raft.client.backup import back_up
+from totora.offline import restoring
+from totora.offline.backup import BackupWriter, open_backup
+from totora.offline.download import back_up
 from totora.raft.state.apply import calls
-from totora.raft.storage import restoring
-from totora.raft.storage.backup import BackupWriter, open_backup
 from totora.sim import Cluster, Divergence, Plan, simulate
 from totora.sim.env.clock import EPOCH_NS, MS, S
 from totora.sim.env.disk import MemoryDisk

@@ -10,10 +10,10 @@ import pytest
 
 from tests.raft.state.stored.ledgers import SavedLedger, play
 from totora.errors import SnapshotFailed
-from totora.raft.client.backup import back_up
+from totora.offline.backup import BackupWriter
+from totora.offline.download import back_up
 from totora.raft.state.replica.replica import Replica
 from totora.raft.state.stored.saver import StoredSaver
-from totora.raft.storage.backup import BackupWriter
 from totora.sim.env.clock import MS
 from totora.sim.env.disk import MemoryDisk
 

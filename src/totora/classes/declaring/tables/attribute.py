@@ -15,8 +15,8 @@ from ....errors import ConfigurationError, InvalidRequest
 from ....raft.machine.buckets import Buckets
 from ....raft.machine.steps import Steps, portions
 from ....raft.methods.parameters import own_annotations
-from ....raft.schema.decoding import decoder_of
-from ....raft.schema.depth import DEPTH_MAX, is_too_deep
+from ....schema.decoding import decoder_of
+from ....schema.depth import DEPTH_MAX, is_too_deep
 from ...schema.reading import Reading
 from ...store.containers.rows import Rows
 from ...store.database import ONLY_KEY

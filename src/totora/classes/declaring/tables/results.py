@@ -8,8 +8,8 @@ from operator import or_
 from types import GenericAlias, UnionType
 from typing import Annotated, Any, Final, Literal, Union, get_args, get_origin
 
-from ....raft.core.rules import Rule
-from ....raft.schema.models import encoder_with, model_data
+from ....rules import Rule
+from ....schema.models import encoder_with, model_data
 from ...transactions.running import follows
 from ...transactions.transaction import current
 from .table import Table, TableView

@@ -8,7 +8,7 @@ from operator import itemgetter
 from typing import TYPE_CHECKING, Any, ClassVar, Final, NoReturn, Self, TypeVar, TypeVarTuple, cast, overload
 
 from ....errors import ConfigurationError, InvalidRequest
-from ....raft.core.rules import Rule
+from ....rules import Rule
 from ...store.containers.rows import Span
 from ...transactions.draft import Draft
 from ...transactions.indexes.declaration import Declaration

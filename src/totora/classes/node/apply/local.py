@@ -9,17 +9,17 @@ from typing import Any
 from ....config import Settings
 from ....errors import ConfigurationError
 from ....raft.core.batch import Batch
-from ....raft.core.rules import Rule
 from ....raft.core.summary import LogSummary
-from ....raft.core.version_numbers import program_of
 from ....raft.machine.steps import Steps
-from ....raft.schema.depth import CALL_DEPTH_MAX
-from ....raft.schema.interface import refusal_in
 from ....raft.state.apply.local_machine import Fail, LocalMachine, RecordedMigrations
 from ....raft.state.apply.machine_state import MachineState
 from ....raft.state.apply.progress import ignore
 from ....raft.state.apply.timekeeping import MachineTime
 from ....raft.wire.entries import EntryReader
+from ....rules import Rule
+from ....schema.depth import CALL_DEPTH_MAX
+from ....schema.interface import refusal_in
+from ....version_numbers import program_of
 from ...caller.execution import Execution
 from ...declaring.metadata import is_ready_made
 from ...declaring.stored_calls import name_of_command

@@ -9,12 +9,12 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final
 
+from ....execution.work import Work
 from ....raft.core.roles import Leader
-from ....raft.core.rules import Rule
-from ....raft.core.version_numbers import library_of
 from ....raft.core.versions import needs_migration
 from ....raft.state.replica.context import Context
-from ....raft.state.supervision.work import Work
+from ....rules import Rule
+from ....version_numbers import library_of
 from ...effects.recorder import Role, roles_of
 from ...program.program import Program
 from ...store.effects import is_renewal

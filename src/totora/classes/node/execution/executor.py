@@ -17,25 +17,25 @@ from collections.abc import Callable
 from functools import lru_cache, partial
 from typing import Final
 
+from ....execution.order import CONFIRMATION_NS, CallOrder
+from ....execution.usage import Usage
+from ....execution.waiting import REPORT_NS, Waiting
+from ....execution.wakeups import Wakeups
+from ....execution.work import Failure, Work
 from ....ports import CallThreads
 from ....raft.core.batch import UNCOMMITTED_BYTES_MAX
 from ....raft.core.events import Proposed, ProposedTogether
 from ....raft.core.messages import RefusalReason
 from ....raft.core.proposals import is_appended
 from ....raft.core.roles import Leader
-from ....raft.core.rules import Rule
 from ....raft.core.summary import HOLDER_MASK
-from ....raft.core.version_numbers import library_of
 from ....raft.node.peers import Peers
 from ....raft.state.observers import Observer
 from ....raft.state.replica.context import Context
-from ....raft.state.supervision.order import CONFIRMATION_NS, CallOrder
-from ....raft.state.supervision.usage import Usage
-from ....raft.state.supervision.waiting import REPORT_NS, Waiting
-from ....raft.state.supervision.wakeups import Wakeups
-from ....raft.state.supervision.work import Failure, Work
 from ....raft.wire.object_entries import GROUP_MAX
+from ....rules import Rule
 from ....types import LogIndex, Term
+from ....version_numbers import library_of
 from ...effects.leader_state import LeaderState
 from ...effects.recorder import Recorder, roles_of
 from ...effects.timer_pauses import TimerPauses

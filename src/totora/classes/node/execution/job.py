@@ -7,11 +7,11 @@ from functools import partial
 from typing import Final
 
 from ....errors import CommandInterrupted
+from ....execution.deadlines import Deadlines
+from ....execution.work import Spent, Work
 from ....ports import Clock
 from ....raft.machine.moment import Moment
 from ....raft.state.supervision.attempts import Attempts, Call, why_blocking
-from ....raft.state.supervision.deadlines import Deadlines
-from ....raft.state.supervision.work import Spent, Work
 from ...caller.execution import Execution
 from ...effects.leader_state import EFFECTS_BYTES_MAX
 from ...effects.recorder import Recorder, TimerSuspected

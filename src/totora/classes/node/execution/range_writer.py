@@ -13,10 +13,10 @@ from typing import Final, TypeAlias
 from msgspec import Struct
 
 from ....ports import Timer
-from ....raft.core.rules import Rule
-from ....raft.core.version_numbers import library_of, program_of
 from ....raft.node.peers import Peers
 from ....raft.state.replica.context import Context
+from ....rules import Rule
+from ....version_numbers import library_of, program_of
 from ...caller.execution import marked
 from ...effects.agreement_choice import DueTypes
 from ...effects.catalog_changes import CatalogChanges, skip_numbers, unskipped

@@ -7,18 +7,18 @@ from functools import partial
 from typing import Final
 
 from ....errors import CommandInterrupted, LocalFailure
+from ....execution.deadlines import Deadlines
+from ....execution.order import CallOrder
+from ....execution.usage import Usage
+from ....execution.work import Failure, Spent
 from ....ports import CallThreads
 from ....raft.core.batch import Batch, Kind
 from ....raft.core.roles import Leader
 from ....raft.machine.moment import Moment
 from ....raft.state.apply.progress import SLOW_NS
 from ....raft.state.replica.context import Context
-from ....raft.state.supervision.deadlines import Deadlines
 from ....raft.state.supervision.naming import Activity
-from ....raft.state.supervision.order import CallOrder
 from ....raft.state.supervision.supervisor import ABANDONED_MAX, SupervisedCall, Terms
-from ....raft.state.supervision.usage import Usage
-from ....raft.state.supervision.work import Failure, Spent
 from ...objects import Objects
 from ...transactions.running import CurrentCall
 from .job import Job

@@ -8,12 +8,12 @@ from typing import Final
 
 from ....errors import LocalFailure
 from ....raft.core.batch import Batch
-from ....raft.core.version_numbers import program_of
 from ....raft.machine.migration_failed import MigrationFailed
 from ....raft.machine.steps import Steps
 from ....raft.state.replica.context import Context
 from ....raft.state.supervision.naming import Activity
 from ....raft.state.supervision.supervisor import SupervisedCall, Terms
+from ....version_numbers import program_of
 from ...caller.execution import Execution
 from ...declaring.migrations import timed_out
 from ...declaring.replicated import is_plain

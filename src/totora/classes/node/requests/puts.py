@@ -15,18 +15,18 @@ from msgspec import Struct, msgpack
 from msgspec.structs import astuple
 
 from ....errors import InvalidRequest, Unavailable
+from ....execution.releases import Releases
 from ....raft.core.batch import HEADER_BYTES, UNCOMMITTED_BYTES_MAX, Kind, split_payloads
-from ....raft.core.version_numbers import PROGRAM_VERSION_MAX, program_of
 from ....raft.node.peers import Peers
-from ....raft.node.releases import Releases
-from ....raft.schema.catalog import VALUE_TYPES_MAX, VALUES, Catalog
-from ....raft.schema.compatibility import SchemaComparison, Use
-from ....raft.schema.fitting import Unfit, has_type, is_read_alike
-from ....raft.schema.interface import Interface, owner_of
-from ....raft.schema.matching import Matching, Purpose, reads
-from ....raft.schema.schema import Schema
 from ....raft.state.replica.context import Context
 from ....raft.wire.entries import EntryCodec
+from ....schema.catalog import VALUE_TYPES_MAX, VALUES, Catalog
+from ....schema.compatibility import SchemaComparison, Use
+from ....schema.fitting import Unfit, has_type, is_read_alike
+from ....schema.interface import Interface, owner_of
+from ....schema.matching import Matching, Purpose, reads
+from ....schema.schema import Schema
+from ....version_numbers import PROGRAM_VERSION_MAX, program_of
 from ...declaring.idempotency import inner_call
 from ...declaring.metadata import value_types_of
 from ...effects.callers import reset_text

@@ -31,10 +31,10 @@ from ....raft.machine.bytecode import instructions
 from ....raft.methods.call import Call
 from ....raft.methods.marks import Mark
 from ....raft.methods.method import Method
-from ....raft.schema.models import is_model
-from ....raft.schema.type_info import fields_of
 from ....raft.state.fingerprint.program import Walk, is_library, is_reserved
 from ....raft.state.fingerprint.references import wrapped_by
+from ....schema.models import is_model
+from ....schema.type_info import fields_of
 from ...declaring.metadata import is_ready_made
 from ...declaring.replicated import Replicated
 from ...declaring.state_guard import is_check

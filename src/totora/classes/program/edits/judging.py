@@ -19,9 +19,9 @@ from collections.abc import Iterable, Iterator, Mapping
 from itertools import chain
 from typing import assert_never
 
-from ....raft.schema.catalog import VALUES, Catalog
-from ....raft.schema.conflicts import Conflict
-from ....raft.schema.schema import Schema
+from ....schema.catalog import VALUES, Catalog
+from ....schema.conflicts import Conflict
+from ....schema.schema import Schema
 from ...store.changes import Agreed, Name
 from ..release import Release
 from . import kinds

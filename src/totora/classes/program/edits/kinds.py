@@ -14,9 +14,9 @@ from typing import TypeAlias
 
 from msgspec import Struct
 
-from ....raft.schema.compatibility import Difference
-from ....raft.schema.conflicts import Conflict
-from ....raft.schema.schema import Field, Schema
+from ....schema.compatibility import Difference
+from ....schema.conflicts import Conflict
+from ....schema.schema import Field, Schema
 from ...declaring.replicated import Replicated
 from ...values.attributes import Attribute
 
@@ -137,7 +137,7 @@ class AdditionReplaced(Struct, frozen=True):
 
 
 class UpgradeConflict(Struct, frozen=True):
-    """An edit of commands, values or migrations. `raft.schema.upgrade` has the rules, also for logs without a catalog."""
+    """An edit of commands, values or migrations. `schema.upgrade` has the rules, also for logs without a catalog."""
 
     conflict: Conflict
 

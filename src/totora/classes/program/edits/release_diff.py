@@ -10,13 +10,13 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from ....raft.core.version_numbers import program_of
-from ....raft.schema.additions import LEASES, Additions, queues_in, shared_parts
-from ....raft.schema.catalog import VALUES, Catalog, ValueType
-from ....raft.schema.compatibility import SchemaComparison, Use
-from ....raft.schema.record_pairs import RecordPair
-from ....raft.schema.schema import Field, Record, Schema
-from ....raft.schema.upgrade import Upgrade
+from ....schema.additions import LEASES, Additions, queues_in, shared_parts
+from ....schema.catalog import VALUES, Catalog, ValueType
+from ....schema.compatibility import SchemaComparison, Use
+from ....schema.record_pairs import RecordPair
+from ....schema.schema import Field, Record, Schema
+from ....schema.upgrade import Upgrade
+from ....version_numbers import program_of
 from ...declaring.metadata import lifetime_of
 from ...snapshots.gone_attributes import probable_successors
 from ...store.changes import Agreed, Name

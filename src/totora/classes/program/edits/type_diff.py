@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Final
 
-from ....raft.schema.compatibility import Difference, SchemaComparison, Use, paired_fields
-from ....raft.schema.schema import Schema
+from ....schema.compatibility import Difference, SchemaComparison, Use, paired_fields
+from ....schema.schema import Schema
 from ...schema.reading import lost_first_default
 from ...store.changes import Agreed
 from ..release import narrowed

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable
 from typing import Final, assert_never
 
-from ....raft.schema.conflicts import Conflict, Missing
+from ....schema.conflicts import Conflict, Missing
 from ...snapshots.gone_attributes import gone_attribute
 from . import kinds
 

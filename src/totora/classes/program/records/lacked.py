@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 
-from ....raft.schema.catalog import VALUES
-from ....raft.schema.matching import reads
-from ....raft.schema.models import encode
-from ....raft.schema.schema import Schema
+from ....schema.catalog import VALUES
+from ....schema.matching import reads
+from ....schema.models import encode
+from ....schema.schema import Schema
 from ...store.changes import Name
 from ...store.database import Database
 from .sources import Source

@@ -10,12 +10,12 @@ from zlib import crc32
 import msgspec
 
 from ....errors import InvalidRequest
-from ....raft.core.rules import Rule
-from ....raft.core.version_numbers import library_version
 from ....raft.machine.steps import Steps, in_steps
 from ....raft.methods.method import command, query
-from ....raft.schema.schema import Schema
 from ....raft.wire import object_entries
+from ....rules import Rule
+from ....schema.schema import Schema
+from ....version_numbers import library_version
 from ...declaring.metadata import group_of, waiters_of
 from ...declaring.replicated import Replicated
 from ...store.changes import Name, RecordChange, ReturnedRecord

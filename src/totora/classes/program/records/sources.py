@@ -12,17 +12,17 @@ from itertools import chain, islice, repeat
 from typing import Any, Final, TypeAlias, get_args
 
 from ....errors import InvalidRequest
-from ....raft.core.version_numbers import program_of
 from ....raft.machine.steps import Steps, collect, drain
-from ....raft.schema.decoding import decoder_of
-from ....raft.schema.depth import DEPTH_MAX, is_too_deep
-from ....raft.schema.json_values import JsonForm
-from ....raft.schema.models import encode
-from ....raft.schema.schema import Schema
-from ....raft.schema.schema_reader import schema_of
-from ....raft.schema.translation import FromStored, ToStored
-from ....raft.schema.type_info import set_any_field
 from ....raft.wire.entries import EntryCodec
+from ....schema.decoding import decoder_of
+from ....schema.depth import DEPTH_MAX, is_too_deep
+from ....schema.json_values import JsonForm
+from ....schema.models import encode
+from ....schema.schema import Schema
+from ....schema.schema_reader import schema_of
+from ....schema.translation import FromStored, ToStored
+from ....schema.type_info import set_any_field
+from ....version_numbers import program_of
 from ...declaring.metadata import group_of, lifetime_of, object_name, value_types_of
 from ...declaring.replicated import Replicated
 from ...declaring.tables.attribute import RowAttribute, row_attributes

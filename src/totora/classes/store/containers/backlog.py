@@ -15,7 +15,7 @@ from typing import Any, Final, TypeVar, overload
 
 import msgspec
 
-from ....raft.schema.wide_values import WIDE_ERRORS, encode_each
+from ....schema.wide_values import WIDE_ERRORS, encode_each
 from .rows import Rows
 
 K = TypeVar("K")

@@ -16,11 +16,11 @@ import msgspec
 from msgspec import inspect as mi
 
 from ....errors import ConfigurationError
-from ....raft.schema.defaults import is_constant
-from ....raft.schema.models import encode
-from ....raft.schema.schema_reader import schema_of
-from ....raft.schema.translation import FromStored
-from ....raft.schema.type_info import type_info
+from ....schema.defaults import is_constant
+from ....schema.models import encode
+from ....schema.schema_reader import schema_of
+from ....schema.translation import FromStored
+from ....schema.type_info import type_info
 from ...schema.reading import Reading
 from .declaration import Declaration
 from .ordering import NONE, Order, bare, key_form, key_packer, order_of

@@ -13,8 +13,8 @@ from msgspec import Raw
 
 from ....class_names import encoded_as
 from ....errors import ConfigurationError, InvalidRequest, VersionTooNew
-from ....raft.schema.decoding import reader_of
-from ....raft.schema.models import is_model
+from ....schema.decoding import reader_of
+from ....schema.models import is_model
 from ...store.containers.rows import Rows
 from ..draft import Draft
 from ..paging import OMITTED, accepted_before, require_limit

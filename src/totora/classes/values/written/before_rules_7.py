@@ -15,11 +15,11 @@ from typing import Any, Final, NamedTuple
 from msgspec import UNSET
 
 from ....errors import InvalidRequest
-from ....raft.core.rules import Rule
-from ....raft.schema.depth import DEPTH_MAX, is_too_deep
-from ....raft.schema.lossless import check_zone
-from ....raft.schema.models import encode
 from ....raft.wire.entries import EntryCodec
+from ....rules import Rule
+from ....schema.depth import DEPTH_MAX, is_too_deep
+from ....schema.lossless import check_zone
+from ....schema.models import encode
 from ..hints import in_order
 from ..layout import Access, Branch, Layout, Variant
 from ..unset_fields import completed

@@ -1,6 +1,6 @@
 """`Check`: encodes a value, decodes it again, and refuses it unless both are the same.
 
-The usual value skips the decoding, because `raft.schema.exact` sees that each part has exactly its annotated class. That
+The usual value skips the decoding, because `schema.exact` sees that each part has exactly its annotated class. That
 test never refuses a value. It leaves records with `__post_init__`, constraints of msgspec and subclasses to the full check.
 Any exception of a record's own code is a refusal, also `RecursionError` and `SystemExit`.
 """
@@ -19,12 +19,12 @@ import msgspec
 
 from ....class_names import encoded_as
 from ....errors import LocalFailure
-from ....raft.schema.decoding import decoder_of
-from ....raft.schema.depth import DEPTH_MAX, is_too_deep
-from ....raft.schema.exact import Test, never
-from ....raft.schema.field_types import as_text
-from ....raft.schema.models import encoder_with, is_model, model_data
-from ....raft.schema.type_info import fields_of
+from ....schema.decoding import decoder_of
+from ....schema.depth import DEPTH_MAX, is_too_deep
+from ....schema.exact import Test, never
+from ....schema.field_types import as_text
+from ....schema.models import encoder_with, is_model, model_data
+from ....schema.type_info import fields_of
 from ..hints import inner_values
 from .comparison import Difference
 

@@ -14,12 +14,12 @@ from typing import Any, Final, NamedTuple, get_args
 
 from msgspec import NODEFAULT, UNSET
 
-from ....raft.schema.annotations import field_hints, members_of
-from ....raft.schema.defaults import is_constant
-from ....raft.schema.frozen_time import real_class
-from ....raft.schema.lossless import check_zone
-from ....raft.schema.model_unions import ModelUnion
-from ....raft.schema.type_info import fields_of
+from ....schema.annotations import field_hints, members_of
+from ....schema.defaults import is_constant
+from ....schema.frozen_time import real_class
+from ....schema.lossless import check_zone
+from ....schema.model_unions import ModelUnion
+from ....schema.type_info import fields_of
 from ..layout import Branch, Layout, Variant, layout_of
 from ..watched_dict import WatchedDict
 

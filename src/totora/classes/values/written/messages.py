@@ -8,12 +8,12 @@ from typing import Any, Final
 import msgspec
 
 from ....errors import InvalidRequest
-from ....raft.schema.decoding import decoder_of
-from ....raft.schema.depth import DEPTH_MAX
-from ....raft.schema.exact import exact_test
-from ....raft.schema.schema import Compound, Record, Schema
-from ....raft.schema.translation import Rewriter, ToCompared
 from ....raft.wire.entries import EntryCodec
+from ....schema.decoding import decoder_of
+from ....schema.depth import DEPTH_MAX
+from ....schema.exact import exact_test
+from ....schema.schema import Compound, Record, Schema
+from ....schema.translation import Rewriter, ToCompared
 from ..unset_fields import incomplete_records, may_be_incomplete, set_all_fields
 from .check import Check, Unstorable, encode_written
 from .comparison import Comparison

@@ -25,7 +25,7 @@ from collections.abc import Callable
 from typing import Final
 
 from ....ports import Clock
-from ....raft.core.rules import Rule
+from ....rules import Rule
 from ...store import Store
 from ...store.guard import token_invalid
 from ...store.rights import TokenAddRequest

@@ -5,7 +5,6 @@
 - `client_access`: keeps clients with restricted rights away from the node's own port, which gives access to everything.
 - `comparisons`: the leader has all members compare their states, because an operator asks for it.
 - `flushing`: decides when the requests that a node has collected go to the engine.
-- `other_releases`: a call of another release is converted, sent to a node that understands it, or refused.
 - `requests`: all requests to a running node, of this process and of clients, on their way to the engine.
 - `running_queries`: tells clients which of their queries this node is executing.
 - `salvage`: serves backups at a node whose data directory was deleted.

@@ -13,10 +13,10 @@ from msgspec import Struct
 
 from ....errors import Overloaded, RaftError, Unavailable
 from ....ports import Timer
+from ....rules import Rule
 from ....types import NodeId
 from ...core.messages import RunStatement, StatementAnswered, StatementMessage
 from ...core.roles import Leader
-from ...core.rules import Rule
 from ...state.replica.node_context import NodeContext
 
 LOOK_NS: Final = 50_000_000

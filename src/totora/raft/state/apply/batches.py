@@ -14,13 +14,13 @@ from ....config import Settings
 from ....errors import (
     CommandFailed,
 )
+from ....rules import Rule
+from ....schema.depth import CALL_DEPTH_MAX, is_too_deep
 from ....types import FAR_NS, LogIndex
 from ...core.batch import Batch
-from ...core.rules import Rule
 from ...deferred import DEFERRED
 from ...machine.moment import Moment, Run
 from ...machine.steps import Steps, Unfinished
-from ...schema.depth import CALL_DEPTH_MAX, is_too_deep
 from ...wire.results import Results, encode_with_digests
 from .calls import Calls
 from .failures import Failures

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final
 
+from ....version_numbers import is_undecided, joined, library_version, program_of
 from ...core.batch import Batch
-from ...core.version_numbers import is_undecided, joined, library_version, program_of
 from ...machine.moment import Moment, Run
 from ...machine.steps import Steps
 from .checksum_entries import checksum_entry_in

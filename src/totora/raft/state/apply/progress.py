@@ -8,8 +8,8 @@ from typing import Final
 
 from ....ports import Clock
 from ....types import LogIndex
+from ....version_numbers import PROGRAM_VERSION_MAX
 from ...core.batch import Batch
-from ...core.version_numbers import PROGRAM_VERSION_MAX
 from ..supervision.supervisor import Supervisor
 from .checksum_entries import Digests
 from .reading import LogReader

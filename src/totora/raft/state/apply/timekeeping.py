@@ -14,11 +14,11 @@ from typing import Any, Final, TypeVar
 import msgspec
 
 from ....ports import Clock, NumberingMachine, TimedMachine, Timer, VersionedMachine
+from ....rules import Rule
 from ....types import LogIndex
+from ....version_numbers import program_of
 from ...core.batch import Batch, LogClock
 from ...core.roles import Leader
-from ...core.rules import Rule
-from ...core.version_numbers import program_of
 from ...deferred import DEFERRED, require_finished
 from ...machine.local_failures import is_local
 from ...machine.moment import Run

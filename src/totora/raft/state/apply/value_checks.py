@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from typing import Protocol
 
+from ....schema.catalog import Catalog, Release
+from ....schema.conflicts import Conflict
 from ...core.batch import Batch
 from ...core.summary import LogSummary
-from ...schema.catalog import Catalog, Release
-from ...schema.conflicts import Conflict
 
 
 class LoggedTypes(Protocol):

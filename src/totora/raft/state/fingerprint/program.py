@@ -19,8 +19,8 @@ from types import CodeType, FunctionType, ModuleType, NoneType
 from typing import Any, Final, NamedTuple
 from zipimport import zipimporter
 
+from ....schema.models import is_model
 from ...machine.members import declared_members
-from ...schema.models import is_model
 from ...system.platforms import portable_source
 from .imports import imports_in, lazily_bound
 from .references import each_once, loaded_by, module_of, names_in, variables_of, wrapped_by

@@ -16,8 +16,8 @@ from typing import Final
 from msgspec.structs import replace
 
 from ....types import FAR_NS, LogIndex
+from ....version_numbers import program_of
 from ...core.summary import Snapshot
-from ...core.version_numbers import program_of
 from ...storage.checkpoints import JOINED, Label
 from ...system.rate_limit import RateLimiter
 from ..apply.progress import ignore

@@ -6,9 +6,9 @@ from collections.abc import Callable
 from functools import partial
 from typing import Final
 
+from ....rules import Rule
 from ....types import FAR_NS, LogIndex, Term
 from ...core.batch import HEADER_BYTES, join_payloads
-from ...core.rules import Rule
 from ..apply.checksum_entries import UNWRITTEN_MAX, ChecksumEntry, pack
 from ..fingerprint.program import LIBRARY_ONLY
 from .comparing import Comparer

@@ -18,9 +18,9 @@ from typing import Final, NamedTuple, Protocol, TypeAlias
 from msgspec.structs import replace
 
 from ....errors import ConfigurationError, RaftError, RepairFailed
+from ....rules import Rule
 from ....types import FAR_NS, LogIndex, NodeId, RepairStatus
 from ...core.messages import Halt, StateReport
-from ...core.rules import Rule
 from ...core.summary import Snapshot
 from ...session.differences import CHOOSE_A_STATE, NO_MAJORITY
 from ...storage.audit import Download

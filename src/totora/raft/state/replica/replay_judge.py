@@ -16,8 +16,8 @@ from functools import partial
 from typing import NamedTuple, TypeAlias
 
 from ....errors import ConfigurationError, RaftError, ReplayMismatch
+from ....rules import Rule
 from ....types import LogIndex
-from ...core.rules import Rule
 from ...session.differences import NO_MAJORITY
 from ...storage.audit import Found, MismatchCause
 from ..apply.checksum_entries import ChecksumEntry

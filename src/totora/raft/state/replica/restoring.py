@@ -10,10 +10,10 @@ from typing import Final, NamedTuple, Protocol
 from msgspec.structs import replace
 
 from ....ports import Ports
+from ....schema.catalog import Catalog
 from ....types import LogIndex
 from ...core.log import Recovered
 from ...core.summary import Snapshot
-from ...schema.catalog import Catalog
 from ...storage.audit import Audit, AuditFile, FailedCommands
 from ...storage.checkpoints import CheckpointFiles, Label, Labelled, state_of
 from ...storage.snapshots import SnapshotFiles

@@ -2,12 +2,10 @@
 
 - `applier`: passes committed commands to the thread of a stored machine, as many at a time as have arrived.
 - `auditor`: applies the rules for replays to data on disk.
-- `call_watch`: keeps a command that runs once from blocking or ending one leader after another.
 - `comparing`: compares a stored machine with the checksum entries, and notes in its history what they show.
 - `data`: the only code that calls a stored machine.
 - `engine_snapshot`: takes a snapshot at the first start of a `SqliteMachine` with another SQLite.
 - `engines`: warns if the engine of a stored machine differs from that of the leader.
-- `executors`: which members can execute commands that run once, and with which version of their engine.
 - `failed_commands`: remembers failed commands that a stored machine would get again after a crash.
 - `failures`: tells the failures of a machine's storage from the errors of its commands, if the machine does not.
 - `file_checker`: checks all tables and indexes of a `SqliteMachine`, and only reports.

@@ -7,9 +7,9 @@ from typing import Final
 
 import msgspec
 
+from ....rules import Rule
 from ....types import LogIndex
 from ...core.messages import StateView
-from ...core.rules import Rule
 from ...machine.checksums import DERIVED, hides_fields
 from ..apply.checksum_entries import ChecksumEntry, checksum_named, differing_names
 from ..fingerprint.program import LIBRARY_ONLY

@@ -6,7 +6,7 @@ from collections.abc import Callable
 from typing import TypeVar, cast
 
 from ....errors import LocalFailure
-from ...core.version_numbers import program_of
+from ....version_numbers import program_of
 from .failures import FileChanged
 from .local import LocalStored
 

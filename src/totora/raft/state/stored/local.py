@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from ...core.version_numbers import program_of
-from ...schema.declarations import Declarations, Fact
+from ....schema.declarations import Declarations, Fact
+from ....version_numbers import program_of
 from ..apply.local_machine import LocalMachine
 from ..apply.machine_state import MachineState
 from ..apply.progress import ignore

@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterable
 from typing import Final
 
 from ....errors import RaftError
-from ...core.version_numbers import program_of
+from ....version_numbers import program_of
 from ...machine.view import View
 from ...machine.waiters import Waiters
 from ..apply.applier import SLICE_NS, SLICE_STEPS_MAX

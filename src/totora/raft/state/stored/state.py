@@ -17,9 +17,9 @@ from zlib import crc32
 from ....errors import ConfigurationError, SnapshotFailed
 from ....ports import MachineThread, Ports, SnapshotMachine
 from ....types import LogIndex
+from ....version_numbers import program_of
 from ...core.batch import Batch, Kind
 from ...core.log import Recovered
-from ...core.version_numbers import program_of
 from ...machine.checksums import DERIVED
 from ...machine.signature import Signature
 from ...storage.audit import AuditFile, FailedCommands

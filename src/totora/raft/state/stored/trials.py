@@ -10,8 +10,8 @@ from collections.abc import Callable
 from functools import partial
 from typing import Final, NoReturn
 
+from ....version_numbers import program_of
 from ...core.batch import Batch
-from ...core.version_numbers import program_of
 from ...machine.migration_failed import MigrationFailed
 from ..replica.context import Context
 from .jobs import Jobs

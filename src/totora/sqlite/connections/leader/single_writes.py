@@ -15,9 +15,9 @@ from msgspec.structs import replace
 
 from ....errors import CommandInterrupted, InvalidRequest
 from ....raft.core.roles import Leader
-from ....raft.core.rules import Rule
 from ....raft.core.state import State
 from ....raft.wire.recorded import Recorded
+from ....rules import Rule
 from ...methods.data import Conditions, Entry, RecordedData, fitted
 from ...methods.declared import executing
 from ...methods.record import NoRoom

@@ -1,0 +1,110 @@
+"""Whether a member may be stopped, because the others can carry the cluster without it."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from enum import IntEnum
+
+from ...errors import RaftError
+from ...raft.client.diagnosis import Statuses, leader_of, why_unreachable
+from ...types import LogIndex, NodeId, NodeStatus
+
+
+class _Program(IntEnum):
+    """How well the command of `totora run` works on a host."""
+
+    DOWN = 0
+    SLOW = 1
+    WORKING = 2
+
+
+def _program_of(status: NodeStatus) -> _Program:
+    if status.program_problem is None:
+        return _Program.WORKING
+    return _Program.SLOW if status.program_is_slow else _Program.DOWN
+
+
+def why_not_stop(id: NodeId, found: Statuses, commit_index: LogIndex) -> str | None:
+    """Why the cluster needs node `id` now; None: it does not.
+
+    commit_index: what the others must have applied. Read it before `found`, so that they can reach it under steady load.
+    """
+    own = found.get(id)
+    if isinstance(own, NodeStatus) and own.directory_lost:
+        return "its data directory was deleted, so a stop destroys its data: run `totora backup`, then replace it"
+    leader = leader_of(found)
+    if leader is None:
+        return "no leader answers"
+    roles = {leader.id: leader.member} | {peer.id: peer.member for peer in leader.peers}
+    if id not in roles:
+        return f"node {id} is not a member"
+    if "joining" in roles.values():
+        return "the voters are changing"
+    voters = sorted(each for each, role in roles.items() if role == "voter")
+    answers = [each for voter in voters if isinstance(each := found.get(voter), NodeStatus)]
+    if why := _why_last_original(id, answers):
+        return why
+    # The commands of the others must work as well as its own. So a release that has failed everywhere can be replaced.
+    program_min = _program_of(own) if isinstance(own, NodeStatus) else _Program.DOWN
+    able: dict[NodeId, NodeStatus] = {}
+    reasons: list[str] = []
+    for voter in voters:
+        if voter == id:
+            continue
+        status = found.get(voter)
+        if status is None:
+            reasons.append(f"node {voter} is not in --nodes")
+        elif isinstance(status, RaftError):
+            reasons.append(f"node {voter}: {why_unreachable(status)}")
+        elif why := _why_unable(voter, status, leader, commit_index, program_min):
+            reasons.append(f"node {voter}: {why}")
+        else:
+            able[voter] = status
+    majority = len(voters) // 2 + 1
+    if len(able) < majority:
+        return "; ".join([f"{len(able)} of the {majority} voters of a majority would remain", *reasons])
+    if _largest_group(able) < majority:
+        return "the other voters are not connected to each other"
+    # A voter that lags may have original rows only because it has not repeated the latest statements yet.
+    return _why_last_original(id, [each for each in answers if each.id == id or each.id in able])
+
+
+def _why_last_original(id: NodeId, voters: list[NodeStatus]) -> str | None:
+    """Without this node, a leader would continue with other values than the acknowledged ones."""
+    originals = [
+        each.id for each in voters if not (each.has_foreign_values or each.quarantined or each.unusable)
+    ]
+    repairs = [f"`totora repair --id {each.id} --from {id}`" for each in voters if each.has_foreign_values]
+    if originals != [id] or not repairs:
+        return None
+    # deploy.sh looks for the first words.
+    return (
+        "it is the last voter with the original rows, because the others have computed theirs with another SQLite: "
+        f"stop the writers, and run `totora compare`. If that fails, run {' and '.join(repairs)}. "
+        "Give all nodes the same SQLite before you write again"
+    )
+
+
+def _why_unable(
+    id: NodeId, status: NodeStatus, leader: NodeStatus, commit_index: LogIndex, program_min: _Program
+) -> str | None:
+    """Why the voter `id` could not take over the work of another one. status: the answer from its address."""
+    if status.id != id or status.cluster_id != leader.cluster_id:
+        return "another node answers at its address"
+    if status.stopping is not None:
+        return status.stopping
+    if status.directory_lost:
+        return "its data directory was deleted"
+    if status.leader != leader.id:
+        return status.why or f"it does not follow node {leader.id}"
+    if status.unusable or status.quarantined or status.verifying:
+        return status.unusable or status.diverged or "its state is being compared with that of the others"
+    missing = commit_index - min(status.applied_index, status.durable_index)
+    if missing > 0:
+        return f"it is {missing:,} {'entry' if missing == 1 else 'entries'} behind"
+    return status.program_problem if _program_of(status) < program_min else None
+
+
+def _largest_group(able: Mapping[NodeId, NodeStatus]) -> int:
+    """The most votes that one of these nodes can get from the others and itself."""
+    return max(1 + sum(peer.linked and peer.id in able for peer in each.peers) for each in able.values())

@@ -1,0 +1,16 @@
+"""Reads the data of a stopped node, or a backup.
+
+- `backup_format`: the format of a backup.
+- `backup`: one file with all data that a cluster had committed up to an entry, and with checksums.
+- `code_lines`: a line of the code that `check_upgrade` suggests.
+- `download`: copies everything that a running cluster has committed.
+- `first_state`: creates the data directory of a cluster that begins with a given state.
+- `frozen`: reads the data directory of a stopped node without changing it, for inspection and for read-only copies.
+- `missing_declarations`: writes the declarations that an edited program lacks.
+- `past`: the saved states and the log in a backup or a data directory.
+- `plugin`: what `check_upgrade` needs to check replicated objects.
+- `points`: turns an index or a time into a point of the history that a data directory or a backup has.
+- `rescue`: makes a new cluster from one node, if the quorum is lost for good.
+- `restoring`: turns a backup into the data directory of a new cluster.
+- `upgrade_check`: tries a new release of a program on a copy of its data.
+"""

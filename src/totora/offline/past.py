@@ -1,0 +1,149 @@
+"""`Past`: the saved states and the log in a backup or a data directory."""
+
+from __future__ import annotations
+
+import random
+from collections.abc import Callable, Generator, Iterator, Mapping
+from contextlib import contextmanager
+from functools import partial
+from pathlib import Path
+from types import MappingProxyType
+from typing import NamedTuple
+
+from ..errors import ConfigurationError, StorageError
+from ..raft.core.batch import Batch, join_payloads
+from ..raft.core.summary import Snapshot
+from ..raft.storage.checkpoints import REPLACED, CheckpointFiles, state_of
+from ..raft.storage.snapshot_format import UnreadPart
+from ..raft.storage.snapshots import index_of
+from ..raft.system.disk import RealDisk
+from ..types import LogIndex
+from .backup import open_backup
+from .frozen import frozen
+
+
+class Past(NamedTuple):
+    """What a data directory or a backup contains.
+
+    snapshots: functions that read the parts of a snapshot or checkpoint, by the index of the last entry in it.
+    first_index: the first entry of the log.
+    last_index: the last one. If the node was stopped, the cluster may have replaced the entries after the last committed one.
+    batches: returns the batches with the entries of a range.
+    fingerprint: that of the entry type; empty: there is no log.
+    unread: the same as `snapshots`, for a reader that needs only some parts.
+    times_ns: see `SnapshotFiles`. cluster_id: empty: unknown. made_ns: the time of a backup.
+    schemas: the encoded `Catalog`; empty: unknown.
+    """
+
+    snapshots: dict[LogIndex, Callable[[], Iterator[bytes]]]
+    first_index: LogIndex
+    last_index: LogIndex
+    batches: Callable[[LogIndex, LogIndex], Iterator[Batch]]
+    fingerprint: bytes = b""
+    unread: Mapping[LogIndex, Callable[[], Iterator[UnreadPart]]] = MappingProxyType({})
+    times_ns: Mapping[LogIndex, int] = MappingProxyType({})
+    cluster_id: bytes = b""
+    made_ns: int = 0
+    schemas: bytes = b""
+
+    @property
+    def earliest_index(self) -> LogIndex:
+        """That of its earliest state, which is 0 for the initial one."""
+        return 0 if self.first_index == 1 else min(self.snapshots, default=self.first_index)
+
+
+@contextmanager
+def open_past(source: Path, *, checks_parts: bool = True) -> Generator[Past]:
+    """Open any source of `state_at`. Raises ConfigurationError, StorageError.
+
+    checks_parts: verify the files of a directory first, and leave out damaged ones. Only otherwise does it have `unread`.
+    """
+    if source.is_dir():
+        disk = RealDisk(str(source), read_only=True)
+        with frozen(disk, random.SystemRandom(), checks_parts=checks_parts) as found:
+            snapshots: dict[LogIndex, Callable[[], Iterator[bytes]]] = {
+                snapshot.last_included_index: partial(found.parts, snapshot) for snapshot in found.snapshots()
+            }
+            recovered = found.recovered
+            yield Past(
+                snapshots | found.checkpoints(),
+                recovered.base_index + 1,
+                recovered.last_index,
+                found.batches,
+                bytes.fromhex(found.identity.fingerprint),
+                {} if checks_parts else found.unread_states(),
+                found.times_ns,
+                recovered.summary.configuration.cluster_id or b"",
+                schemas=found.identity.schemas,
+            )
+    elif (
+        source.is_file()
+        and source.suffix == f".{REPLACED}"
+        and (index := index_of(source.name, _suffix_of(source)))
+    ):
+        files, replaced = _replaced_state(source, index)
+        yield Past(
+            {index: lambda: state_of(files.parts(replaced))},
+            index + 1,
+            index,
+            lambda *_: iter(()),
+            unread={index: lambda: state_of(files.unread_parts(replaced))},
+        )
+    elif source.is_file():
+        with open_backup(RealDisk(str(source.parent), read_only=True), source.name) as backup:
+            details = backup.details
+            snapshots, unread = {}, dict[LogIndex, Callable[[], Iterator[UnreadPart]]]()
+            if (snapshot := details.snapshot) is not None:
+                snapshots[snapshot.last_included_index] = lambda: backup.snapshot()[1]
+                unread[snapshot.last_included_index] = partial(backup.unread_parts, snapshot)
+            if (checkpoint := details.checkpoint) is not None:
+                snapshots[checkpoint.last_included_index] = lambda: state_of(backup.checkpoint())
+                unread[checkpoint.last_included_index] = lambda: state_of(backup.unread_parts(checkpoint))
+            yield Past(
+                snapshots,
+                details.first_index,
+                details.index,
+                lambda first, last: (batch for batch in backup.batches() if batch.last_index >= first),
+                details.fingerprint,
+                unread,
+                {}
+                if snapshot is None
+                else {snapshot.last_included_index: backup.snapshot()[0].clock.time_ns},
+                details.cluster_id,
+                details.made_ns,
+                details.schemas,
+            )
+    else:
+        raise ConfigurationError(f"{source} does not exist: give a data directory or a backup")
+
+
+def _suffix_of(file: Path) -> str:
+    return file.name.partition(".")[2]
+
+
+def _replaced_state(file: Path, index: LogIndex) -> tuple[CheckpointFiles, Snapshot]:
+    """The state that a repair has replaced."""
+    files = CheckpointFiles(RealDisk(str(file.parent), read_only=True), _suffix_of(file))
+    files.inspect()
+    for found in files.found():
+        if found.last_included_index == index:
+            return files, found
+    raise StorageError(str(file), None, "it is damaged")
+
+
+def _rest_of(batch: Batch, first_index: LogIndex) -> Batch:
+    payloads = list(map(bytes, batch.payloads_between(first_index, batch.last_index)))
+    return Batch.build(
+        batch.kind,
+        batch.term,
+        first_index,
+        len(payloads),
+        join_payloads(payloads),
+        session=batch.session,
+        sequence=batch.sequence and batch.sequence + first_index - batch.first_index,
+        leader_time_ns=batch.leader_time_ns,
+        machine_version=batch.machine_version,
+        rules=batch.rules,
+        versions_ahead=batch.versions_ahead,
+        correction_s=batch.correction_s,
+    )

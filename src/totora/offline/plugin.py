@@ -1,0 +1,63 @@
+"""What `check_upgrade` needs of a `Plugin` to check replicated objects."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
+from pkgutil import resolve_name
+from typing import Any, Protocol, TypeAlias, cast
+
+from ..raft.core.batch import Batch
+from ..raft.state.apply.local_machine import LocalMachine
+from ..schema.catalog import Catalog
+from ..schema.conflicts import Conflict
+from ..schema.upgrade import Upgrade
+from ..types import LogIndex
+from .code_lines import Line
+from .frozen import Frozen
+
+
+class CheckedObjects(Protocol):
+    """The objects of the new release. Each `Line` comes with a comment that says where it belongs.
+
+    names: those of the objects that the user has listed. classes: those whose code executes the commands.
+    """
+
+    names: Collection[str]
+    classes: Sequence[type]
+
+    def require_migrations(self) -> None:
+        """Raises ConfigurationError if a class has replaced a migration, which would never run."""
+
+    def executed_again(self, batches: Iterable[Batch]) -> Iterator[LogIndex]:
+        """The first index of each batch whose effect depends on the code of the program."""
+        ...
+
+    def way_back(self, found: Frozen, execute_on: str | None) -> tuple[str | None, str | None]:
+        """`why_not_back` and `back_unless` of the status under a hold."""
+        ...
+
+    def warnings(self) -> Iterator[str]:
+        """The problems of their state after the start."""
+        ...
+
+    def conflicts(self, found: Frozen, former: Catalog, own: Catalog, upgrade: Upgrade) -> list[Conflict]:
+        """The changes that the data does not allow. Raises ConfigurationError if its state cannot be read."""
+        ...
+
+    def value_hints(self) -> list[Any]:
+        """The types of the values that they store as bytes."""
+        ...
+
+    def command_line(self, tag: str) -> tuple[str, Line]: ...
+    def class_line(self, owner: str) -> tuple[str, Line]: ...
+    def migration_lines(self, owner: str, first_name: str, version: int) -> Iterable[tuple[str, Line]]: ...
+
+
+OfflineSide: TypeAlias = Callable[[LocalMachine], CheckedObjects]
+
+
+def objects_of(local: LocalMachine | None) -> CheckedObjects | None:
+    """None: the node has a custom state machine, or none."""
+    if local is None or local.signature.plugin is None:
+        return None
+    return cast(OfflineSide, resolve_name(local.signature.plugin.offline))(local)

@@ -1,0 +1,92 @@
+"""`Declarations`: digests of what a release declares about its stored data. Members compare them before a version rises."""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Iterable, Iterator
+from typing import Annotated, Final, NamedTuple
+
+import msgspec
+
+from ..types import Number
+from .schema import Compound, Kind, Schema
+
+VERSIONS_MAX: Final = 2
+"""The number of versions whose marks have a digest of their own: the latest ones. A handshake has no room for more."""
+
+_DIGEST_BYTES: Final = 4
+
+
+class Fact(NamedTuple):
+    """One declaration. version: the one with which it takes effect; 1 if it has no mark."""
+
+    version: int
+    what: tuple[object, ...]
+
+
+class Marks(msgspec.Struct, frozen=True, array_like=True):
+    """The digest of the facts of one version."""
+
+    version: Number
+    digest: Number
+
+
+class Declarations(msgspec.Struct, frozen=True, array_like=True):
+    """whole: the digest of all facts. marks: the latest versions after 1 that have facts, each with their digest."""
+
+    whole: Number
+    marks: Annotated[tuple[Marks, ...], msgspec.Meta(max_length=VERSIONS_MAX)] = ()
+
+    @staticmethod
+    def of(facts: Iterable[Fact]) -> Declarations:
+        known = list(facts)
+        versions = sorted({fact.version for fact in known if fact.version > 1})[-VERSIONS_MAX:]
+        marks = (Marks(each, _digest(fact for fact in known if fact.version == each)) for each in versions)
+        return Declarations(_digest(known), tuple(marks))
+
+    def first_difference(self, other: Declarations, first: int, last: int, *, same_version: bool) -> int:
+        """The earliest of these versions that two releases may declare differently; 0: none.
+
+        same_version: both have the same latest version. Otherwise what has no mark may belong to the later one.
+        """
+        if first > last or self.whole == other.whole:
+            return 0
+        own, theirs = ({each.version: each.digest for each in side.marks} for side in (self, other))
+        if any(len(marks) == VERSIONS_MAX and first < min(marks) for marks in (own, theirs)):
+            return first
+        differing = (each for each in own | theirs if own.get(each) != theirs.get(each))
+        return min((each for each in differing if first <= each <= last), default=last if same_version else 0)
+
+
+def facts_of(schema: Schema, place: tuple[str, ...]) -> Iterator[Fact]:
+    """The encoding, the names and the marks of a stored type. Defaults do not count, because a process may compute them."""
+    yield Fact(1, (place, schema.digest))
+    for version in schema.versions:
+        then = schema.at(version)
+        yield from _members(then.kind, version, place)
+        for record in then.records:
+            within = (*place, record.label)
+            if record.since == version:
+                yield Fact(version, (within, record.tag))
+            yield from (
+                Fact(version, (within, "removed", name)) for name, at in record.removed if at == version
+            )
+            for field in record.fields:
+                yield from _members(field.kind, version, (*within, field.name))
+                if field.since == version:
+                    encoding = Schema(field.kind, then.records).digest if version > 1 else b""
+                    yield Fact(version, (within, field.name, field.attribute, encoding))
+
+
+def _members(kind: Kind, version: int, place: tuple[str, ...]) -> Iterator[Fact]:
+    """The members of enums that this version adds."""
+    if isinstance(kind, Compound):
+        added = (each for each in kind.constants if each.since == version)
+        yield from (Fact(version, (place, each.name, each.value)) for each in added)
+        for inner in kind.of:
+            yield from _members(inner, version, place)
+
+
+def _digest(facts: Iterable[Fact]) -> int:
+    encoded = sorted({ascii(tuple(fact)) for fact in facts})
+    return int.from_bytes(hashlib.sha256(ascii(encoded).encode()).digest()[:_DIGEST_BYTES], "big")

@@ -1,0 +1,143 @@
+"""`Interface`: the calls of one release, as callers and nodes describe them to each other (docs/design/schemas.md)."""
+
+from __future__ import annotations
+
+import hashlib
+import zlib
+from collections.abc import Iterable
+from functools import cached_property
+from typing import Final
+
+import msgspec
+
+from ..errors import ProtocolError
+from .matching import ALL_VERSIONS, InForce, Matching, Mismatch, Purpose
+from .schema import Schema
+
+INTERFACE_BYTES_MAX: Final = 4 << 20
+
+ANY: Final = Schema("any")
+
+REFUSED: Final = "?"
+"""The name of the entry that takes the place of a refused call, because a session has no gaps. It is shorter than any call."""
+
+
+class CallTypes(msgspec.Struct, frozen=True, array_like=True):
+    """One command or query. Those of totora's own objects have no types here, because its rules cover their changes."""
+
+    is_command: bool
+    arguments: Schema = ANY
+    result: Schema = ANY
+
+
+class Interface(msgspec.Struct, frozen=True, array_like=True, dict=True, eq=False):
+    """calls: by name. values: the type of the values of each dictionary and queue.
+
+    stored_fields: the number of fields in the records of all attributes, which grows with additions.
+    """
+
+    calls: dict[str, CallTypes]
+    values: dict[str, Schema]
+    stored_fields: int = 0
+
+    @cached_property
+    def encoded(self) -> bytes:
+        return zlib.compress(msgspec.msgpack.encode(self))
+
+    @cached_property
+    def digest(self) -> int:
+        """Equal for equal interfaces, and never 0."""
+        return int.from_bytes(hashlib.sha256(msgspec.msgpack.encode(self)).digest()[:7], "big") | 1
+
+    @staticmethod
+    def decode(data: bytes) -> Interface:
+        """Raises ProtocolError."""
+        try:
+            plain = zlib.decompressobj().decompress(data, INTERFACE_BYTES_MAX)
+            return msgspec.msgpack.decode(plain, type=Interface)
+        except (zlib.error, ValueError, RecursionError) as error:
+            raise ProtocolError("interface", str(error)) from error
+
+    def only(self, names: Iterable[str]) -> Interface:
+        """The part that describes these calls."""
+        calls = {name: self.calls[name] for name in sorted(names) if name in self.calls}
+        owners = set(map(owner_of, calls))
+        return Interface(calls, {name: each for name, each in self.values.items() if name in owners})
+
+    def assumed_at(self, version: int) -> Interface:
+        """All that is known of a client of release 0.5.0: its handshake has shown the commands of this version."""
+        commands = ((name, each.arguments) for name, each in self.calls.items() if each.is_command)
+        return Interface({name: CallTypes(True, each.at(version)) for name, each in commands}, {})
+
+
+class CallMatch:
+    """How the release of a node understands one call of a caller. Raises Mismatch if it cannot, whatever the arguments are.
+
+    in_force: commands are decoded with its version. A timer was accepted earlier, so it may use all additions.
+    arguments, result: convert them; None: both releases have the same type.
+    lacked: the fields that the caller's records lack, see `Matching`.
+    dropped: the fields of the caller's records that the node lacks.
+    """
+
+    def __init__(
+        self,
+        name: str,
+        caller: Interface,
+        node: Interface,
+        in_force: InForce = ALL_VERSIONS,
+        purpose: Purpose = Purpose.CALL,
+    ) -> None:
+        theirs, own = caller.calls.get(name), node.calls.get(name)
+        if own is None or (theirs is not None and theirs.is_command != own.is_command):
+            kind = "call" if theirs is None else "command" if theirs.is_command else "query"
+            raise Mismatch(f"it has no such {kind}")
+        self.name: Final = name
+        self.arguments: Matching | None = None
+        self.result: Matching | None = None
+        self.lacked: set[tuple[str, str]] = set()
+        self.dropped: set[tuple[str, str]] = set()
+        try:
+            # Without a description, only too many arguments can be found.
+            if own.arguments != ANY and (theirs is None or theirs.arguments != own.arguments):
+                self._match_arguments((theirs or own).arguments, own, in_force, purpose)
+            if theirs is not None and theirs.result not in (own.result, ANY):
+                self._match_result(own.result, theirs.result, in_force)
+        except (LookupError, ValueError, RecursionError) as error:
+            raise Mismatch(f"the description of the call is invalid: {error}") from None
+
+    def _match_arguments(self, written: Schema, own: CallTypes, in_force: InForce, purpose: Purpose) -> None:
+        if own.is_command:
+            read = own.arguments.at(in_force.version) if purpose is Purpose.CALL else own.arguments
+            self.arguments = Matching(written, read, purpose, in_force)
+            self.lacked = {each for each in self.arguments.lacked if each[0] != self.name}
+            self.dropped = self.arguments.dropped
+            # Its value would count as a default.
+            for label, field in sorted(self.lacked & self.arguments.given):
+                raise Mismatch(
+                    f"the caller has `{field}` in only one of two classes that are named {label} here"
+                )
+        else:
+            self.arguments = Matching(written, own.arguments, Purpose.CALL)
+
+    def _match_result(self, written: Schema, read: Schema, in_force: InForce) -> None:
+        self.result = result = Matching(written, read, Purpose.RESULT, in_force)
+        for problem in (*result.conflicts, *result.missing):
+            raise Mismatch(problem)
+
+
+def owner_of(call: str) -> str:
+    """The object whose values a call has."""
+    return call.rpartition(".")[0].removesuffix(".(delays)")
+
+
+def refused_call(why: str) -> bytes:
+    return msgspec.msgpack.encode((REFUSED, why))
+
+
+def refusal_in(call: bytes | memoryview) -> str | None:
+    """Why a node has replaced a call by this entry; None: it is another entry."""
+    try:
+        name, why = msgspec.msgpack.decode(call, type=tuple[str, str])
+    except ValueError:
+        return None
+    return (why or "the node has another release, so this call had no effect") if name == REFUSED else None

@@ -1,0 +1,229 @@
+"""`MigrationHistory`: which migrations have run on some data (docs/design/rules.md#which-migrations-have-run).
+
+A release agrees with a history if, in the versions that are in force, it has exactly the migrations that have run. It may
+lack those up to its `Baseline`. `skipped` and `lacked` name the differences, and `agrees_with` finds them in a handshake.
+
+A new member or an upgrade of totora may begin a history with a `Baseline`. A release with a lower `Baseline` or version is
+then an earlier one, so its migrations up to that `Baseline` are accepted and recorded. `check-upgrade` fails for them, as
+for other unchecked data. In any other release, such a migration cannot be told from a stale one, and is refused.
+
+Release 0.6.0 drops the names of migrations, and no checksum covers them, so they need no rule. Without names, migrations are
+only counted, and the next leader or start records its own as those that have run.
+"""
+
+from __future__ import annotations
+
+import zlib
+from collections import Counter
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from typing import Annotated, Final, NamedTuple
+
+import msgspec
+from msgspec.structs import replace
+
+from ..types import Number
+
+GROUPS_MAX: Final = 16
+"""The maximum number of `MigrationDigests.groups` in a handshake."""
+
+_CHECKSUM_BYTES: Final = 4
+
+
+def _is_discarded(removed: int, in_force: int) -> bool:
+    return 0 < removed <= in_force
+
+
+def _must_have_run(version: int, removed: int, in_force: int) -> bool:
+    """False: it is pending, or the data of its object was discarded."""
+    return version <= in_force and not _is_discarded(removed, in_force)
+
+
+class VersionRange(NamedTuple):
+    """The versions that a release can execute."""
+
+    baseline: int
+    latest: int
+
+
+class Migration(msgspec.Struct, frozen=True, array_like=True):
+    """One migration of a program.
+
+    owner: the name of its object.
+    name: the first name of its method.
+    number: the one in `@migration`.
+    version: the one with which it runs. That is later than `number` if a later version adds the object.
+    removed: the version that removes the object; 0: none.
+    """
+
+    owner: str
+    name: str
+    number: int
+    version: int
+    removed: int = 0
+
+    @property
+    def identity(self) -> tuple[str, str, int]:
+        """It lacks `version`, which changes when a `Baseline` allows deleting the `Since` of the object."""
+        return self.owner, self.name, self.number
+
+    @property
+    def checksum(self) -> int:
+        return zlib.crc32(ascii(self.identity).encode())
+
+    def must_have_run(self, in_force: int) -> bool:
+        return _must_have_run(self.version, self.removed, in_force)
+
+
+class MigrationGroup(msgspec.Struct, frozen=True, array_like=True):
+    """The migrations that have this `version` and `removed`. total: the sum of their checksums."""
+
+    version: Number
+    removed: Number
+    total: Number
+
+
+class MigrationDigests(msgspec.Struct, frozen=True, array_like=True):
+    """The migrations of a release, for a peer. The sender may not know which version is in force.
+
+    groups: those after the `Baseline`.
+    first_version: that of the first groups. To save room, they may include earlier versions.
+    kept: the checksums of those up to the `Baseline`, the latest first, as far as there is room.
+    """
+
+    baseline: Number
+    first_version: Number
+    groups: Annotated[tuple[MigrationGroup, ...], msgspec.Meta(max_length=GROUPS_MAX)]
+    kept: bytes = b""
+
+    def kept_checksums(self) -> set[int]:
+        starts = range(0, len(self.kept), _CHECKSUM_BYTES)
+        return {int.from_bytes(self.kept[start : start + _CHECKSUM_BYTES]) for start in starts}
+
+
+def digests_of(migrations: Sequence[Migration], baseline: int, bytes_max: int) -> MigrationDigests | None:
+    """The most detailed digests that fit. None: there is no room for any."""
+    later = [each for each in migrations if each.version > baseline]
+    # Whether the migrations of a removed object count depends on the version in force, and `kept` has no versions.
+    kept = [each for each in migrations if each.version <= baseline and not each.removed]
+    kept.sort(key=lambda each: each.version, reverse=True)
+    checksums = b"".join(each.checksum.to_bytes(_CHECKSUM_BYTES) for each in kept)
+    for first_version in sorted({baseline + 1, *(each.version for each in later)}):
+        digests = MigrationDigests(baseline, first_version, _groups(later, first_version))
+        free_bytes = bytes_max - len(msgspec.msgpack.encode(digests))
+        if len(digests.groups) <= GROUPS_MAX and free_bytes >= 0:
+            return replace(digests, kept=checksums[: free_bytes - free_bytes % _CHECKSUM_BYTES])
+    return None
+
+
+def _groups(migrations: Iterable[Migration], first_version: int) -> tuple[MigrationGroup, ...]:
+    totals = Counter[tuple[int, int]]()
+    for each in migrations:
+        totals[max(each.version, first_version), each.removed] += each.checksum
+    return tuple(MigrationGroup(*key, total) for key, total in sorted(totals.items()))
+
+
+class MigrationHistory(msgspec.Struct, frozen=True):
+    """migrations: each has run if its version is in force. They stay when a `Baseline` deletes their code.
+
+    complete_after: the `Baseline` of the program with which this history began. Migrations up to it may be missing.
+    first_version: the version of that program.
+    """
+
+    migrations: tuple[Migration, ...]
+    complete_after: int
+    first_version: int = 0
+
+    def continued(self, migrations: Iterable[Migration], in_force: int) -> MigrationHistory:
+        """With the migrations of another program for the versions that are not in force. Those may still be corrected."""
+        past = (each for each in self.migrations if each.version <= in_force)
+        future = (each for each in migrations if each.version > in_force)
+        return replace(self, migrations=(*past, *future))
+
+    def completed(
+        self, migrations: Iterable[Migration], release: VersionRange, in_force: int
+    ) -> MigrationHistory:
+        """With the migrations that an earlier release has brought back, so that the next release may keep them."""
+        return replace(self, migrations=(*self.migrations, *self.uncertain(migrations, release, in_force)))
+
+    def with_removals(self, removals: Mapping[str, int], in_force: int) -> MigrationHistory:
+        """removals: `Migration.removed` for each object of a program."""
+        kept: list[Migration] = []
+        for each in self.migrations:
+            if _is_discarded(each.removed, in_force):
+                # A restore may return to before the removal. An object that is added again does not inherit these.
+                kept.append(each)
+            elif each.owner in removals:
+                kept.append(replace(each, removed=removals[each.owner]))
+        return replace(self, migrations=tuple(kept))
+
+    def _have_run(self, in_force: int, after: int = 0) -> list[Migration]:
+        return [each for each in self.migrations if each.version > after and each.must_have_run(in_force)]
+
+    def _unknown_until(self, release: VersionRange) -> int:
+        """A release from before this history may return with the migrations that the first `Baseline` has deleted."""
+        is_earlier = release.baseline < self.complete_after or release.latest < self.first_version
+        has_gap = self.complete_after > 1
+        return self.complete_after if is_earlier and has_gap else 0
+
+    # -- a release whose names are known
+
+    def skipped(
+        self, migrations: Iterable[Migration], release: VersionRange, in_force: int
+    ) -> list[Migration]:
+        """Its migrations that have not run, and never would."""
+        unrecorded = self._unrecorded(migrations, in_force)
+        return [each for each in unrecorded if each.version > self._unknown_until(release)]
+
+    def lacked(
+        self, migrations: Iterable[Migration], release: VersionRange, in_force: int
+    ) -> list[Migration]:
+        """The migrations that have run, and that it lacks without a `Baseline`."""
+        own = {each.identity for each in migrations}
+        needed = self._have_run(in_force, after=max(release.baseline, self._unknown_until(release)))
+        return [each for each in needed if each.identity not in own]
+
+    def uncertain(
+        self, migrations: Iterable[Migration], release: VersionRange, in_force: int
+    ) -> list[Migration]:
+        """Its migrations that have either run before this history began, or never will."""
+        unrecorded = self._unrecorded(migrations, in_force)
+        return [each for each in unrecorded if each.version <= self._unknown_until(release)]
+
+    def _unrecorded(self, migrations: Iterable[Migration], in_force: int) -> list[Migration]:
+        have_run = {each.identity for each in self._have_run(in_force)}
+        return [each for each in migrations if each.must_have_run(in_force) and each.identity not in have_run]
+
+    def repeated(
+        self, migrations: Iterable[Migration], in_force: int
+    ) -> Iterator[tuple[Migration, Migration]]:
+        """Each of its pending migrations that has run under another number, with the one that has run."""
+        have_run = {(each.owner, each.name): each for each in self._have_run(in_force)}
+        for each in migrations:
+            earlier = have_run.get((each.owner, each.name))
+            if each.version > in_force and earlier is not None and earlier.number != each.number:
+                yield each, earlier
+
+    # -- the release of a peer
+
+    def agrees_with(self, digests: MigrationDigests, version: int, in_force: int) -> bool:
+        """Whether `skipped` and `lacked` would find nothing, as far as the digests tell. version: that of the release."""
+        unknown_until = self._unknown_until(VersionRange(digests.baseline, version))
+        has_kept = self._has_kept(digests, unknown_until, in_force)
+        return has_kept and self._has_groups(digests, unknown_until, in_force)
+
+    def _has_kept(self, digests: MigrationDigests, unknown_until: int, in_force: int) -> bool:
+        if unknown_until or in_force < digests.baseline:
+            return True
+        return digests.kept_checksums() <= {each.checksum for each in self._have_run(in_force)}
+
+    def _has_groups(self, digests: MigrationDigests, unknown_until: int, in_force: int) -> bool:
+        if in_force < digests.first_version:
+            return True  # The first groups may include pending migrations.
+        # They may also include unknown ones.
+        after = max(unknown_until, digests.first_version) if unknown_until else digests.baseline
+        theirs = sum(
+            each.total
+            for each in digests.groups
+            if each.version > after and _must_have_run(each.version, each.removed, in_force)
+        )
+        return theirs == sum(each.checksum for each in self._have_run(in_force, after))

@@ -1,0 +1,82 @@
+"""`checked_size`: refuses a value that is far too large, before it is encoded or copied.
+
+The encoder of msgspec has no limit, and a small list may refer to one large text many times.
+`encode_small` gives it a limit, and so needs no walk over the value in Python.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from enum import Enum
+from inspect import signature
+from typing import Any, Final
+
+import msgspec
+from msgspec.structs import astuple
+
+from ..config import BATCH_BYTES_MAX, ENTRY_BYTES_MAX
+from ..errors import EntryTooLarge
+from .analyses import once_per_type
+from .copies import CONSTANT
+from .type_info import field_values_of
+
+ENCODED_BYTES_MAX: Final = 2 * BATCH_BYTES_MAX + ENTRY_BYTES_MAX
+"""The encoding of a request ends here.
+
+It is above all limits, also that of a query, so that the error for a small excess has the exact size.
+"""
+
+SMALL_BYTES_MAX: Final = 8 << 10
+"""`encode_small` fills a new buffer of this size, so a larger one would slow down the usual values."""
+
+_ENCODE_INTO: Final = msgspec.msgpack.Encoder().encode_into
+_COLLECTIONS: Final = (list, tuple, set, frozenset)
+_TEXTS: Final = (str, bytes, bytearray, memoryview, msgspec.Raw)
+
+
+def encode_small(value: object) -> bytes:
+    """Encode a value whose size was not checked. Raises BufferError beyond SMALL_BYTES_MAX, and the errors of msgspec."""
+    buffer = bytearray(SMALL_BYTES_MAX)
+    view = memoryview(buffer)  # Python refuses to enlarge a buffer while it has a view.
+    _ENCODE_INTO(value, buffer)
+    del view
+    return bytes(buffer)
+
+
+def checked_size(value: object) -> int:
+    """A lower bound of the encoded size in bytes. Raises EntryTooLarge, and RecursionError if the value does not end."""
+    return _add((value,), 0)
+
+
+def _add(values: Collection[Any], size_bytes: int) -> int:
+    size_bytes += len(values)
+    for value in values:
+        kind: Any = type(value)
+        if kind is str or kind is bytes:
+            size_bytes += len(value)
+        elif kind in CONSTANT:
+            continue
+        elif isinstance(value, msgspec.Struct):
+            fields = _without_defaults(value) if kind.__struct_config__.omit_defaults else astuple(value)
+            size_bytes = _add(fields, size_bytes)
+        elif isinstance(value, _COLLECTIONS):
+            size_bytes = _add(value, size_bytes)
+        elif isinstance(value, dict):
+            size_bytes = _add((*value, *value.values()), size_bytes)
+        elif isinstance(value, _TEXTS):
+            size_bytes += len(value)
+        elif not isinstance(value, Enum):
+            size_bytes = _add(field_values_of(value).values(), size_bytes)
+    if size_bytes > ENCODED_BYTES_MAX:
+        raise EntryTooLarge(size_bytes, ENTRY_BYTES_MAX, "an entry with a beginning")
+    return size_bytes
+
+
+def _without_defaults(record: msgspec.Struct) -> list[Any]:
+    defaults = _default_ids(type(record))
+    return [field for field in astuple(record) if id(field) not in defaults]
+
+
+@once_per_type
+def _default_ids(kind: Any) -> frozenset[int]:
+    return frozenset(id(each.default) for each in signature(kind).parameters.values())

@@ -1,0 +1,90 @@
+"""`Executors`: which members can execute commands that run once, and with which version of their engine.
+
+A newer engine accepts statements that an older one cannot repeat, so a healthy voter with the oldest one leads.
+These transfers go only towards older engines. Whatever moves the leadership the other way makes the former leader
+unhealthy, and a newer member does not use its priority. So the leadership comes to rest.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Final
+
+from ...raft.core.messages import ExecutorReport
+from ...raft.core.roles import Leader
+from ...raft.core.transfer import successor
+from ...raft.state.replica.node_context import NodeContext
+from ...types import NodeId, Term
+
+REPORTS_NS: Final = 500_000_000
+"""Calls wait for an older leader for this time and an election timeout. The first suffices to exchange reports."""
+
+
+class Executors:
+    """The `PeerExecutors` of a node. is_repairing: whether its data is about to be replaced."""
+
+    def __init__(self, node: NodeContext, engine_version: int, is_repairing: Callable[[], bool]) -> None:
+        self._is_repairing = is_repairing
+        self._state, self._clock = node.engine.raft.state, node.ports.clock
+        self._version = engine_version
+        self._wait_ns = REPORTS_NS + node.settings.election_max_ns
+        self._reports: dict[NodeId, ExecutorReport] = {}
+        self._waits: dict[str, tuple[Term, int]] = {}
+        """The term and the end of the last wait for each reason."""
+
+    def report(self, *, is_healthy: bool) -> ExecutorReport:
+        return ExecutorReport(self._version, is_healthy)
+
+    def received(self, peer: NodeId, report: ExecutorReport | None) -> None:
+        if report is None:
+            self._reports.pop(peer, None)
+        else:
+            self._reports[peer] = report
+
+    @property
+    def oldest_version(self) -> int:
+        """Of the members that have reported one. An absent member counts, because it may return. Any thread may read it."""
+        reports = (self._reports.get(member.id) for member in self._state.configuration.members)
+        return min([self._version, *(report.engine_version for report in reports if report is not None)])
+
+    def _is_older(self, peer: NodeId) -> bool:
+        return peer in self._reports and self._reports[peer].engine_version < self._version
+
+    @property
+    def yields(self) -> bool:
+        leader_id = self._state.leader_id
+        return leader_id is not None and self._is_older(leader_id)
+
+    def peers_to_ask(self) -> list[NodeId]:
+        leads = isinstance(self._state.role, Leader)
+        linked = sorted(self._state.linked)
+        return [peer for peer in linked if peer not in self._reports or (leads and self._is_older(peer))]
+
+    def older_successor(self) -> NodeId | None:
+        state, reports = self._state, self._reports
+        older = [peer for peer in reports if self._is_older(peer) and reports[peer].is_healthy]
+        if not older or not isinstance(leader := state.role, Leader):
+            return None
+        fit = (peer for peer in older if peer not in state.lagging)
+        return successor(state, leader, fit, lambda peer: -reports[peer].engine_version)
+
+    def holds_calls(self) -> bool:
+        """Whether this leader should execute nothing, because an older engine may be about to take over.
+
+        It waits once in a term for each reason, so a member that is silent or cannot win does not stop the cluster.
+        """
+        state = self._state
+        if self._is_repairing():  # Records of the former data might not fit the new one.
+            return True
+        if self.older_successor() is not None:
+            return self._waits_for("successor")
+        is_unknown = any(peer in state.linked and peer not in self._reports for peer in state.other_voters)
+        return is_unknown and self._waits_for("reports")
+
+    def _waits_for(self, reason: str) -> bool:
+        now_ns = self._clock.now_ns()
+        term, until_ns = self._waits.get(reason, (0, 0))
+        if term != self._state.current_term:
+            until_ns = now_ns + self._wait_ns
+            self._waits[reason] = self._state.current_term, until_ns
+        return now_ns < until_ns
