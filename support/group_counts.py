@@ -58,7 +58,7 @@ async def _count(workers: int, world: World) -> GroupCount:
     await world.start_all()
     leader = await world.elected()
     follower = next(host for host in world.hosts.values() if host is not leader)
-    profilers = {host.gate: Profiler("raft/machine", "classes") for host in (leader, follower)}
+    profilers = {host.gate: Profiler("state/machine", "classes") for host in (leader, follower)}
 
     def profile(frame: FrameType, event: str, argument: object) -> None:
         if event == "call" and (gate := Gate.inside()) in profilers:

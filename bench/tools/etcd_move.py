@@ -30,7 +30,7 @@ from totora.etcd.snapshots import records
 from totora.etcd.snapshots.writer import Row, count_pages, file_parts
 from totora.etcd.wire.kv import KeyValue
 from totora.etcd.wire.protobuf import encode
-from totora.raft.machine.steps import finish
+from totora.state.machine.steps import finish
 
 __all__ = ["main"]
 

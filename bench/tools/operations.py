@@ -37,9 +37,9 @@ from bench.workloads.workload import TTL_NS, Operation, Workload
 from support.ports import free_addresses
 from totora import Node, Settings
 from totora.classes.objects import Objects
-from totora.raft.machine.steps import portions
-from totora.raft.state.replica import checkpoints
 from totora.raft.system.loops import new_event_loop
+from totora.state.machine.steps import portions
+from totora.state.replica import checkpoints
 
 __all__ = ["WORKLOADS", "main", "measure"]
 

@@ -9,8 +9,8 @@ from typing import ClassVar, Final
 import msgspec
 
 from totora.classes.declaring.replicated import Replicated
-from totora.raft.machine.buckets import Buckets
-from totora.raft.methods.method import command, query
+from totora.state.machine.buckets import Buckets
+from totora.state.methods.method import command, query
 
 
 class Colour(enum.Enum):

@@ -18,7 +18,7 @@ from totora.cli.support.log_printer import LogPrinter
 from totora.cli.support.node_running import reporting
 from totora.cli.support.supervised import NodeCommand, is_permanent, note_start
 from totora.errors import ReplayMismatch
-from totora.raft.state.replica.opening import cannot_listen
+from totora.raft.node.directory.opening import cannot_listen
 from totora.types import format_address
 
 pytestmark = pytest.mark.ci

@@ -22,7 +22,7 @@ DOWN = "nothing listens there"
 
 def test_nodes_use_the_words_that_mean_busy():
     words = re.findall(r"^BUSY=.*?'[|]?(.*)'", (DEPLOY / "host/waiting.sh").read_text(), re.MULTILINE)
-    files = "raft/node/node.py", "monitoring/health.py", "cli/support/stopping.py"
+    files = "facade/node.py", "monitoring/health.py", "cli/support/stopping.py"
     source = "".join((ROOT / "src/totora" / name).read_text() for name in files)
     source = source.replace("{'entry' if missing == 1 else 'entries'} behind", "entry behind, entries behind")
     assert [each for each in "|".join(words).split("|") if each not in source] == []

@@ -10,7 +10,7 @@ import pytest
 from support.ports import free_addresses
 from tests.machinery.nodes import QUICK
 from totora import Client, Node
-from totora.raft.api.log_api import LogApi
+from totora.facade.log_api import LogApi
 
 KINDS = pytest.mark.parametrize("kind", ["node", "client"])
 

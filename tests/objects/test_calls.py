@@ -25,8 +25,8 @@ from totora import Client, ConfigurationError, InvalidRequest, NotYet, Stale
 from totora.classes.objects import Objects
 from totora.classes.ready_made.leases import RENEWAL
 from totora.etcd import Etcd, PutRequest
+from totora.facade.machine_api import MachineApi
 from totora.objects import Dict
-from totora.raft.api.machine_api import MachineApi
 
 
 def record(monkeypatch, kind, *names):
@@ -154,7 +154,7 @@ def test_wrong_types_are_invalid_requests(caller):
 @pytest.mark.parametrize("first", ["Marker.newer", "Etcd.put"])
 def test_delayed_commands_keep_timeouts_and_limit(first, monkeypatch):
     """The first command asks for the version or the quota, and no node answers."""
-    monkeypatch.setattr("totora.raft.api.delayed.DELAYED_BYTES_MAX", 10_000)
+    monkeypatch.setattr("totora.facade.delayed.DELAYED_BYTES_MAX", 10_000)
 
     async def scenario():
         objects = all_objects()

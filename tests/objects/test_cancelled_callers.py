@@ -7,8 +7,8 @@ import pytest
 from support.ports import free_addresses
 from support.waiting import HANG_S, eventually, eventually_in_thread, run
 from totora import Client, Node
+from totora.facade import cleanups
 from totora.objects import Locks, Queue, acquiring
-from totora.raft.api import cleanups
 
 TTL_S = 3_600
 

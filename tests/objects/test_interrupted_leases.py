@@ -17,9 +17,9 @@ from totora.objects import Barriers, Dict, Locks, Once, Queue
 
 TTL_S = 3_600
 TRACED = tuple(
-    str(source_path(part)) for part in ("objects", "raft/api/portal.py", "raft/methods/wrapper.py")
+    str(source_path(part)) for part in ("objects", "raft/api/portal.py", "state/methods/wrapper.py")
 )
-ON_THE_LOOP = (str(source_path("objects")), str(source_path("raft/machine/deadlines.py")))
+ON_THE_LOOP = (str(source_path("objects")), str(source_path("raft/session/deadlines.py")))
 
 
 class Program:

@@ -24,10 +24,10 @@ from totora import (
 )
 from totora.offline.backup import open_backup
 from totora.offline.rescue import rescue
-from totora.raft.state.apply.machine_state import MachineState
 from totora.sim.env.clock import EPOCH_NS
 from totora.sim.world import Host
 from totora.sqlite import store
+from totora.state.apply.machine_state import MachineState
 
 pytestmark = pytest.mark.ci
 

@@ -360,7 +360,7 @@ def test_restarted_replica_is_compared_with_earlier_run() -> None:
 
 def test_divergent_commands_are_reported(monkeypatch: pytest.MonkeyPatch) -> None:
     """Seeded bug: one node applies a command twice."""
-    from totora.raft.state.apply.batches import ExecutedBatches
+    from totora.state.apply.batches import ExecutedBatches
 
     apply, twice = ExecutedBatches.apply, list[object]()
 
@@ -598,7 +598,7 @@ def test_faults_run_concurrently_with_script() -> None:
 
 def test_nothing_is_left_pending() -> None:
     """This applies to all running tasks and however the script ends."""
-    from totora.determinism import interception
+    from totora.state.determinism import interception
 
     cluster = Cluster(3, seed=1)
 

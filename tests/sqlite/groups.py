@@ -4,10 +4,10 @@ from collections import deque
 
 import msgspec
 
-from totora.execution.work import Work
 from totora.raft.core.batch import join_payloads
 from totora.raft.core.events import Proposed
 from totora.sqlite.methods.data import Conditions, Group
+from totora.state.execution.work import Work
 
 
 def run_group(leader, seeds, cls, awake_ns=int):

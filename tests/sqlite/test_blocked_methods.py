@@ -16,9 +16,9 @@ from tests.machinery import probe
 from totora import Client, Node, RaftError, Settings, SqliteMachine, command
 from totora.errors import CommandInterrupted
 from totora.ports import CallInterrupted
-from totora.raft.state.supervision import supervisor
 from totora.raft.storage.file_names import ATTEMPTS
 from totora.sqlite.methods import call_watch
+from totora.state.supervision import supervisor
 
 SETTINGS = Settings(command_timeout_s=0.5, request_timeout_s=HANG_S)
 begun = []

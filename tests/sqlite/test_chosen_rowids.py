@@ -9,12 +9,12 @@ import pytest
 from tests.sqlite.files import damage_rows
 from tests.sqlite.groups import run_group
 from totora import SqliteMachine, command
-from totora.raft.state.stored.data import Commands, Run
-from totora.raft.state.stored.failures import UnrepeatableRecord
 from totora.raft.wire.recorded import decode_recorded
 from totora.rules import RULES, Rule
 from totora.sqlite.guards.rowids import INSERTS_WITH_TRIGGER
 from totora.sqlite.methods.data import RecordedData
+from totora.state.stored.data import Commands, Run
+from totora.state.stored.failures import UnrepeatableRecord
 
 LOSS = "DELETE FROM t WHERE v = 'b'"
 

@@ -6,8 +6,8 @@ from tests.machinery import probe
 from tests.machinery.sqlite_versions import NEW, OLD, versioned_start
 from tests.sqlite.words import Words, add, words
 from totora import Settings
-from totora.raft.state.stored import engine_snapshot
 from totora.sim import World
+from totora.state.stored import engine_snapshot
 
 
 @pytest.mark.parametrize("then", ["nothing", "waiting", "crash", "going back"])

@@ -9,8 +9,8 @@ import pytest
 
 from tests.sqlite.machines import add, names
 from totora import CommandFailed, ResultTooLarge
-from totora.raft.state.apply.batches import encode_outcomes
-from totora.raft.state.stored.data import Commands, Run, StoredData
+from totora.state.apply.batches import encode_outcomes
+from totora.state.stored.data import Commands, Run, StoredData
 
 RULES = 9
 VALUE_BYTES = 10_000
@@ -18,10 +18,10 @@ VALUE_BYTES = 10_000
 
 @pytest.fixture(autouse=True)
 def small_limits(monkeypatch):
-    monkeypatch.setattr("totora.raft.state.stored.outcomes.KEPT_BYTES_MAX", 25_000)
-    monkeypatch.setattr("totora.raft.state.stored.outcomes.RETURNED_BYTES_MAX", 45_000)
-    monkeypatch.setattr("totora.raft.state.stored.data.KEPT_BYTES_MAX", 25_000)
-    monkeypatch.setattr("totora.raft.state.stored.data.STORED_BYTES_MAX", 100_000)
+    monkeypatch.setattr("totora.state.stored.outcomes.KEPT_BYTES_MAX", 25_000)
+    monkeypatch.setattr("totora.state.stored.outcomes.RETURNED_BYTES_MAX", 45_000)
+    monkeypatch.setattr("totora.state.stored.data.KEPT_BYTES_MAX", 25_000)
+    monkeypatch.setattr("totora.state.stored.data.STORED_BYTES_MAX", 100_000)
 
 
 def large_value(db):

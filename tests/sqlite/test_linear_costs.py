@@ -11,13 +11,13 @@ import pytest
 from tests.sqlite.existing import execute, restore
 from tests.sqlite.groups import run_group
 from totora import SqliteMachine, command
-from totora.raft.state.stored.data import Commands, Run
 from totora.raft.wire.recorded import Stamp
 from totora.rules import RULES
 from totora.sqlite.guards.definitions import definitions_of, last_kept_by
 from totora.sqlite.methods.data import RecordedData
 from totora.sqlite.schema.own_tables import OwnTables, Position
 from totora.sqlite.schema.sql_text import statement_of, statements_of, tokens_of
+from totora.state.stored.data import Commands, Run
 
 TABLE = """
     DROP TABLE IF EXISTS t{0};

@@ -18,11 +18,8 @@ from tests.sqlite.connections.play import append, appending, numbers, play
 from tests.sqlite.machines import UP_TO, Anything, add, names, run_all
 from totora import Client, LocalFailure, Node, Settings, SqliteMachine, command, query
 from totora.cli.commands.offline import verify
+from totora.facade.client import check_file_of
 from totora.raft.client import one_node
-from totora.raft.client.client import check_file_of
-from totora.raft.state.apply.progress import ignore
-from totora.raft.state.stored.failures import FileChanged
-from totora.raft.state.stored.jobs import Jobs
 from totora.sim import World
 from totora.sqlite.disk import files
 from totora.sqlite.disk.copier import Copier
@@ -30,6 +27,9 @@ from totora.sqlite.methods.recording import TransactionLost
 from totora.sqlite.running import damage
 from totora.sqlite.running.migrations import try_with_rows
 from totora.sqlite.saving.plain_file import saved_rows
+from totora.state.apply.progress import ignore
+from totora.state.stored.failures import FileChanged
+from totora.state.stored.jobs import Jobs
 
 PAGE_BYTES = 4_096
 

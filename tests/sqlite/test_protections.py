@@ -11,12 +11,12 @@ from support.ports import free_addresses
 from support.waiting import HANG_S
 from tests.machinery.clients import link
 from totora import Client, Node, Settings, SqliteMachine, command
-from totora import execution as shared
 from totora.classes.node import execution
 from totora.errors import CommandInterrupted, OutcomeUnknown, Overloaded
-from totora.execution import waiting
-from totora.raft.state import supervision
 from totora.sim.workloads.sqlite_overload import ENDLESS, OverloadedCluster
+from totora.state import execution as shared
+from totora.state import supervision
+from totora.state.execution import waiting
 from totora.types import TimeUsed
 
 # Each protection has the module that gives it to classes, if there is one, and a test of SQLite methods or a reason.

@@ -9,7 +9,7 @@ import pytest
 
 from support.ports import free_addresses
 from totora import Node, SqliteMachine
-from totora.raft.state.replica import replica
+from totora.state.replica import replica
 
 ENDLESS = "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i FROM n) SELECT count(*) FROM n"
 

@@ -10,10 +10,10 @@ from typing import Any, Final
 
 from msgspec.structs import astuple
 
-from ..raft.machine.listing import Listed
-from ..raft.machine.steps import Steps, complete, finish, steps_of
-from ..raft.methods.binding import Caller, Relay
 from ..schema.catalog import Catalog
+from ..state.machine.listing import Listed
+from ..state.machine.steps import Steps, complete, finish, steps_of
+from ..state.methods.binding import Caller, Relay
 from ..version_numbers import joined
 from .declaring.call_types import CallType
 from .declaring.finished import call_hook

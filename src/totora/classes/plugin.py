@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from ..raft.machine.plugin import RESTORE_MARKS, Plugin
+from ..state.machine.plugin import RESTORE_MARKS, Plugin
 
 PLUGIN: Final = Plugin(
     service="totora.classes.caller.service:SIDE",

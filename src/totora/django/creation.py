@@ -15,7 +15,7 @@ from django.db.backends.base.creation import BaseDatabaseCreation
 
 from ..config import Settings
 from ..errors import ConfigurationError
-from ..raft.service.service import Service, _without_event
+from ..facade.service.service import Service, _without_event
 from .nodes import SqlDatabase, database
 
 TEST_NAME: Final = "temporary totora node"

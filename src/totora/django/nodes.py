@@ -1,6 +1,6 @@
 """The service of a Django project's nodes. It loads without Django's settings."""
 
-from ..raft.service.service import Service
+from ..facade.service.service import Service
 from ..sqlite.connections import database as plain
 from .functions import DECLARATION
 

@@ -16,7 +16,7 @@ from ..errors import ConfigurationError, InvalidRequest
 from ..http.listening import checked_listener
 from ..objects.holding import until_answered
 from ..objects.requests import ReadyMade, Stream, reads, writes
-from ..raft.methods.wrapper import Options, checked_options
+from ..state.methods.wrapper import Options, checked_options
 from ..types import Address
 from .server.python_calls import PythonCalls
 from .store import Answer, Store

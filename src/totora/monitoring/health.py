@@ -6,7 +6,7 @@ import asyncio
 from typing import Any, Final
 
 from ..errors import NodeStopped, RaftError
-from ..raft.node.node import Node
+from ..facade.node import Node
 from ..raft.session.differences import describe_unacknowledged
 from ..types import LogIndex
 

@@ -8,13 +8,13 @@ from dataclasses import dataclass
 from typing import Any, Final, Generic, ParamSpec, TypeVar, cast
 
 from ..errors import LeaseLost, NotAppended, NotYet, OutcomeUnknown, Unavailable
+from ..facade.cleanups import start_cleanup
 from ..ports import Clock
-from ..raft.api.cleanups import start_cleanup
 from ..raft.api.futures import new_future, settle
 from ..raft.api.owners import Owner, current_owner
-from ..raft.methods.call import Call
-from ..raft.methods.wrapper import Options
 from ..raft.session.requests import timeout_ns_of
+from ..state.methods.call import Call
+from ..state.methods.wrapper import Options
 from ..types import FAR_NS
 from .holding import OUTAGE_S, PAUSE_NS, End, Held, LeaseKeeper, alarm, pause
 from .interruptions import Handover

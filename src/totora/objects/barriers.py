@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 from ..classes.ready_made.barriers import Barriers as Machine
-from ..raft.methods.wrapper import Options
+from ..state.methods.wrapper import Options
 from .acquiring import Acquisition
 from .holding import TTL_S, LeaseKeeper, ttl_ns_of
 from .requests import ReadyMade, waits

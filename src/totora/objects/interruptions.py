@@ -20,7 +20,7 @@ from typing import Any, Concatenate, Final, ParamSpec, Protocol, TypeVar, cast
 from ..classes.caller.eager import error_of_start
 from ..classes.declaring.replicated import Replicated
 from ..raft.api.portal import Abandonable
-from ..raft.methods.wrapper import Options
+from ..state.methods.wrapper import Options
 from .requests import Request, _Method, wait_for, writes
 
 P = ParamSpec("P")

@@ -33,13 +33,13 @@ from ..errors import (
     Unavailable,
 )
 from ..raft.api.futures import new_future, own_copy, settle
-from ..raft.methods.binding import Caller
-from ..raft.methods.wrapper import Options
 from ..raft.session.requests import timeout_ns_of
 from ..raft.system.contexts import background_context
 from ..raft.system.log_messages import log_event
 from ..raft.system.process_identity import this_process
 from ..raft.system.running_loop import current_loop
+from ..state.methods.binding import Caller
+from ..state.methods.wrapper import Options
 from .holding import alarm
 from .requests import caller_of, waits
 from .values import Values

@@ -13,9 +13,9 @@ from ..config import Settings
 from ..raft.core.configuration import Configuration, Member
 from ..raft.core.effects import Base
 from ..raft.core.summary import LogSummary
-from ..raft.state.apply.local_machine import LocalMachine
-from ..raft.state.stored.local import LocalStored
 from ..raft.system.shared_directory import shared_disk
+from ..state.apply.local_machine import LocalMachine
+from ..state.stored.local import LocalStored
 from ..types import Address, LogIndex, NodeId
 from ..version_numbers import library_version, program_of
 from .restoring import start_from_snapshot

@@ -7,10 +7,10 @@ from pkgutil import resolve_name
 from typing import Any, Protocol, TypeAlias, cast
 
 from ..raft.core.batch import Batch
-from ..raft.state.apply.local_machine import LocalMachine
 from ..schema.catalog import Catalog
 from ..schema.conflicts import Conflict
 from ..schema.upgrade import Upgrade
+from ..state.apply.local_machine import LocalMachine
 from ..types import LogIndex
 from .code_lines import Line
 from .frozen import Frozen

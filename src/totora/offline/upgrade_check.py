@@ -24,22 +24,22 @@ from typing import Any, Final, NoReturn, Self, TypeAlias
 from ..class_names import encoded_as
 from ..config import Settings
 from ..errors import ConfigurationError, NodeStopped, ReplayMismatch, SnapshotFailed, StorageError
+from ..facade.node import Node
+from ..facade.service.machine import ServiceMachine
+from ..facade.service.service import Service
 from ..ports import Ports, StateMachine, StreamHandler
 from ..raft.core.batch import Batch, Kind
-from ..raft.machine.listing import Listed
-from ..raft.machine.local_failures import causes_of, is_shortage, remedy_for
-from ..raft.node.node import Node
-from ..raft.service.machine import ServiceMachine
-from ..raft.service.service import Service
-from ..raft.state.apply.checksum_entries import checksum_entry_in
-from ..raft.state.apply.local_machine import LocalMachine
-from ..raft.state.fingerprint.program import LIBRARY_ONLY
-from ..raft.state.stored.local import LocalStored
 from ..raft.storage.identity import LOCK
 from ..raft.system.disk import RealDisk
 from ..raft.system.files import temporary_directory
+from ..raft.system.local_failures import causes_of, is_shortage, remedy_for
 from ..raft.system.machine_directory import MACHINE_DIRECTORY
 from ..raft.system.real import real_ports
+from ..state.apply.checksum_entries import checksum_entry_in
+from ..state.apply.local_machine import LocalMachine
+from ..state.fingerprint.program import LIBRARY_ONLY
+from ..state.machine.listing import Listed
+from ..state.stored.local import LocalStored
 from ..stored import StoredMachine
 from ..types import Address, LogIndex, NodeId
 from ..version_numbers import program_of

@@ -1,6 +1,6 @@
 """The database of a program that uses only connections: `totora run totora.sqlite.default:service`."""
 
-from ..raft.service.service import Service
+from ..facade.service.service import Service
 from .connections.database import SqlDatabase
 
 __all__ = ["connect", "database", "service"]

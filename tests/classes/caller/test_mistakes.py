@@ -68,7 +68,7 @@ class Lazy:
 
     @property
     def __class__(self):
-        assert sys._getframe(1).f_globals["__name__"] != "totora.determinism.interception"
+        assert sys._getframe(1).f_globals["__name__"] != "totora.state.determinism.interception"
         return Lazy
 
 
@@ -302,7 +302,7 @@ def test_only_the_first_calls_of_each_command_are_checked_beyond_the_budget(seat
 
 
 def test_production_does_not_load_the_checks():
-    code = "import sys, totora.cli.commands.run; sys.exit('totora.determinism.interception' in sys.modules)"
+    code = "import sys, totora.cli.commands.run; sys.exit('totora.state.determinism.interception' in sys.modules)"
     subprocess.run([sys.executable, "-c", code], check=True, timeout=HANG_S)
 
 

@@ -11,7 +11,7 @@ import pytest
 from totora import Replicated, command, query
 from totora.classes.objects import Objects
 from totora.objects import Dict, Locks, Queue
-from totora.raft.machine.buckets import Buckets
+from totora.state.machine.buckets import Buckets
 
 
 class Shop(Replicated):

@@ -16,8 +16,8 @@ from totora.classes.declaring.replicated import Replicated
 from totora.classes.objects import Objects
 from totora.classes.ready_made.plain import Counter
 from totora.errors import ConfigurationError
-from totora.raft.methods.method import command, query
 from totora.sim.workloads.key_value import KeyValue
+from totora.state.methods.method import command, query
 
 
 class Shop(Store):

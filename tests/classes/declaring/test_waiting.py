@@ -12,8 +12,8 @@ from totora.classes.ready_made.leases import Leases
 from totora.classes.store.containers.backlog import Backlog
 from totora.classes.store.containers.fifo import OUTDATED_MAX, Fifo
 from totora.machines import Barriers, Dictionary, Locks, Objects, Queue
-from totora.raft.machine.steps import STEP_ITEMS, Unfinished, advance, steps_of
-from totora.raft.machine.waiters import topic_of
+from totora.state.machine.steps import STEP_ITEMS, Unfinished, advance, steps_of
+from totora.state.machine.waiters import topic_of
 
 
 def topic_for(ask):

@@ -14,8 +14,8 @@ from tests.classes.effects.fatal import Fatal
 from tests.classes.effects.ledger import Ledgers
 from tests.classes.effects.mill import run, work
 from totora import Client, CommandInterrupted, ConfigurationError, OutcomeUnknown, Settings
-from totora.raft.state.supervision.attempts import CALLS_MAX, ENDS_MAX, SHORT_NOTED_MAX, Attempts
 from totora.raft.system.crash_note import FileNote
+from totora.state.supervision.attempts import CALLS_MAX, ENDS_MAX, SHORT_NOTED_MAX, Attempts
 from totora.types import format_address
 
 
@@ -104,9 +104,7 @@ def test_short_command_is_found_behind_any_number_of_others(tmp_path, others, is
 @pytest.mark.parametrize("next_ms", [0, 900])
 def test_call_is_counted_if_the_disk_refuses_its_effects(tmp_path, monkeypatch, next_ms):
     note, logged = FileNote(str(tmp_path)), []
-    monkeypatch.setattr(
-        "totora.raft.state.supervision.supervisor.Attempts", lambda _, log: Attempts(note, log)
-    )
+    monkeypatch.setattr("totora.state.supervision.supervisor.Attempts", lambda _, log: Attempts(note, log))
 
     async def scenario(world, app):
         calls = [work(app, 10**15, 300, 1)]

@@ -8,8 +8,8 @@ from support.ports import free_addresses
 from tests.classes.effects.ledger import RUNS, Ledger, Ledgers, Overdrawn, kinds
 from totora import CommandInterrupted, ConfigurationError, EntryTooLarge, KeyReused, Node, Replicated, command
 from totora.classes.node.execution import job, stages
-from totora.execution import pacing
 from totora.raft.core.batch import Kind
+from totora.state.execution import pacing
 
 SECOND_NS = 10**9
 

@@ -6,8 +6,8 @@ import pytest
 
 from tests.classes.effects.ledger import Ledgers, kinds
 from tests.machinery import probe
-from totora.execution import pacing
 from totora.raft.core.batch import Kind
+from totora.state.execution import pacing
 
 
 @pytest.fixture

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from types import SimpleNamespace
 
-from totora.execution.order import CallOrder
-from totora.execution.work import Work
 from totora.raft.core.batch import join_payloads
 from totora.raft.core.events import Proposed
 from totora.raft.core.summary import session_number
+from totora.state.execution.order import CallOrder
+from totora.state.execution.work import Work
 
 LAST_ENTRY = 7, 1
 

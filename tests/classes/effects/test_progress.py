@@ -29,8 +29,8 @@ from totora.classes.node.execution.job import refuse_blocker
 from totora.classes.ready_made.queues import Job
 from totora.machines import Objects
 from totora.objects import Queue
-from totora.raft.state.supervision.attempts import ENDS_MAX, Attempts
 from totora.sim import World
+from totora.state.supervision.attempts import ENDS_MAX, Attempts
 
 LIMIT_S = 1.0
 """For endless commands. It applies to the others too, so a busy machine must not stall them for this long."""

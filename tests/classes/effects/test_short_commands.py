@@ -15,10 +15,10 @@ from totora.classes.node.user_code.short_code import is_short
 from totora.classes.transactions.draft import Draft
 from totora.classes.transactions.running import CurrentCall
 from totora.machines import Objects
-from totora.raft.state.supervision.naming import Naming
 from totora.rules import RULES
 from totora.sim import Cluster
 from totora.sim.env import call_threads
+from totora.state.supervision.naming import Naming
 
 PROGRAM = """
 import time

@@ -27,10 +27,10 @@ from totora import (
     state_at,
 )
 from totora.classes.node.execution import appender
-from totora.execution import pacing
 from totora.objects import Queue
 from totora.raft.core.batch import Kind
-from totora.raft.state.replica.checkpoints import Checkpoints
+from totora.state.execution import pacing
+from totora.state.replica.checkpoints import Checkpoints
 
 SETTINGS = Settings(request_timeout_s=HANG_S)
 HOSTILE = "a\x1b[2J\r\n\x07\x7f\x9b\u202e\u2028z {place}"

@@ -7,8 +7,8 @@ import pytest
 from tests.classes.effects.mill import PLACES, client_at, run, work
 from tests.machinery.clients import link
 from totora import Client, CommandInterrupted
-from totora.execution import usage, waiting
-from totora.execution.order import CONFIRMATION_NS, CallOrder
+from totora.state.execution import usage, waiting
+from totora.state.execution.order import CONFIRMATION_NS, CallOrder
 
 SHAPES = {"one proposal": 1_000, "several": 7, "single calls": 1}
 """How many calls of a flood are started together."""

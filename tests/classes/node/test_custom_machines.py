@@ -6,11 +6,11 @@ import pytest
 
 from totora import ConfigurationError, Replicated, Settings, command
 from totora.raft.core.batch import Kind
-from totora.raft.machine.signature import signature_of
-from totora.raft.state.apply.applier import Applier
-from totora.raft.state.apply.local_machine import LocalMachine
-from totora.raft.state.apply.progress import Surroundings, ignore
 from totora.raft.wire.entries import EntryCodec
+from totora.state.apply.applier import Applier
+from totora.state.apply.local_machine import LocalMachine
+from totora.state.apply.progress import Surroundings, ignore
+from totora.state.machine.signature import signature_of
 
 
 class Bell(Replicated):

@@ -16,10 +16,10 @@ from totora import DecodeFailed, Node, RaftError, Replicated, Settings, Stale, U
 from totora.classes.store.containers import pages
 from totora.objects import Dict, Locks, Set
 from totora.raft.api.steps import RUN_MAX
-from totora.raft.machine import steps
-from totora.raft.machine.steps import Steps, in_steps
-from totora.raft.state.apply import applier
-from totora.raft.state.replica import replica
+from totora.state.apply import applier
+from totora.state.machine import steps
+from totora.state.machine.steps import Steps, in_steps
+from totora.state.replica import replica
 
 SETTINGS = Settings(request_timeout_s=HANG_S)
 

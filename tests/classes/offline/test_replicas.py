@@ -14,8 +14,8 @@ from totora.classes.program.records.exports import EXPORTS_MAX, IDLE_NS
 from totora.classes.program.records.sources import sources_of
 from totora.classes.store.changes import RecordChange
 from totora.raft.core.batch import Batch, Kind
-from totora.raft.machine.moment import Moment
 from totora.rules import RULES, Rule
+from totora.state.machine.moment import Moment
 
 NAMES = (("Ledger", "accounts"),)
 

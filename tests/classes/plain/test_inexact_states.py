@@ -15,8 +15,8 @@ from tests.classes.upgrades.bookings import Service
 from totora import Context, ReplayMismatch, Replicated, SnapshotFailed, command, query
 from totora.machines import Objects
 from totora.raft.core import versions
-from totora.raft.state.apply.checksum_entries import ChecksumEntry
 from totora.rules import Rule
+from totora.state.apply.checksum_entries import ChecksumEntry
 
 
 class Status(StrEnum):

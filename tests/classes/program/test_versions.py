@@ -11,8 +11,8 @@ from totora import ConfigurationError, Replicated, Since, VersionTooNew, command
 from totora.classes.objects import Objects
 from totora.objects import Dict, Locks
 from totora.ports import VersionedMachine
-from totora.raft.machine.signature import signature_of
 from totora.raft.wire.entries import EntryCodec
+from totora.state.machine.signature import signature_of
 
 
 class Deposit(msgspec.Struct, tag=True):

@@ -18,9 +18,9 @@ from totora.classes.ready_made import dictionary
 from totora.classes.ready_made.dictionary import Dictionary, Item
 from totora.classes.store.containers.pages import PAGE_MAX
 from totora.errors import Compacted, NotYet
-from totora.raft.machine import sorted_keys
-from totora.raft.machine.deadlines import Deadlines
-from totora.raft.machine.sorted_keys import SortedKeys
+from totora.raft.session import sorted_keys
+from totora.raft.session.deadlines import Deadlines
+from totora.raft.session.sorted_keys import SortedKeys
 
 KEYS = [f"{first}/{second}" for first in "ab" for second in range(4)]
 

@@ -13,7 +13,7 @@ from totora.classes.ready_made.leases import LeaseHolder
 from totora.classes.ready_made.locks import Holder, Locks
 from totora.classes.ready_made.queues import Job, Jobs, Queue
 from totora.errors import NotYet
-from totora.raft.machine.deadlines import Deadlines
+from totora.raft.session.deadlines import Deadlines
 
 S = 1_000_000_000
 TTL_NS = 10 * S

@@ -17,10 +17,10 @@ from totora.classes.snapshots.capture import Capture
 from totora.classes.store.changes import KeyUsed
 from totora.classes.values.attributes import state_of
 from totora.objects import Queue
-from totora.raft.machine.steps import STEP_ITEMS, finish
-from totora.raft.state.apply.parts import StateParts, parts_of
 from totora.raft.wire.object_entries import name_of_call
 from totora.raft.wire.results import encode_with_digests
+from totora.state.apply.parts import StateParts, parts_of
+from totora.state.machine.steps import STEP_ITEMS, finish
 
 DAY_NS = 86_400 * 10**9
 RESULTS = encode_with_digests([None])[0]

@@ -26,9 +26,9 @@ from totora import (
     migration,
     query,
 )
+from totora.facade.machine_api import codec_of
 from totora.machines import Buckets, Objects
 from totora.objects import Counter, Dict, Locks, Queue, Set
-from totora.raft.api.machine_api import codec_of
 
 
 def codec(*objects):

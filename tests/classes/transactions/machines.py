@@ -7,8 +7,8 @@ from totora.classes.caller.execution import marked
 from totora.classes.snapshots.capture import Capture
 from totora.machines import Objects
 from totora.raft.core.batch import Batch, Kind
-from totora.raft.machine.moment import Moment
 from totora.rules import RULES
+from totora.state.machine.moment import Moment
 
 
 class Machine:

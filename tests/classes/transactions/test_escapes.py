@@ -32,7 +32,7 @@ from totora.classes.transactions.running import HERE, CurrentCall
 from totora.classes.transactions.transaction import Transaction
 from totora.machines import Objects
 from totora.ports import CallInterrupted
-from totora.raft.machine.steps import finish
+from totora.state.machine.steps import finish
 
 STEPS = []
 

@@ -31,10 +31,10 @@ from totora import (
 )
 from totora.classes.declaring.tables.store import stores_of
 from totora.classes.transactions.running import RUNNING
-from totora.raft.machine.waiters import Topic, Waiters, Wakes
-from totora.raft.state.apply import threaded_queries
-from totora.raft.state.apply.threaded_queries import THREADS_PER_METHOD_MAX
-from totora.raft.state.supervision.supervisor import SupervisedCall
+from totora.state.apply import threaded_queries
+from totora.state.apply.threaded_queries import THREADS_PER_METHOD_MAX
+from totora.state.machine.waiters import Topic, Waiters, Wakes
+from totora.state.supervision.supervisor import SupervisedCall
 from totora.version_numbers import library_of
 
 SETTINGS = Settings(request_timeout_s=HANG_S)

@@ -18,8 +18,8 @@ from totora.classes.snapshots import tables
 from totora.classes.store.containers import rows
 from totora.machines import Buckets
 from totora.objects import Queue
-from totora.raft.machine.steps import STEP_ITEMS, Unfinished, advance
 from totora.rules import Rule
+from totora.state.machine.steps import STEP_ITEMS, Unfinished, advance
 from totora.version_numbers import program_of
 
 DECODED = []

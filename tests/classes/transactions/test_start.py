@@ -26,7 +26,7 @@ from totora.classes.snapshots.table_sums import complete_checksums, tables_in
 from totora.classes.store import pieces
 from totora.classes.values.checksums import are_of_layout
 from totora.objects import Queue
-from totora.raft.machine.steps import finish
+from totora.state.machine.steps import finish
 
 ROWS, ROW_BYTES = 1_000, 32_000
 WAYS = ("checkpoint", "snapshot", "both", "backup", "download")

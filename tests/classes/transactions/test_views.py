@@ -45,7 +45,7 @@ def test_command_can_be_abandoned_at_any_line_before_its_commit(monkeypatch):
     machine.call(bank.run, [("timer", "", 0), *(("put", f"{key:02}", key) for key in range(6))], -1)
     steps = [(step, "04", 1) for step in ("cancel", *dict.fromkeys(STEPS))]
     before, former = state_of(bank, machine), sys.gettrace()
-    traced = str(source_path("classes")), str(source_path("raft/machine"))
+    traced = str(source_path("classes")), str(source_path("state/machine"))
 
     def abandon_after(lines):
         def trace(frame, event, _):

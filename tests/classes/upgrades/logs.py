@@ -4,7 +4,7 @@ from totora.classes.effects.agreement import Agreement
 from totora.classes.effects.catalog_changes import CatalogChanges
 from totora.classes.program.edits.judging import conflicts
 from totora.classes.store.changes import CatalogAgreed, NameRemoved, TypeAgreed
-from totora.raft.api.machine_api import codec_of
+from totora.facade.machine_api import codec_of
 from totora.schema.catalog import Catalog
 
 

@@ -13,8 +13,8 @@ from totora.classes.store.changes import CatalogAgreed
 from totora.classes.store.database import Database
 from totora.classes.store.effects import RowRange
 from totora.classes.store.equal_rows import ALL
-from totora.raft.machine.steps import finish
-from totora.raft.state.replica.comparing import Comparer
+from totora.state.machine.steps import finish
+from totora.state.replica.comparing import Comparer
 
 AS_DICT = changed(OLD, {"rows: Table": "rows: dict"})
 SOLD = "({1: 100}, 11)"

@@ -8,8 +8,8 @@ from tests.machinery import probe
 from tests.machinery.levels import by_level
 from totora import ConfigurationError, RepairFailed, Unavailable, VersionTooNew
 from totora.monitoring.health import Readiness
-from totora.raft.node.upgrader import SLOW_NS
-from totora.raft.state.replica import checkpoints, checksum_writer
+from totora.state.node.upgrader import SLOW_NS
+from totora.state.replica import checkpoints, checksum_writer
 
 
 @pytest.fixture

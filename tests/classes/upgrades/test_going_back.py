@@ -16,8 +16,8 @@ from tests.machinery.levels import by_level
 from totora import ConfigurationError, OutcomeUnknown, Service, VersionTooNew, check_upgrade
 from totora.classes.node.apply.stored_values import ObjectValues
 from totora.classes.node.user_code.decoding_code import DecodingCode
+from totora.facade.machine_api import codec_of
 from totora.machines import Objects
-from totora.raft.api.machine_api import codec_of
 
 ONCE, EVERYWHERE, PLAIN = WAYS
 

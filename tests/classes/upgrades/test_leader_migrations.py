@@ -21,11 +21,11 @@ from totora import ConfigurationError, Node, RaftError, check_upgrade
 from totora.classes.effects import leader_state, migrating
 from totora.classes.store.containers import rows as rows_module
 from totora.classes.store.containers.rows import Rows
-from totora.execution import pacing
 from totora.raft.core import versions
 from totora.raft.core.batch import Kind
 from totora.raft.session import engine
 from totora.rules import Rule
+from totora.state.execution import pacing
 from totora.version_numbers import library_of, program_of
 
 RUNS = []

@@ -13,8 +13,8 @@ from tests.classes.upgrades.folders import saved
 from tests.classes.upgrades.logs import Log
 from totora import ConfigurationError, check_upgrade
 from totora.classes.program.program import Program
+from totora.facade.machine_api import codec_of
 from totora.machines import Objects
-from totora.raft.api.machine_api import codec_of
 from totora.raft.core.configuration import Configuration, Member
 from totora.raft.wire.frames import HANDSHAKE_BYTES_MAX, FrameReader
 from totora.raft.wire.handshake import Local, Refusal, check_hello, decode_hello, encode_handshake

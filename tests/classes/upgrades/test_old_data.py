@@ -20,9 +20,9 @@ from totora import (
 from totora.etcd import Etcd
 from totora.etcd.wire import auth
 from totora.etcd.wire.protobuf import encode
-from totora.raft.machine.migration_failed import MigrationFailed
-from totora.raft.state.apply.local_machine import LocalMachine
 from totora.sim.world import World, read_all
+from totora.state.apply.local_machine import LocalMachine
+from totora.state.machine.migration_failed import MigrationFailed
 
 
 class First(Replicated):

@@ -10,8 +10,8 @@ from tests.machinery import probe
 from tests.machinery.levels import by_level
 from totora import Unavailable
 from totora.machines import Objects
-from totora.raft.state.apply.checksum_entries import ChecksumEntry
 from totora.sim import World
+from totora.state.apply.checksum_entries import ChecksumEntry
 
 SOURCE = """
 from collections import defaultdict

@@ -13,8 +13,8 @@ from tests.classes.holders import CONTAINERS, RECORDS, Folder, holder, restart
 from totora.classes.store import pieces
 from totora.classes.values import attributes as state
 from totora.machines import Buckets, Objects
-from totora.raft.machine.checksums import differing, fingerprint
 from totora.raft.wire.results import encode_with_digests
+from totora.state.machine.checksums import differing, fingerprint
 
 
 def checksums(**attributes):

@@ -37,9 +37,9 @@ from totora.classes.node.user_code.completeness import Completeness
 from totora.classes.transactions.running import RUNNING
 from totora.classes.values.attributes import state_of
 from totora.errors import SnapshotFailed, VersionTooNew
+from totora.facade.machine_api import codec_of
 from totora.machines import Buckets, Objects
 from totora.objects import Dict, Set
-from totora.raft.api.machine_api import codec_of
 from totora.raft.wire.entries import EntryCodec
 from totora.raft.wire.exceptions import decode_exception, encode_exception
 from totora.raft.wire.results import encode_with_digests

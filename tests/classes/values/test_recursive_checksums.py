@@ -14,8 +14,8 @@ from totora.classes.plain.plain_values import PlainValues
 from totora.classes.saving.footer import check_restored
 from totora.classes.snapshots.capture import Capture
 from totora.machines import Objects
-from totora.raft.machine.checksums import differing
-from totora.raft.state.apply.checksum_entries import differing_names, pack
+from totora.state.apply.checksum_entries import differing_names, pack
+from totora.state.machine.checksums import differing
 
 DIVISIONS = ["AA", "ABB", "ABA", "ABCB", "ABCC", "ABCDEE"]
 """The classes of the levels of a thread. The last one is that of an earlier level."""

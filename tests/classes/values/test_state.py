@@ -17,7 +17,7 @@ import pytest
 from tests.classes.example_store import Label, Store
 from totora.errors import ConfigurationError, SnapshotFailed
 from totora.machines import Objects, Replicated
-from totora.raft.methods.method import command
+from totora.state.methods.method import command
 from totora.version_numbers import program_of
 
 ReplicatedT = TypeVar("ReplicatedT", bound=Replicated)

@@ -18,9 +18,9 @@ from tests.cli.advice.site import Site
 JUDGES = [
     source_path(name)
     for name in (
-        *("raft/state/replica", "raft/state/stored", "raft/session/differences.py", "raft/storage/audit.py"),
+        *("state/replica", "state/stored", "raft/session/differences.py", "raft/storage/audit.py"),
         *("sqlite/methods/auditor.py", "sqlite/disk", "sqlite/saving", "sqlite/store.py"),
-        *("raft/node/requests/backups.py", "raft/node/requests/backup_check.py", "offline/download.py"),
+        *("raft/node/requests/backups.py", "state/node/backup_check.py", "offline/download.py"),
         *("cli/support/cluster_copy.py", "sqlite/running/damage.py"),
     )
 ]

@@ -6,9 +6,9 @@ from typing import Final
 
 from tests.mutants.bug import Bug, Mistake
 from totora.raft.node.health.handover import Handover
-from totora.raft.state.stored.applier import StoredApplier
 from totora.sqlite.methods.executors import Executors
 from totora.sqlite.methods.revocable import RevocableConnection
+from totora.state.stored.applier import StoredApplier
 
 __all__ = ["BUGS"]
 

@@ -10,8 +10,8 @@ from totora.classes.node.replica.tentative_migration import TentativeMigration
 from totora.classes.saving.saving import Saving
 from totora.raft.core import proposals, reads, replication, versions
 from totora.raft.core.raft import Raft
-from totora.raft.node.upgrader import Upgrader
-from totora.raft.state.apply.migration import Migrator
+from totora.state.apply.migration import Migrator
+from totora.state.node.upgrader import Upgrader
 
 __all__ = ["BUGS"]
 

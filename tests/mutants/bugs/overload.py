@@ -5,10 +5,10 @@ from __future__ import annotations
 from typing import Final
 
 from tests.mutants.bug import Bug, Mistake
-from totora.execution.deadlines import Deadlines
-from totora.execution.order import CallOrder
-from totora.execution.waiting import Waiting
 from totora.raft.client.client_link import ClientLink
+from totora.state.execution.deadlines import Deadlines
+from totora.state.execution.order import CallOrder
+from totora.state.execution.waiting import Waiting
 
 __all__ = ["BUGS"]
 

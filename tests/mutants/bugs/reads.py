@@ -9,9 +9,9 @@ from totora.raft.api.watching import LogCursor
 from totora.raft.core import heartbeat, reads
 from totora.raft.node.requests.requests import Requests
 from totora.raft.session.reads import ReadIndexes
-from totora.raft.state.apply.call_gate import CallGate
-from totora.raft.state.apply.calls import _Range
-from totora.raft.state.apply.committed import CommittedBatches
+from totora.state.apply.call_gate import CallGate
+from totora.state.apply.calls import _Range
+from totora.state.apply.committed import CommittedBatches
 
 __all__ = ["BUGS"]
 

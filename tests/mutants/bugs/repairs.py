@@ -5,12 +5,12 @@ from __future__ import annotations
 from typing import Final
 
 from tests.mutants.bug import Bug
-from totora.raft.state.apply.applier import Applier
-from totora.raft.state.apply.calls import Calls
-from totora.raft.state.replica import restoring
-from totora.raft.state.replica.audit_keeper import AuditKeeper
-from totora.raft.state.replica.catching_up import CatchUpLog
+from totora.raft.node.directory import restoring
 from totora.raft.storage.checkpoints import CheckpointFiles
+from totora.state.apply.applier import Applier
+from totora.state.apply.calls import Calls
+from totora.state.replica.audit_keeper import AuditKeeper
+from totora.state.replica.catching_up import CatchUpLog
 
 __all__ = ["BUGS"]
 

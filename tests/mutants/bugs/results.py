@@ -5,9 +5,9 @@ from __future__ import annotations
 from typing import Final
 
 from tests.mutants.bug import Bug
-from totora.raft.state.apply.batches import encode_outcomes
-from totora.raft.state.replica.comparing import Comparer
-from totora.raft.state.replica.replay_judge import ReplayJudge
+from totora.state.apply.batches import encode_outcomes
+from totora.state.replica.comparing import Comparer
+from totora.state.replica.replay_judge import ReplayJudge
 
 __all__ = ["BUGS"]
 

@@ -5,11 +5,11 @@ from __future__ import annotations
 from typing import Final
 
 from tests.mutants.bug import Bug
-from totora.raft.state.replica import verdict
-from totora.raft.state.replica.divergence import Auditor
-from totora.raft.state.replica.repair import Repair
-from totora.raft.state.replica.replay_judge import ReplayJudge
 from totora.sqlite.methods.auditor import RecordedAuditor
+from totora.state.replica import verdict
+from totora.state.replica.divergence import Auditor
+from totora.state.replica.repair import Repair
+from totora.state.replica.replay_judge import ReplayJudge
 
 __all__ = ["BUGS"]
 

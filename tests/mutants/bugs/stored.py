@@ -6,19 +6,19 @@ from collections.abc import Sequence
 from typing import Final
 
 from tests.mutants.bug import Bug, Mistake
-from totora.raft.state.apply.call_gate import CallGate
-from totora.raft.state.replica.divergence import Auditor
-from totora.raft.state.replica.opening import _FilesBesideData
-from totora.raft.state.replica.replica import Replica
-from totora.raft.state.stored.applier import StoredApplier
-from totora.raft.state.stored.auditor import StoredAuditor
-from totora.raft.state.stored.comparing import StoredComparer
-from totora.raft.state.stored.history import History
-from totora.raft.state.stored.results import StoredGate
-from totora.raft.state.stored.state import StoredState
+from totora.raft.node.directory.opening import _FilesBesideData
 from totora.sim.workloads.sqlite_reports import COMMITTED, CURRENT
 from totora.sim.workloads.stored import NEEDED, ONCE, RECALLED
 from totora.sim.workloads.stored_edits import DRAINED, KEPT, OUTRANKS, REFUSED, REPORTED, SPARED, SPREADS
+from totora.state.apply.call_gate import CallGate
+from totora.state.replica.divergence import Auditor
+from totora.state.replica.replica import Replica
+from totora.state.stored.applier import StoredApplier
+from totora.state.stored.auditor import StoredAuditor
+from totora.state.stored.comparing import StoredComparer
+from totora.state.stored.history import History
+from totora.state.stored.results import StoredGate
+from totora.state.stored.state import StoredState
 
 __all__ = ["BUGS"]
 

@@ -7,8 +7,8 @@ import pytest
 from totora import LeaseLost, NotYet, RaftError, Unavailable
 from totora.classes.objects import Objects
 from totora.objects import Locks, Queue
-from totora.raft.state.apply import call_gate
 from totora.sim import Cluster
+from totora.state.apply import call_gate
 
 TTL_S = 3_600
 

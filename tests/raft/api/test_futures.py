@@ -14,7 +14,7 @@ from support.waiting import HANG_S, run
 from tests.machinery.callers import KINDS, open_api
 from tests.machinery.nodes import QUICK
 from totora import Client, EntryTooLarge, InvalidRequest, Node, NodeStopped, RaftError
-from totora.raft.api.log_api import LogApi
+from totora.facade.log_api import LogApi
 
 Ask = Callable[[LogApi[bytes]], "asyncio.Future[Any]"]
 

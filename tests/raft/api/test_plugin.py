@@ -63,7 +63,7 @@ sys.modules["totora.classes"] = None
 
 from totora import Client, Node, Service, command, query
 from totora.machines import Buckets
-from totora.raft.methods.messages import hints_of, message_of
+from totora.state.methods.messages import hints_of, message_of
 
 class Shop:
     @command

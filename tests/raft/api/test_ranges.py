@@ -102,7 +102,7 @@ def test_reads_in_one_iteration_share_a_request(monkeypatch: pytest.MonkeyPatch)
 
 
 def test_reads_of_a_node_are_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("totora.raft.state.apply.reading.PENDING_READS_MAX", 10)
+    monkeypatch.setattr("totora.raft.node.reading.PENDING_READS_MAX", 10)
 
     async def scenario() -> None:
         async with open_api("node") as node:

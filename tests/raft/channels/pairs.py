@@ -14,7 +14,7 @@ from support.waiting import HANG_S
 from tests.machinery.nodes import QUICK
 from tests.machinery.programs import Program
 from totora import Entry, Err, Ok, RaftNode, Requests, Response, Responses, Settings
-from totora.raft.channels import node as threads
+from totora.facade.channels import node as threads
 
 __all__ = [
     "LONG_TIMEOUTS",

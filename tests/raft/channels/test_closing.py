@@ -81,7 +81,7 @@ def test_directory_is_free_after_the_block(tmp_path: Path) -> None:
 
 
 def test_end_of_the_block_gives_up_waiting_and_cancels_nothing(monkeypatch) -> None:
-    monkeypatch.setattr("totora.raft.channels.node.STOP_AFTER_BLOCK_S", 0.01)
+    monkeypatch.setattr("totora.facade.channels.node.STOP_AFTER_BLOCK_S", 0.01)
     with alone() as (requests, responses):
         with blocked(requests), requests:
             requests.send(append_request(["a"]))

@@ -78,7 +78,7 @@ def test_exit_without_quorum_is_bounded(tmp_path: Path) -> None:
         + PRINT_LOG
         + """
 import dataclasses, json
-import totora.raft.channels.node as threads
+import totora.facade.channels.node as threads
 threads.STOP_AT_EXIT_S = 8  # This also limits the time to close the log.
 nodes = {int(id): tuple(address) for id, address in json.loads(sys.argv[2]).items()}
 settings = dataclasses.replace(QUICK, request_timeout_s=60.0)
@@ -112,7 +112,7 @@ def test_exit_with_host_names_is_silent(use_uvloop: bool, tmp_path: Path) -> Non
         + PRINT_LOG
         + """
 import dataclasses, json
-import totora.raft.channels.node as threads
+import totora.facade.channels.node as threads
 threads.STOP_AT_EXIT_S = 2.5
 nodes = {int(id): tuple(address) for id, address in json.loads(sys.argv[2]).items()}
 settings = dataclasses.replace(QUICK, request_timeout_s=60.0)

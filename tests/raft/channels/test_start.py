@@ -64,7 +64,7 @@ def test_loop_that_cannot_be_made_raises(monkeypatch: pytest.MonkeyPatch) -> Non
     def no_loop(*, use_uvloop: bool) -> Any:
         raise OSError(errno.EMFILE, os.strerror(errno.EMFILE))
 
-    monkeypatch.setattr("totora.raft.channels.node.new_event_loop", no_loop)
+    monkeypatch.setattr("totora.facade.channels.node.new_event_loop", no_loop)
     eventually_in_thread("the threads of earlier tests have ended", lambda: not node_threads())
     with pytest.raises(OSError, match=os.strerror(errno.EMFILE)):
         RaftNode.start(1, free_addresses(1), entry_type=str)

@@ -9,8 +9,9 @@ from support.waiting import HANG_S, eventually_in_thread
 from tests.raft.channels.pairs import LONG_TIMEOUTS
 from totora import Client, Leased, Node, SqliteMachine
 from totora.errors import CommandFailed, ConfigurationError, InvalidRequest, QueryFailed
+from totora.facade import own_io
 from totora.raft.api.portal import Portal
-from totora.raft.client import lender, own_io
+from totora.raft.client import lender
 
 PYTHON_CALLS_MAX = 45
 

@@ -16,11 +16,11 @@ from tests.raft.entrances.entrances import as_coroutine, awaited, simulated
 from tests.raft.entrances.states import in_memory
 from tests.raft.entrances.values import Add, Move, Point, Remove, Start, User, nested
 from totora import Client, EntryTooLarge, InvalidRequest, Node, RangeTooLarge, Unavailable, append_request
-from totora.raft.machine.signature import signature_of
 from totora.raft.wire.client import QUERY_BYTES_MAX
 from totora.raft.wire.entries import EntryCodec
 from totora.rules import Rule
 from totora.sim import Cluster, Divergence
+from totora.state.machine.signature import signature_of
 
 NODES = {1: "127.0.0.1:7001"}
 UNUSABLE = [

@@ -7,7 +7,7 @@ import zlib
 
 import pytest
 
-from totora.raft.machine.buckets import BUCKETS, Buckets
+from totora.state.machine.buckets import BUCKETS, Buckets
 
 
 def test_mapping_interface() -> None:

@@ -31,10 +31,10 @@ from totora import (
 from totora.machines import LeaseHolder, Objects
 from totora.raft.core import versions
 from totora.raft.session.requests import IndexRange
-from totora.raft.state.stored.data import Commands, Run
 from totora.rules import Rule
 from totora.sim import Cluster, check_stored_machine
 from totora.sim.world import World
+from totora.state.stored.data import Commands, Run
 
 # -- forms: each makes a method from a plain one
 

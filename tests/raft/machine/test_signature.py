@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from totora.errors import ConfigurationError
-from totora.raft.machine.signature import signature_of
+from totora.state.machine.signature import signature_of
 
 
 class Asynchronous:

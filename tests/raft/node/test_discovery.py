@@ -99,7 +99,7 @@ def test_unknown_clients_do_not_disturb_discovery(tmp_path: Path, monkeypatch: p
             searches.append(self)
             await super().run()
 
-    monkeypatch.setattr("totora.raft.node.node.BootstrapRunner", Search)
+    monkeypatch.setattr("totora.facade.node.BootstrapRunner", Search)
 
     async def scenario() -> None:
         first = discovering_node(1, nodes, tmp_path, settings=SHORT)

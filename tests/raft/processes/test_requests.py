@@ -32,7 +32,7 @@ from totora import (
     Response,
     append_request,
 )
-from totora.raft.api.log_api import LogApi
+from totora.facade.log_api import LogApi
 from totora.raft.core.batch import HEADER_BYTES
 
 ENTRY_MAX: Final = QUICK.entry_max_bytes

@@ -16,7 +16,7 @@ from tests.machinery.levels import by_level
 from totora import Leased
 from totora.config import Settings
 from totora.errors import OutcomeUnknown, RaftError, SessionExpired, StorageError, TransferFailed
-from totora.raft.node.node import Node
+from totora.facade.node import Node
 from totora.sim import Cluster
 from totora.sim.cluster import Pending
 from totora.sim.workloads.key_value import Command, Get, KeyValue, Put

@@ -209,7 +209,7 @@ def exit_while_waiting():
     """Exit from a signal handler while the main thread waits for a lock."""
     shop, waiting = new_shop(), import_module("support.waiting")
     import_module("totora.objects.acquiring").UNDO_NS = round(waiting.HANG_S * 1e9)
-    import_module("totora.raft.api.cleanups").CLEANUP_S = waiting.HANG_S
+    import_module("totora.facade.cleanups").CLEANUP_S = waiting.HANG_S
 
     def exit_if_waiting(_, frame):
         if shop.locks._keeper._held and frame.f_code.co_name == "wait":

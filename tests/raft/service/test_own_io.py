@@ -31,14 +31,15 @@ from totora.errors import (
     RaftError,
     Unavailable,
 )
+from totora.facade import own_io
 from totora.objects import Dict, Locks, Queue
 from totora.raft.api.portal import Portal
-from totora.raft.client import lender, own_io
+from totora.raft.client import lender
 from totora.raft.client.loan import OwnRequest
-from totora.raft.state.apply.query_runner import QueryRunner
 from totora.raft.system.loops import new_event_loop
 from totora.raft.system.shared_socket import SharedSocket
 from totora.raft.wire.frames import FRAME_BYTES_MAX
+from totora.state.apply.query_runner import QueryRunner
 
 TRACED = (str(SOURCE),)
 

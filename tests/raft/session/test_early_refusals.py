@@ -6,10 +6,10 @@ from itertools import count
 import pytest
 
 from totora.errors import Overloaded
-from totora.execution.deadlines import Deadlines, late_after_ns
 from totora.raft.core.events import Proposed
 from totora.raft.core.messages import ProposeRejected
 from totora.raft.session.proposals import Proposals
+from totora.state.execution.deadlines import Deadlines, late_after_ns
 
 S = 10**9
 TERM = 3

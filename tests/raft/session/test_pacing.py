@@ -6,10 +6,10 @@ import pytest
 
 from tests.raft.session.cluster import Cluster
 from totora import Settings
-from totora.execution import pacing
-from totora.execution.pieces import split
 from totora.raft.core.batch import HEADER_BYTES
 from totora.raft.core.events import EffectsProposed
+from totora.state.execution import pacing
+from totora.state.execution.pieces import split
 
 ALL_PIECES = partial(split, b"".join(bytes([number]) * 999 for number in range(7)), 1_000)
 

@@ -38,9 +38,9 @@ from totora.raft.core.messages import Message, ProposeAccepted
 from totora.raft.node.runtime import Runtime
 from totora.raft.session.groups import Appended
 from totora.raft.session.requests import Result
-from totora.raft.state.apply import applier, call_gate
 from totora.sim import Cluster
 from totora.sim.workloads.key_value import Append, Command, Get, KeyValue, Put, Value
+from totora.state.apply import applier, call_gate
 
 
 class Note(msgspec.Struct, frozen=True, array_like=True, tag="note"):

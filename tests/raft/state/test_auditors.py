@@ -7,8 +7,8 @@ import pytest
 from tests.machinery import probe
 from totora import RepairFailed, SqliteMachine, command
 from totora.raft.core.messages import Halt
-from totora.raft.state.replica.rights import Right
 from totora.sim import World
+from totora.state.replica.rights import Right
 
 
 class Memory:

@@ -9,7 +9,8 @@ import pytest
 
 from totora import CommandFailed
 from totora.raft.core.batch import Batch, Kind, join_payloads
-from totora.raft.state.apply.checksum_entries import (
+from totora.raft.wire.results import encode_with_digests
+from totora.state.apply.checksum_entries import (
     KEPT_MAX,
     ChecksumEntry,
     Digests,
@@ -17,7 +18,6 @@ from totora.raft.state.apply.checksum_entries import (
     differing_names,
     pack,
 )
-from totora.raft.wire.results import encode_with_digests
 
 
 def difference(leader, follower):

@@ -11,8 +11,8 @@ from totora import Replicated, migration
 from totora.classes.node.user_code.completeness import COMPARED_MAX, Completeness
 from totora.classes.node.user_code.decoding_code import DecodingCode
 from totora.machines import Objects
-from totora.raft.state.fingerprint.program import LIBRARY_ONLY, fingerprint_of, fingerprint_of_method
 from totora.sim.workloads.key_value import KeyValue
+from totora.state.fingerprint.program import LIBRARY_ONLY, fingerprint_of, fingerprint_of_method
 
 FILES = {
     "__init__": "",

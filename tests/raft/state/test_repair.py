@@ -17,8 +17,8 @@ from tests.machinery.backups import NOW_NS, copied, restored
 from tests.machinery.nodes import QUICK
 from totora import Client, CommandFailed, LocalFailure, Node, RaftError, ReplayMismatch
 from totora.monitoring.health import Readiness
-from totora.raft.machine.local_failures import is_local
-from totora.raft.state.replica import checksum_writer
+from totora.raft.system.local_failures import is_local
+from totora.state.replica import checksum_writer
 
 
 def test_quarantine_and_repair(monkeypatch):

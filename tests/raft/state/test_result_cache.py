@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from totora.errors import CommandFailed
-from totora.raft.state.apply.calls import KeptResults
 from totora.raft.wire.results import encode_results
+from totora.state.apply.calls import KeptResults
 
 LARGE = "x" * (1 << 20)
 

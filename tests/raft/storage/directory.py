@@ -74,7 +74,7 @@ def segments_of(files: dict[str, bytes] | MemoryDisk) -> list[str]:
 
 @dataclass
 class Opened:
-    """The objects that `totora.raft.state.replica.opening` opens for a node."""
+    """The objects that `totora.raft.node.directory.opening` opens for a node."""
 
     directory: DataDirectory
     log: WriteAheadLog

@@ -16,8 +16,8 @@ from tests.raft.storage.model import CONFIGURATION, batch
 from totora.config import Settings
 from totora.errors import StorageError
 from totora.ports import Disk
-from totora.raft.state.replica.opening import Opened, open_store
-from totora.raft.state.replica.restoring import Restore
+from totora.raft.node.directory.opening import Opened, open_store
+from totora.raft.node.directory.restoring import Restore
 from totora.raft.storage.identity import open_directory
 from totora.raft.storage.snapshots import snapshot_name
 

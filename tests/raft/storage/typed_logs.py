@@ -14,7 +14,7 @@ from tests.raft.storage.model import CONFIGURATION
 from totora.config import Settings
 from totora.raft.core.batch import Batch, Kind, join_payloads
 from totora.raft.core.effects import HardState, Persist
-from totora.raft.state.replica.opening import Opened, open_store
+from totora.raft.node.directory.opening import Opened, open_store
 from totora.raft.wire.entries import EntryCodec
 
 

@@ -55,7 +55,7 @@ class Hanging(Transactional):
 
 @pytest.mark.ci
 def test_expired_command_is_reported_until_it_uses_the_state(monkeypatch):
-    monkeypatch.setattr("totora.raft.state.supervision.supervisor.LINGERING_NS", 1)
+    monkeypatch.setattr("totora.state.supervision.supervisor.LINGERING_NS", 1)
     hanging, settings = Hanging(), Settings(request_timeout_s=HANG_S, command_timeout_s=1)
 
     async def scenario():

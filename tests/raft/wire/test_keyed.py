@@ -14,9 +14,9 @@ import msgspec
 import pydantic
 import pytest
 
-from totora.raft.state.apply.batches import encode_outcomes
 from totora.raft.wire.results import TypedResult
 from totora.rules import Rule
+from totora.state.apply.batches import encode_outcomes
 
 
 class Plain(msgspec.Struct, frozen=True):

@@ -130,7 +130,7 @@ def eager_threads() -> Generator[None]:
 
 
 def test_decoding_is_thread_safe() -> None:
-    """Each thread gets its own message's batches, never another's (`totora.raft.channels` runs a node per thread)."""
+    """Each thread gets its own message's batches, never another's (`totora.facade.channels` runs a node per thread)."""
 
     def message(number: int) -> AppendEntries:
         body = join_payloads([b"%d" % number * 50])

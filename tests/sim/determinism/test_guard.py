@@ -26,7 +26,6 @@ from typing import Any, Final
 
 import pytest
 
-from totora.determinism import callers, interception
 from totora.errors import RaftError
 from totora.raft.node.runtime import Runtime
 from totora.sim import Cluster, NondeterminismError, Plan, Simulation, World
@@ -34,6 +33,7 @@ from totora.sim.determinism import guard
 from totora.sim.determinism.guard import guarded
 from totora.sim.env.clock import VirtualLoop
 from totora.sim.workloads.key_value import Command, KeyValue, Put
+from totora.state.determinism import callers, interception
 
 
 def play(what: Callable[[], object]) -> None:

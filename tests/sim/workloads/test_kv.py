@@ -22,11 +22,11 @@ from totora.raft.core.events import Proposed
 from totora.raft.core.state import State
 from totora.raft.node.requests.requests import Requests
 from totora.raft.session.requests import Ok, Result
-from totora.raft.state.apply.calls import Calls
-from totora.raft.state.apply.committed import CommittedBatches
 from totora.sim.simulation import Plan, Report, Simulation, simulate
 from totora.sim.workloads import kv as kv_workload
 from totora.sim.world import Host, World
+from totora.state.apply.calls import Calls
+from totora.state.apply.committed import CommittedBatches
 from totora.trace.history.linearizability import check_history
 from totora.trace.history.operations import Operation, dump_history, load_history
 from totora.types import Entry, NodeId

@@ -17,7 +17,7 @@ import trustme
 from support.waiting import HANG_S, eventually_in_thread
 from tests.cli.shell import Cluster
 from totora import Client, OutcomeUnknown, tls_contexts
-from totora.raft.client.own_io import OwnIo
+from totora.facade.own_io import OwnIo
 from totora.sqlite import SqlDatabase
 from totora.sqlite.default import connect, service
 

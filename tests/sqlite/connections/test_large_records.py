@@ -18,8 +18,6 @@ from tests.sqlite.files import damage_rows
 from totora import Node, Settings
 from totora.cli.inspection.effect_text import effect_text
 from totora.cli.inspection.statements import record_in
-from totora.execution import pacing
-from totora.execution.large_records import AfterPieces, EncodedSteps, decode_with_steps
 from totora.offline.backup import BackupWriter
 from totora.offline.download import back_up
 from totora.raft.core import versions
@@ -32,6 +30,8 @@ from totora.sqlite import SqlDatabase
 from totora.sqlite.connections.steps import encode
 from totora.sqlite.methods import record
 from totora.sqlite.methods.record import Record
+from totora.state.execution import pacing
+from totora.state.execution.large_records import AfterPieces, EncodedSteps, decode_with_steps
 from totora.version_numbers import library_of
 
 SMALL = {"batch_max_bytes": 4_096, "entry_max_bytes": 4_096}

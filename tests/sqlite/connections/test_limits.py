@@ -15,11 +15,11 @@ from support.ports import free_addresses
 from support.processes import Processes
 from support.waiting import HANG_S, eventually_in_thread
 from totora import Client
-from totora.execution.large_records import RECORD_BYTES_MAX
 from totora.sqlite import SqlDatabase
 from totora.sqlite.connections.leader.turns import STEPS_BYTES_MAX
 from totora.sqlite.connections.rows import ENCODED_BYTES_MAX, RESULT_BYTES_MAX
 from totora.sqlite.running.checked import ROW_BYTES_MAX
+from totora.state.execution.large_records import RECORD_BYTES_MAX
 
 pytestmark = [pytest.mark.ci] + [pytest.mark.lacks("the limit of memory of Linux")] * (
     sys.platform != "linux"

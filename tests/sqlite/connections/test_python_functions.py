@@ -10,7 +10,6 @@ from tests.machinery.connections import in_async_transaction
 from tests.sqlite.connections.play import begin, play
 from tests.sqlite.groups import run_group
 from totora import command
-from totora.raft.state.stored.failures import UnrepeatableRecord
 from totora.raft.wire.recorded import decode_recorded
 from totora.rules import Rule
 from totora.sim.sqlite_connections import Journal, read
@@ -21,6 +20,7 @@ from totora.sqlite.methods.data import RecordedData
 from totora.sqlite.methods.function_results import FunctionResults
 from totora.sqlite.methods.recording import RecordingConnection
 from totora.sqlite.schema.own_tables import OwnTables, Position
+from totora.state.stored.failures import UnrepeatableRecord
 from totora.version_numbers import library_of
 
 CALLS = []

@@ -14,13 +14,13 @@ from tests.machinery import probe
 from tests.sqlite.connections.play import begin
 from totora import Client, Node, RaftError, Settings, command
 from totora.errors import CommandInterrupted
-from totora.raft.state.supervision import naming
 from totora.sim.sqlite_connections import execute, read
 from totora.sqlite import SqlDatabase, store
 from totora.sqlite.connections.statements import Sql, decode_answer
 from totora.sqlite.methods import call_watch
 from totora.sqlite.running import query_pool
 from totora.sqlite.running.watchdog import Watchdog
+from totora.state.supervision import naming
 
 pytestmark = pytest.mark.ci
 

@@ -11,12 +11,12 @@ from typing import Any, Final
 from ...errors import Unavailable
 from ...raft.api.futures import new_future
 from ...raft.core.versions import may_have_older_members
-from ...raft.machine.moment import Moment, Run
-from ...raft.machine.steps import Steps, T
 from ...raft.system.native_threads import is_own_thread
 from ...raft.system.running_loop import current_loop
 from ...raft.wire.exceptions import frames_of, place_of
 from ...rules import RULES, Rule
+from ...state.machine.moment import Moment, Run
+from ...state.machine.steps import Steps, T
 from ..declaring.metadata import as_owner, binding_of
 from ..declaring.replicated import Replicated
 from ..plain.transaction import EveryNodeTransaction, transaction_of_call

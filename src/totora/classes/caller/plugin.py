@@ -1,4 +1,4 @@
-"""Connects replicated objects to a `Node` or `Client`. `raft.api.plugin` describes the methods."""
+"""Connects replicated objects to a `Node` or `Client`. `facade.plugin` describes the methods."""
 
 from __future__ import annotations
 
@@ -8,13 +8,13 @@ from typing import Final
 import msgspec
 
 from ...errors import OutcomeUnknown
-from ...raft.api.plugin import CallerObjects, CallerSide
-from ...raft.machine.listing import Listed
-from ...raft.machine.signature import Described
-from ...raft.methods.binding import Caller, Relay
-from ...raft.methods.results import read_result
+from ...facade.plugin import CallerObjects, CallerSide
 from ...raft.wire.results import KeptOutcome
 from ...schema.matching import Mismatch
+from ...state.machine.listing import Listed
+from ...state.machine.signature import Described
+from ...state.methods.binding import Caller, Relay
+from ...state.methods.results import read_result
 from ..declaring.metadata import binding_of
 from ..declaring.state_guard import guard, unguard
 from ..objects import Objects

@@ -1,4 +1,4 @@
-"""Connects replicated objects to a `Service`. `raft.service.plugin` describes the methods."""
+"""Connects replicated objects to a `Service`. `facade.service.plugin` describes the methods."""
 
 from __future__ import annotations
 
@@ -7,11 +7,11 @@ from collections.abc import Callable, Iterable
 from typing import Final
 
 from ...errors import ConfigurationError
-from ...raft.machine.listing import Listed
-from ...raft.methods.binding import Relay
-from ...raft.service.plugin import ServiceObjects, ServiceSide
+from ...facade.service.plugin import ServiceObjects, ServiceSide
 from ...raft.system.log_messages import log_event
 from ...raft.system.native_threads import is_own_thread
+from ...state.machine.listing import Listed
+from ...state.methods.binding import Relay
 from ..declaring.listing import replicas_of
 from ..declaring.metadata import as_owner, binding_of, object_name
 from ..declaring.state_guard import guard

@@ -13,12 +13,12 @@ import msgspec
 
 from ...errors import ConfigurationError
 from ...raft.deferred import DEFERRED
-from ...raft.methods.results import result_decoder, result_translation
 from ...rules import Rule
 from ...schema.exact import exact_test, never
 from ...schema.models import encode
 from ...schema.schema import Schema
 from ...schema.type_info import format_type, has_models
+from ...state.methods.results import result_decoder, result_translation
 from ..transactions.running import HERE, follows, running_here
 from ..values.unset_fields import completed, incomplete_records
 from .finished import require_finished_call

@@ -1,4 +1,4 @@
-"""Defines how the calls of replicated objects are executed. `raft.methods.messages` defines their encoding."""
+"""Defines how the calls of replicated objects are executed. `state.methods.messages` defines their encoding."""
 
 from __future__ import annotations
 
@@ -8,13 +8,13 @@ from inspect import Parameter
 from types import MethodType
 from typing import Any, get_args
 
-from ...raft.machine.steps import Steps, advance, steps_of
-from ...raft.methods.messages import declaring_class, hints_of, message_of
-from ...raft.methods.method import Method
-from ...raft.methods.results import query_schema, result_schema
 from ...schema.interface import CallTypes
 from ...schema.schema import Schema
 from ...schema.schema_reader import schema_of
+from ...state.machine.steps import Steps, advance, steps_of
+from ...state.methods.messages import declaring_class, hints_of, message_of
+from ...state.methods.method import Method
+from ...state.methods.results import query_schema, result_schema
 from ...version_numbers import joined
 from ..values.hints import may_change
 from ..values.unset_fields import has_added_fields, may_be_incomplete, set_added_fields

@@ -1,4 +1,4 @@
-"""What is special about the calls of replicated objects. `raft.methods.call.Calling` describes the methods."""
+"""What is special about the calls of replicated objects. `state.methods.call.Calling` describes the methods."""
 
 from __future__ import annotations
 
@@ -7,9 +7,9 @@ from functools import partial
 from typing import Any, TypeVar
 
 from ...errors import ConfigurationError
-from ...raft.methods.binding import Caller
-from ...raft.methods.call import Call, MethodOwner
 from ...rules import Rule
+from ...state.methods.binding import Caller
+from ...state.methods.call import Call, MethodOwner
 from ..transactions.running import RUNNING, running_here
 from ..transactions.sent_records import WATCHERS, check_sent
 from ..transactions.transaction import current

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Mapping, MutableMapping
 from typing import Any, Final, Self
 
-from ...raft.machine.members import NO_DEFAULT, StandIn
 from ...rules import Rule
+from ...state.machine.members import NO_DEFAULT, StandIn
 from ..store.database import ONLY_KEY
 from ..transactions.running import follows
 from ..transactions.transaction import current

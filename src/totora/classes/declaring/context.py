@@ -9,10 +9,10 @@ from typing import Any, Final, ParamSpec, cast
 from uuid import UUID
 
 from ...errors import ConfigurationError, VersionTooNew
-from ...raft.machine.moment import Moment
-from ...raft.methods.call import Call
-from ...raft.methods.parameters import require_arguments
 from ...rules import Rule
+from ...state.machine.moment import Moment
+from ...state.methods.call import Call
+from ...state.methods.parameters import require_arguments
 from ..transactions.randomness import Random
 from ..transactions.running import follows, running_here
 from ..transactions.sent_records import WATCHERS, check_sent

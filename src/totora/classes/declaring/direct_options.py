@@ -5,8 +5,8 @@ from __future__ import annotations
 from typing import Any
 
 from ...errors import ConfigurationError
-from ...raft.methods.wrapper import Wrapper
 from ...rules import Rule
+from ...state.methods.wrapper import Wrapper
 from ..transactions.group import Group
 from ..transactions.running import running_here
 

@@ -19,12 +19,12 @@ from typing import Any, Final, cast
 import msgspec
 
 from ...errors import Compacted, EntryTooLarge, InvalidRequest
-from ...raft.methods.method import query
 from ...raft.wire.entries import EntryCodec
 from ...rules import Rule
 from ...schema.depth import DEPTH_MAX
 from ...schema.models import encode
 from ...schema.schema import Schema
+from ...state.methods.method import query
 from ..store.changes import EventEmitted
 from ..store.containers.pages import page_of
 from ..store.history import History, Stream

@@ -20,17 +20,17 @@ import msgspec
 from msgspec.structs import replace
 
 from ...errors import CommandFailed, InvalidRequest, KeyReused, OutcomeUnknown
-from ...raft.machine.local_failures import is_local
-from ...raft.machine.steps import Steps, in_steps
-from ...raft.methods.digests import FINGERPRINT_BYTES, overlap
-from ...raft.methods.method import command
-from ...raft.methods.results import EXPIRED_MAX, KEYS_MAX, OUTCOMES_BYTES_MAX, RETENTION_NS, read_result
-from ...raft.methods.wrapper import require_key
+from ...raft.system.local_failures import is_local
 from ...raft.wire import object_entries
 from ...raft.wire.object_entries import name_of_call
 from ...raft.wire.results import KeptOutcome, Results, encode_with_digests
 from ...rules import Rule
 from ...schema.matching import Mismatch
+from ...state.machine.steps import Steps, in_steps
+from ...state.methods.digests import FINGERPRINT_BYTES, overlap
+from ...state.methods.method import command
+from ...state.methods.results import EXPIRED_MAX, KEYS_MAX, OUTCOMES_BYTES_MAX, RETENTION_NS, read_result
+from ...state.methods.wrapper import require_key
 from ..store.changes import KeyUsed
 from ..store.containers.backlog import Backlog
 from ..transactions.running import require_moment

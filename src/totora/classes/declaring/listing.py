@@ -7,8 +7,8 @@ from dataclasses import is_dataclass
 from typing import Final, Protocol, cast, runtime_checkable
 
 from ...errors import ConfigurationError
-from ...raft.machine.listing import Listed, flattened
 from ...schema.evolution import require_version
+from ...state.machine.listing import Listed, flattened
 from ...version_numbers import joined
 from .replicated import Replicated
 from .state_guard import unguard
@@ -16,7 +16,7 @@ from .state_guard import unguard
 
 @runtime_checkable
 class Handle(Protocol):
-    """A `raft.machine.listing.Composite` whose parts have their full type."""
+    """A `state.machine.listing.Composite` whose parts have their full type."""
 
     @property
     def replicated(self) -> Sequence[Replicated]: ...

@@ -9,9 +9,9 @@ from operator import attrgetter
 from typing import Any, Final, NamedTuple, Protocol
 
 from ...errors import ConfigurationError, InvalidRequest, SnapshotFailed
-from ...raft.machine.waiters import Waiters
-from ...raft.methods.binding import Binding
 from ...schema.catalog import ValueType
+from ...state.machine.waiters import Waiters
+from ...state.methods.binding import Binding
 from ...version_numbers import program_of
 from ..transactions.group import Group, Helpers, Owner
 

@@ -16,7 +16,7 @@
     async with Node(1, nodes, objects=[inventory], data_dir="data/1"):
         left = await inventory.take("pear", 2)
 
-The annotations of a method define how its calls are encoded (`raft.methods.messages`). Nothing is pickled.
+The annotations of a method define how its calls are encoded (`state.methods.messages`). Nothing is pickled.
 """
 
 from __future__ import annotations
@@ -35,19 +35,15 @@ from typing import (
 
 from ...errors import ConfigurationError
 from ...raft.core.batch import Batch, Kind
-from ...raft.machine.moment import Moment
-from ...raft.machine.plugin import Plugin
-from ...raft.methods.binding import Caller
-from ...raft.methods.call import Calling
-from ...raft.methods.marks import require_visible
-from ...raft.methods.method import Method, methods_of
-from ...raft.methods.parameters import (
-    own_annotations,
-    require_parameters,
-    require_runnable,
-)
-from ...raft.methods.wrapper import Options
 from ...rules import RULES
+from ...state.machine.moment import Moment
+from ...state.machine.plugin import Plugin
+from ...state.methods.binding import Caller
+from ...state.methods.call import Calling
+from ...state.methods.marks import require_visible
+from ...state.methods.method import Method, methods_of
+from ...state.methods.parameters import own_annotations, require_parameters, require_runnable
+from ...state.methods.wrapper import Options
 from ...version_numbers import joined, program_of
 from ..plugin import PLUGIN
 from ..transactions.query_view import as_of_query, use_live_state

@@ -14,11 +14,11 @@ from typing import ClassVar, Final
 import msgspec
 
 from ...errors import InvalidRequest
-from ...raft.machine.steps import Steps, in_steps
-from ...raft.methods.method import command, query
 from ...raft.wire.object_entries import name_of_call
 from ...raft.wire.texts import escaped
 from ...rules import Rule
+from ...state.machine.steps import Steps, in_steps
+from ...state.methods.method import command, query
 from ...types import FAR_NS
 from ...version_numbers import library_version
 from ..store.changes import TimerFailed

@@ -11,13 +11,13 @@ from msgspec.structs import astuple
 
 from ...errors import CommandFailed, ConfigurationError, InvalidRequest, VersionTooNew
 from ...raft.deferred import DEFERRED
-from ...raft.machine.steps import Steps, Unfinished
-from ...raft.methods.parameters import require_arguments
 from ...raft.wire.entries import EntryCodec, EntryReader
 from ...raft.wire.object_entries import name_of_call
 from ...rules import Rule
 from ...schema.depth import CALL_DEPTH_MAX
 from ...schema.type_info import SetField, set_any_field, set_field
+from ...state.machine.steps import Steps, Unfinished
+from ...state.methods.parameters import require_arguments
 from ...version_numbers import includes, joined, library_of, library_version, program_of
 from ..transactions.group import Group
 from ..transactions.nesting import require_depth

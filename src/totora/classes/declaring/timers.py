@@ -18,13 +18,13 @@ from numbers import Number
 from typing import Any, ClassVar, Final, cast
 
 from ...errors import EntryTooLarge, describe_error
-from ...raft.machine.deadlines import Deadlines
-from ...raft.machine.moment import Moment
-from ...raft.machine.steps import Steps, in_steps, portions
-from ...raft.methods.method import command
+from ...raft.session.deadlines import Deadlines
 from ...raft.wire import object_entries
 from ...raft.wire.object_entries import name_of_call
 from ...rules import Rule
+from ...state.machine.moment import Moment
+from ...state.machine.steps import Steps, in_steps, portions
+from ...state.methods.method import command
 from ...version_numbers import library_of
 from ..store.changes import TimerCancelled, TimeRead, TimerRepeats, TimerSet
 from ..store.containers.backlog import Backlog

@@ -12,13 +12,13 @@ from typing import Any, Final, cast
 import msgspec
 
 from ...errors import ConfigurationError, VersionTooNew
-from ...raft.methods.results import result_decoder
 from ...schema.depth import DEPTH_MAX, is_too_deep
 from ...schema.exact import exact_test, never
 from ...schema.fitting import Unfit, unreadable_additions
 from ...schema.models import encode
 from ...schema.schema import Schema
 from ...schema.type_info import format_type
+from ...state.methods.results import result_decoder
 from ..transactions.local import LocalTransaction
 from ..transactions.lost_changes import FIRST_QUERIES, check_query
 from ..transactions.running import HERE, running_here

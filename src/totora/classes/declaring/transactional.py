@@ -21,10 +21,10 @@ from functools import cached_property, partial, wraps
 from typing import TYPE_CHECKING, Any, ClassVar, Final, Self, TypeVar
 
 from ...errors import ConfigurationError
-from ...raft.methods.call import Call
-from ...raft.methods.parameters import own_annotations
 from ...rules import Rule
 from ...schema.evolution import require_version
+from ...state.methods.call import Call
+from ...state.methods.parameters import own_annotations
 from ..store.database import ONLY_KEY
 from ..transactions.indexes.index import Index
 from ..transactions.local import ConstructorTransaction

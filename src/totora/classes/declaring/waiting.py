@@ -12,7 +12,7 @@ from collections.abc import Hashable
 from typing import cast
 
 from ...errors import NotYet
-from ...raft.machine.waiters import Topic
+from ...state.machine.waiters import Topic
 from ..store.changes import QueriesWoken
 from ..transactions.running import HERE
 from ..transactions.transaction import at_commit, current, refuse_helper

@@ -8,10 +8,10 @@ from typing import Any, Final, cast, get_args
 
 import msgspec
 
-from ...raft.machine.local_failures import is_local
-from ...raft.machine.steps import Steps, advance, drain, finish
+from ...raft.system.local_failures import is_local
 from ...raft.wire.results import RecordedFailure, Results, TypedResult, listed
 from ...rules import Rule
+from ...state.machine.steps import Steps, advance, drain, finish
 from ..declaring.metadata import waiters_of
 from ..declaring.waiting import wake
 from ..program.program import Program

@@ -17,10 +17,10 @@ from msgspec.structs import replace
 
 from ...config import ENTRY_BYTES_MAX
 from ...errors import CommandFailed, EntryTooLarge, InvalidRequest
-from ...raft.machine.local_failures import is_local
-from ...raft.machine.steps import Steps, finish
+from ...raft.system.local_failures import is_local
 from ...schema.catalog import VALUES
 from ...schema.matching import reads
+from ...state.machine.steps import Steps, finish
 from ...version_numbers import program_of
 from ..program.program import Program
 from ..program.records.records import compare, decode_undo

@@ -10,8 +10,8 @@ from itertools import chain, pairwise
 from typing import Any, Final
 
 from ...errors import EntryTooLarge, NotUnique, VersionTooNew
-from ...raft.machine.migration_failed import MigrationFailed
-from ...raft.machine.steps import STEP_ITEMS, finish
+from ...state.machine.migration_failed import MigrationFailed
+from ...state.machine.steps import STEP_ITEMS, finish
 from ...version_numbers import joined, program_of
 from ..declaring.metadata import lifetime_of, object_name
 from ..declaring.tables.attribute import row_attributes

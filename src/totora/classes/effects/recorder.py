@@ -12,7 +12,6 @@ from ...class_names import encoded_as
 from ...errors import CommandInterrupted, InvalidRequest, VersionTooNew
 from ...ports import CallInterrupted
 from ...raft.core.batch import Batch
-from ...raft.machine.moment import Moment
 from ...raft.session.expiry import too_late
 from ...raft.wire.exceptions import Raised, encode_exception, encode_typed
 from ...raft.wire.object_entries import name_of_call
@@ -21,6 +20,7 @@ from ...schema.depth import CALL_DEPTH_MAX, TOO_DEEP, is_too_deep
 from ...schema.interface import CallMatch, refusal_in
 from ...schema.matching import Mismatch
 from ...schema.models import encode
+from ...state.machine.moment import Moment
 from ...version_numbers import program_of
 from ..declaring.call_types import CallType
 from ..declaring.idempotency import KEYS, full_fingerprint, id_of_type

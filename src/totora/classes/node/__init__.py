@@ -1,4 +1,4 @@
-"""Runs replicated objects in a node. The node knows this package only through `raft.node.plugin`.
+"""Runs replicated objects in a node. The node knows this package only through `state.node.plugin`.
 
 - `advancing`: lets time pass at once on the only node of a test: `Service.advance`.
 - `apply`: applies the log to objects.

@@ -6,10 +6,10 @@ from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from typing import Final
 
-from ...determinism.checking import CheckingSide, InspectedObjects
 from ...errors import SnapshotFailed
-from ...raft.machine.listing import Listed
-from ...raft.methods.call import Call
+from ...state.determinism.checking import CheckingSide, InspectedObjects
+from ...state.machine.listing import Listed
+from ...state.methods.call import Call
 from ...types import NodeId
 from ..declaring.metadata import is_ready_made
 from ..declaring.transactional import Transactional

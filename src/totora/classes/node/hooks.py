@@ -5,8 +5,8 @@ from __future__ import annotations
 from typing import Final
 
 from ...raft.deferred import is_generator, require_immediate
-from ...raft.machine.hooks import require_runnable_hooks, warn_of_hook
-from ...raft.methods.method import Method
+from ...state.machine.hooks import require_runnable_hooks, warn_of_hook
+from ...state.methods.method import Method
 from ..declaring.replicated import Replicated
 from ..objects import Objects
 from ..ready_made.leases import LeaseHolder

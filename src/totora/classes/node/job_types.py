@@ -10,10 +10,10 @@ from typing import Final
 import msgspec
 
 from ...errors import RaftError
-from ...raft.state.replica.context import Context
 from ...rules import Rule
 from ...schema.catalog import Catalog
 from ...schema.schema import Schema
+from ...state.replica.context import Context
 from ..declaring.metadata import object_name
 from ..program.program import Program
 from ..ready_made.set_aside import TYPES_MAX, SetAside

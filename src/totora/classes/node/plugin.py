@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 from ...config import Settings
-from ...raft.node.plugin import NodeSide
+from ...state.node.plugin import NodeSide
 from ..objects import Objects
 from .apply.local import LocalObjects, runs_once
 from .hooks import require_runnable_objects

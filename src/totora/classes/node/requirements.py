@@ -9,7 +9,7 @@ from collections.abc import Callable
 
 from ...raft.core.versions import is_held, must_prepare
 from ...raft.session.engine import Engine
-from ...raft.state.observers import Observer
+from ...state.observers import Observer
 from ...types import LogIndex
 from ...version_numbers import includes, library_of, library_version, program_of
 from ..objects import Objects

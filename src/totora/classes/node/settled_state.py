@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Callable
 from typing import Any, TypeVar
 
-from ...raft.node.node import Node
+from ...facade.node import Node
 from ..objects import Objects
 
 T = TypeVar("T")

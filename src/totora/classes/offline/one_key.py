@@ -14,8 +14,8 @@ from functools import partial
 from itertools import groupby
 from typing import Any, Final, TypeAlias
 
-from ...raft.state.apply.parts import PIECE_BYTES, is_continued, parts_of
 from ...raft.storage.snapshot_format import UnreadPart
+from ...state.apply.parts import PIECE_BYTES, is_continued, parts_of
 from ..declaring.tables.attribute import RowAttribute
 from ..objects import Objects
 from ..saving.footer import without_checksums

@@ -11,17 +11,17 @@ from typing import Any, cast
 
 from ...config import Settings
 from ...errors import Compacted, ConfigurationError, OutOfRange, StorageError
+from ...facade.machine_api import codec_of
+from ...facade.service.service import Service
 from ...offline.past import Past, _rest_of, open_past
-from ...raft.api.machine_api import codec_of
 from ...raft.core.batch import Batch
-from ...raft.machine.listing import Listed
-from ...raft.machine.signature import signature_of
-from ...raft.service.service import Service
-from ...raft.state.apply.parts import pieces_of
-from ...raft.state.apply.progress import Surroundings
-from ...raft.state.apply.reading import LogReader
+from ...raft.node.reading import LogReader
 from ...raft.storage.snapshot_format import Damage
 from ...raft.wire.entries import EntryCodec
+from ...state.apply.parts import pieces_of
+from ...state.apply.progress import Surroundings
+from ...state.machine.listing import Listed
+from ...state.machine.signature import signature_of
 from ...types import LogIndex
 from ..caller.execution import marked
 from ..node.apply.applier import ObjectsApplier

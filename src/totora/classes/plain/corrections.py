@@ -18,8 +18,8 @@ from uuid import UUID
 import msgspec
 
 from ...errors import ConfigurationError
-from ...raft.machine.buckets import Buckets
 from ...schema.type_info import set_field
+from ...state.machine.buckets import Buckets
 from ..declaring.replicated import Replicated
 from ..declaring.tables.attribute import RowAttribute
 from ..snapshots.findings import Path

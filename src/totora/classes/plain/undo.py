@@ -14,9 +14,9 @@ from typing import Any, NamedTuple
 
 from msgspec import UNSET
 
-from ...raft.machine.buckets import Buckets
 from ...schema.models import is_model
 from ...schema.type_info import set_field
+from ...state.machine.buckets import Buckets
 from ..values.attributes import state_of
 from ..values.layout import Access, Layout, positions_by_class
 from .corrections import variant_for

@@ -27,9 +27,9 @@ from zlib import crc32
 import msgspec
 
 from ...errors import SnapshotFailed
-from ...raft.machine.bytecode import instructions
-from ...raft.methods.call import Call
-from ...raft.methods.method import Method, methods_of
+from ...raft.api.bytecode import instructions
+from ...state.methods.call import Call
+from ...state.methods.method import Method, methods_of
 from ..declaring.metadata import saved_of
 from ..declaring.replicated import Replicated
 from ..transactions.running import running_here

@@ -15,13 +15,13 @@ from copy import copy
 from typing import Any, Final, cast
 
 from ...errors import ConfigurationError
-from ...raft.machine.steps import Steps
-from ...raft.methods.method import methods_of
 from ...raft.wire.entries import EntryReader
 from ...raft.wire.object_entries import name_of_call
 from ...rules import Rule
 from ...schema.additions import LEASES, addable_objects, parts_of_queue, queues_in
 from ...schema.catalog import Catalog
+from ...state.machine.steps import Steps
+from ...state.methods.method import methods_of
 from ...version_numbers import library_version
 from ..declaring.call_types import CallType
 from ..declaring.listing import Since

@@ -8,16 +8,16 @@ from operator import or_
 from typing import Any, Final
 
 from ...errors import ConfigurationError
-from ...raft.machine.checksums import fingerprint
-from ...raft.machine.listing import NOTHING_TO_REPLICATE, Listed, as_list
-from ...raft.machine.signature import Signature
-from ...raft.methods.method import methods_of
 from ...raft.wire.exceptions import ANY_EXCEPTION
 from ...rules import Rule
 from ...schema.catalog import Catalog, Command, ObjectTypes
 from ...schema.interface import Interface
 from ...schema.type_info import classes_in
 from ...schema.value_forms import Form
+from ...state.machine.checksums import fingerprint
+from ...state.machine.listing import NOTHING_TO_REPLICATE, Listed, as_list
+from ...state.machine.signature import Signature
+from ...state.methods.method import methods_of
 from ...version_numbers import joined, library_version, program_of
 from ..declaring.call_types import CallType
 from ..declaring.events import EventReader

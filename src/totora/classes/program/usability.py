@@ -16,7 +16,6 @@ from msgspec.structs import replace
 
 from ...errors import InvalidRequest
 from ...raft.core.batch import Batch
-from ...raft.machine.steps import Steps, finish, portions
 from ...schema.catalog import VALUES, Catalog
 from ...schema.compatibility import SchemaComparison, Use
 from ...schema.conflicts import Conflict
@@ -24,6 +23,7 @@ from ...schema.fitting import Fitting, Unfit, shared_part
 from ...schema.models import encode
 from ...schema.schema import Schema
 from ...schema.translation import ToStored
+from ...state.machine.steps import Steps, finish, portions
 from ..snapshots.agreed_values import reading_of, values_of
 from ..store.changes import (
     Agreed,

@@ -7,9 +7,9 @@ from itertools import filterfalse
 from typing import Final, Protocol, runtime_checkable
 
 from ...raft.deferred import require_finished
-from ...raft.machine.migration_failed import MigrationFailed
-from ...raft.machine.steps import Steps
 from ...rules import RULES, Rule
+from ...state.machine.migration_failed import MigrationFailed
+from ...state.machine.steps import Steps
 from ...version_numbers import includes, joined, library_of, library_version, program_of
 from ..declaring.events import skip_positions
 from ..declaring.finished import call_hook, require_finished_hooks

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from ...raft.machine.steps import Steps
+from ...state.machine.steps import Steps
 from ..declaring.metadata import waiters_of
 from ..declaring.tables.attribute import RowAttribute
 from ..snapshots.agreed_values import agree, end_agreement, read_as

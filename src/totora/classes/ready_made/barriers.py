@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import msgspec
 
-from ...raft.machine.steps import Steps, in_steps
-from ...raft.methods.method import command, query
+from ...state.machine.steps import Steps, in_steps
+from ...state.methods.method import command, query
 from ..declaring.waiting import not_yet, wake
 from .leases import LeaseHolder
 

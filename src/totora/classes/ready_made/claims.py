@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from ...raft.methods.method import command
+from ...state.methods.method import command
 from ..declaring.replicated import Replicated
 from ..store.containers.backlog import Backlog
 from .dead_letters import DeadLetters

@@ -8,8 +8,8 @@ from __future__ import annotations
 import msgspec
 
 from ...class_names import encoded_as
-from ...raft.machine.sorted_keys import SortedKeys
-from ...raft.methods.method import command, query
+from ...raft.session.sorted_keys import SortedKeys
+from ...state.methods.method import command, query
 from ..declaring.replicated import Replicated
 from ..store.containers.backlog import Backlog
 from ..store.containers.pages import page_of

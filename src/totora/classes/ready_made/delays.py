@@ -5,7 +5,7 @@ Delays are a separate object because earlier releases do not know them (`version
 
 from __future__ import annotations
 
-from ...raft.methods.method import command
+from ...state.methods.method import command
 from ..declaring.context import Context
 from ..declaring.replicated import Replicated
 from .dead_letters import DeadLetters

@@ -11,12 +11,12 @@ import msgspec
 from ...class_names import encoded_as
 from ...errors import Compacted, NotYet
 from ...raft.core.skipping import unknown_position
-from ...raft.machine.buckets import Buckets
-from ...raft.machine.deadlines import Deadlines
-from ...raft.machine.sorted_keys import SortedKeys
-from ...raft.machine.steps import Steps, in_steps
-from ...raft.methods.method import command, query
+from ...raft.session.deadlines import Deadlines
+from ...raft.session.sorted_keys import SortedKeys
 from ...schema.value_forms import Form
+from ...state.machine.buckets import Buckets
+from ...state.machine.steps import Steps, in_steps
+from ...state.methods.method import command, query
 from ..declaring.metadata import as_waiting
 from ..declaring.replicated import Replicated
 from ..store.containers.pages import page_of

@@ -7,8 +7,8 @@ from __future__ import annotations
 
 from typing import Final
 
-from ...raft.methods.method import command
 from ...rules import Rule
+from ...state.methods.method import command
 from ..declaring.replicated import Replicated
 from ..store.containers.backlog import Backlog
 from ..transactions.running import running_here

@@ -7,8 +7,8 @@ from collections.abc import Callable
 from typing import Any, Final
 
 from ...errors import NotYet
-from ...raft.machine.steps import STEP_ITEMS
-from ...raft.machine.waiters import Topic
+from ...state.machine.steps import STEP_ITEMS
+from ...state.machine.waiters import Topic
 from ..declaring.metadata import Waiting
 
 SIZE_BYTES_MAX: Final = 64 << 20

@@ -13,10 +13,10 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 
 from ...raft.deferred import DEFERRED
-from ...raft.machine.deadlines import Deadlines
-from ...raft.machine.steps import Steps, in_steps
-from ...raft.methods.method import command
+from ...raft.session.deadlines import Deadlines
 from ...schema.additions import LEASES
+from ...state.machine.steps import Steps, in_steps
+from ...state.methods.method import command
 from ..declaring.finished import require_finished_hooks
 from ..declaring.replicated import Replicated
 from ..store.containers.backlog import Backlog

@@ -8,9 +8,9 @@ from itertools import starmap
 import msgspec
 
 from ...class_names import encoded_as
-from ...raft.machine.sorted_keys import SortedKeys
-from ...raft.machine.steps import Steps, collect, in_steps
-from ...raft.methods.method import command, query
+from ...raft.session.sorted_keys import SortedKeys
+from ...state.machine.steps import Steps, collect, in_steps
+from ...state.methods.method import command, query
 from ..declaring.waiting import not_yet, wake
 from ..store.containers.fifo import Fifo
 from ..store.containers.pages import page_of

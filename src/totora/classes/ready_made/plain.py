@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from ...raft.machine.sorted_keys import SortedKeys
-from ...raft.machine.steps import Steps, collect, in_steps
-from ...raft.methods.method import command, query
+from ...raft.session.sorted_keys import SortedKeys
 from ...schema.value_forms import Form
+from ...state.machine.steps import Steps, collect, in_steps
+from ...state.methods.method import command, query
 from ..declaring.replicated import Replicated
 from ..store.containers.pages import page_of
 

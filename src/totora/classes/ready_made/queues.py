@@ -9,9 +9,9 @@ from typing import Protocol
 import msgspec
 
 from ...class_names import encoded_as
-from ...raft.machine.sorted_keys import SortedKeys
-from ...raft.methods.method import command, query
+from ...raft.session.sorted_keys import SortedKeys
 from ...schema.value_forms import Form
+from ...state.methods.method import command, query
 from ..declaring.metadata import object_name
 from ..declaring.waiting import not_yet, wake
 from ..store.containers.backlog import Backlog

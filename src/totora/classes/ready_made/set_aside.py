@@ -14,8 +14,8 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from ...raft.machine.sorted_keys import SortedKeys
-from ...raft.methods.method import command, query
+from ...raft.session.sorted_keys import SortedKeys
+from ...state.methods.method import command, query
 from ..declaring.replicated import Replicated
 from ..store.containers.backlog import Backlog
 from .claims import Claims

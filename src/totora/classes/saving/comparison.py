@@ -7,7 +7,7 @@ from collections.abc import Iterable, Mapping
 from itertools import zip_longest
 from zlib import crc32
 
-from ...raft.machine.checksums import STRICT
+from ...state.machine.checksums import STRICT
 from ..declaring.replicated import Replicated
 from ..snapshots.capture import Capture
 from ..snapshots.headers import MARKER

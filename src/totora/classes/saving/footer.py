@@ -13,7 +13,7 @@ from typing import Final
 import msgspec
 
 from ...errors import ConfigurationError, SnapshotFailed
-from ...raft.machine.checksums import differing, shown
+from ...state.machine.checksums import differing, shown
 from ..declaring.metadata import as_owner, is_ready_made, saved_of
 from ..declaring.replicated import Replicated
 from ..declaring.tables.attribute import row_attributes

@@ -10,7 +10,7 @@ import msgspec
 
 from ...errors import ConfigurationError
 from ...raft.core.batch import Batch
-from ...raft.machine.steps import finish
+from ...state.machine.steps import finish
 from ..declaring.conversion import follow_conversion
 from ..declaring.tables.attribute import RowAttribute
 from ..program.program import Program

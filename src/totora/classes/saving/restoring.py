@@ -9,7 +9,7 @@ from typing import Any
 import msgspec
 
 from ...errors import ConfigurationError
-from ...raft.machine.steps import finish
+from ...state.machine.steps import finish
 from ...version_numbers import program_of
 from ..declaring.conversion import follow_conversion
 from ..declaring.events import event_log_at

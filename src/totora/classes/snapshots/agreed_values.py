@@ -7,10 +7,10 @@ from typing import cast
 
 import msgspec
 
-from ...raft.machine.steps import Steps, collect
 from ...schema.catalog import ObjectTypes
 from ...schema.compatibility import SchemaComparison, Use
 from ...schema.schema import Schema
+from ...state.machine.steps import Steps, collect
 from ..declaring.events import EncodedEvents, event_log_at, event_schema
 from ..declaring.replicated import Replicated
 from ..declaring.tables.attribute import RowAttribute

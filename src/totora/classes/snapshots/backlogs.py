@@ -10,8 +10,8 @@ from zlib import crc32
 
 import msgspec
 
-from ...raft.machine.fragment import Fragment
 from ...schema.models import encode
+from ...state.machine.fragment import Fragment
 from ..declaring.replicated import Replicated
 from ..store.pieces import collection_head
 from ..values.attributes import Attribute

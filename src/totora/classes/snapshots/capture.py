@@ -14,10 +14,10 @@ from typing import Any, Final, Self
 from zlib import crc32
 
 from ...errors import SnapshotFailed
-from ...raft.machine.buckets import Buckets
-from ...raft.machine.checksums import STRICT, Checksums
-from ...raft.machine.fragment import Fragment
 from ...schema.models import is_model
+from ...state.machine.buckets import Buckets
+from ...state.machine.checksums import STRICT, Checksums
+from ...state.machine.fragment import Fragment
 from ..declaring.events import EncodedEvents, EventLog, event_log_at
 from ..declaring.metadata import as_owner, is_ready_made, saved_of
 from ..declaring.replicated import Replicated, is_plain

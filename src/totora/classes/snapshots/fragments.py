@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Generator, Iterable, Iterator
 from typing import Any, Final, TypeVar
 
-from ...raft.machine.fragment import Fragment
+from ...state.machine.fragment import Fragment
 from ..store.parts import PART_BYTES
 
 T = TypeVar("T")

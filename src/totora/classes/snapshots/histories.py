@@ -11,9 +11,9 @@ from zlib import crc32
 import msgspec
 from msgspec.structs import replace
 
-from ...raft.machine.checksums import OF_ROWS
-from ...raft.machine.fragment import Fragment
 from ...schema.models import encode
+from ...state.machine.checksums import OF_ROWS
+from ...state.machine.fragment import Fragment
 from ..declaring.events import EventLog
 from ..store.history import History
 from ..values.attributes import Attribute, read_part

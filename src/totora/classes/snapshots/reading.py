@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
 
-from ...raft.machine.fragment import Fragment
+from ...state.machine.fragment import Fragment
 from ..declaring.replicated import Replicated
 from ..store.parts import head_of
 from ..store.pieces import split_stream

@@ -16,12 +16,12 @@ from zlib import crc32
 import msgspec
 
 from ...errors import ConfigurationError
-from ...raft.machine.steps import Steps, collect
 from ...schema.catalog import VALUES, Catalog
 from ...schema.compatibility import SchemaComparison, Use
 from ...schema.matching import ALL_VERSIONS, InForce
 from ...schema.schema import Compound, Field, Kind, Schema
 from ...schema.translation import WithoutRemovedFields, keys_and_values
+from ...state.machine.steps import Steps, collect
 from .changes import (
     Agreed,
     CatalogAgreed,

@@ -24,11 +24,11 @@ from typing import Final, TypeAlias, cast
 import msgspec
 
 from ...errors import InvalidRequest
-from ...execution.pieces import FIRST_PIECE, LAST_PIECE, OF_RANGES, is_first_piece, split
 from ...raft.core.batch import Batch, Kind
 from ...raft.wire.exceptions import Raised
 from ...raft.wire.results import listed
 from ...rules import Rule
+from ...state.execution.pieces import FIRST_PIECE, LAST_PIECE, OF_RANGES, is_first_piece, split
 from ...version_numbers import library_of
 from .changes import Change, TypeAgreed, UnchangedKeys
 

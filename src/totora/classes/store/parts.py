@@ -9,8 +9,8 @@ from zlib import crc32
 
 from msgspec import Raw
 
-from ...raft.machine.checksums import OF_ROW, OF_ROWS
 from ...schema.models import encode
+from ...state.machine.checksums import OF_ROW, OF_ROWS
 from .changes import Name
 from .containers.rows import CHUNK_MAX, Rows, Span
 from .history import Stream

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any, Self, TypeVar, cast
 
-from ...raft.machine.steps import STEP_ITEMS, Steps
+from ...state.machine.steps import STEP_ITEMS, Steps
 
 T = TypeVar("T")
 

@@ -7,8 +7,8 @@ from inspect import getattr_static
 from types import CodeType, FunctionType
 from typing import Final
 
-from ...raft.machine.bytecode import instructions
-from ...raft.machine.lines import Line
+from ...raft.api.bytecode import instructions
+from ...raft.api.lines import Line
 
 FUNCTIONS_MAX: Final = 200
 """The search follows the names in a function to this many others, the nearest first."""

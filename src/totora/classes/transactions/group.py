@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Protocol
 
-from ...raft.machine.steps import Steps
+from ...state.machine.steps import Steps
 from ..store.changes import Change
 from ..store.database import Database
 from .draft import Draft, Encoded

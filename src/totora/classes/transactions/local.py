@@ -6,7 +6,7 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any
 
-from ...raft.machine.steps import Steps
+from ...state.machine.steps import Steps
 from ..store.changes import Change
 from ..values.written.check import Checks
 from .draft import Draft, Encoded

@@ -9,7 +9,7 @@ from contextlib import suppress
 from itertools import chain, islice
 from typing import Any, Final, NamedTuple, Protocol, TypeAlias
 
-from ...raft.machine.lines import Line
+from ...raft.api.lines import Line
 from ..values.unknown_attributes import contents_outside_of_fields, is_annotated
 from ..values.written.check import failure_of
 from .assignments import line_of_change

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Hashable, Mapping
 
 from ...ports import CallInterrupted
-from ...raft.machine.view import View
+from ...state.machine.view import View
 from .running import HERE
 
 

@@ -10,7 +10,7 @@ from hashlib import shake_128
 from operator import index
 from typing import Any, Final, TypeVar
 
-from ...raft.machine.moment import Moment
+from ...state.machine.moment import Moment
 
 T = TypeVar("T")
 

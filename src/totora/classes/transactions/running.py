@@ -12,8 +12,8 @@ from threading import local
 from typing import Any, Final, Protocol, TypeVar
 
 from ...errors import ConfigurationError
-from ...raft.machine.moment import Moment
-from ...raft.machine.steps import STEP_ITEMS, Steps, Unfinished, advance
+from ...state.machine.moment import Moment
+from ...state.machine.steps import STEP_ITEMS, Steps, Unfinished, advance
 from ..store.database import Version
 from ..store.tasks import Task
 

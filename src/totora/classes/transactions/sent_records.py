@@ -11,7 +11,7 @@ from contextlib import contextmanager, suppress
 from functools import lru_cache
 from typing import Any, Final
 
-from ...raft.machine.lines import Line, users_line
+from ...raft.api.lines import Line, users_line
 from ...schema.type_info import fields_of
 from ..values.layout import layout_of
 from ..values.row_codec import RowCodec

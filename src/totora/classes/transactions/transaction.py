@@ -33,7 +33,7 @@ from typing import Any, ClassVar, Final, Protocol, TypeVar, cast
 
 from ...errors import ConfigurationError
 from ...ports import CallInterrupted
-from ...raft.machine.steps import Steps
+from ...state.machine.steps import Steps
 from ..store.changes import Change
 from ..values.written.check import Checks
 from .draft import Draft, Encoded, Lent, RowStore

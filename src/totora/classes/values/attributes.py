@@ -16,7 +16,6 @@ from typing import Any, ClassVar, Final, get_args, get_origin
 import msgspec
 
 from ...errors import ConfigurationError, SnapshotFailed
-from ...raft.machine.buckets import Buckets
 from ...schema.decoding import decoder_of
 from ...schema.defaults import encode_default
 from ...schema.generics import arguments, filled_in
@@ -26,6 +25,7 @@ from ...schema.schema_reader import schema_of, with_remedy
 from ...schema.translation import FromStored, ToStored
 from ...schema.type_info import format_type, has_models
 from ...schema.wide_values import WIDE_ERRORS, encode_wide, wide_pieces
+from ...state.machine.buckets import Buckets
 from ..store.containers.backlog import Backlog
 from ..store.pieces import LARGE_BYTES, join, split
 from .builder import Builder, has_wide

@@ -20,13 +20,9 @@ from itertools import chain, islice, repeat
 from typing import Any, Final, NamedTuple
 from zlib import crc32
 
-from ...raft.machine.checksums import (
-    _ENCODE,
-    _MASK,
-    STRICT,
-)
 from ...raft.wire.keyed import canonical_number
 from ...schema.wide_values import encode_each
+from ...state.machine.checksums import _ENCODE, _MASK, STRICT
 from .hashed_keys import as_decoded, encoded_keys, key_fields
 from .layout import Access, Branch, Layout, Variant, positions_by_class
 

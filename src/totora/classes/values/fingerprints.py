@@ -12,9 +12,9 @@ from collections.abc import Sequence
 from itertools import groupby
 from typing import Any, Self
 
-from ...raft.methods.digests import Digests, hashed, sorted_copy
 from ...schema.copies import with_fields
 from ...schema.type_info import SetField
+from ...state.methods.digests import Digests, hashed, sorted_copy
 from .hints import in_order
 
 

@@ -6,7 +6,7 @@ from typing import Any
 
 import click
 
-from ...raft.client.client import Client
+from ...facade.client import Client
 from ...types import NodeId
 from ..support.cluster_options import ClusterOptions, cluster_options
 from ..support.options import INDEX

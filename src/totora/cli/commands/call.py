@@ -12,12 +12,12 @@ from typing import Any, Final
 import click
 
 from ...errors import CommandFailed, QueryFailed, RaftError, describe_error
-from ...raft.api.plugin import together
-from ...raft.client.client import Client
-from ...raft.methods.messages import hints_of
-from ...raft.methods.method import Method, methods_of
-from ...raft.service.machine import ServiceMachine
+from ...facade.client import Client
+from ...facade.plugin import together
+from ...facade.service.machine import ServiceMachine
 from ...schema.json_values import JsonForm
+from ...state.methods.messages import hints_of
+from ...state.methods.method import Method, methods_of
 from .. import extensions
 from ..support.built_in import service_name
 from ..support.callee import Callee, arguments_of

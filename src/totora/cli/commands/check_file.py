@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import click
 
-from ...raft.client.client import check_file_of
+from ...facade.client import check_file_of
 from ...types import NodeId
 from ..support.cluster_options import ClusterOptions, cluster_options
 from ..support.exits import Failed

@@ -8,9 +8,9 @@ from pathlib import Path
 
 import click
 
+from ...facade.service.service import Service
 from ...offline import upgrade_check
 from ...offline.missing_declarations import Conflicts
-from ...raft.service.service import Service
 from ..support.built_in import service_name
 from ..support.exits import Failed
 from ..support.options import json_option

@@ -6,7 +6,7 @@ from typing import Any
 
 import click
 
-from ...raft.client.client import Client
+from ...facade.client import Client
 from ..support.cluster_options import ClusterOptions, cluster_options
 from ..support.exits import Failed
 from ..support.running import ask

@@ -7,7 +7,7 @@ from typing import Any
 import click
 import msgspec
 
-from ...raft.client.client import Client
+from ...facade.client import Client
 from ..support.cluster_options import ClusterOptions, cluster_options
 from ..support.running import ask
 from ..support.text import to_json

@@ -12,10 +12,10 @@ from typing import Any, Final, NoReturn, TypeVar
 import click
 
 from ...errors import LeaseLost, NotYet, RaftError
+from ...facade.client import Client
 from ...objects.batteries import Batteries
 from ...objects.holding import Held
 from ...objects.once import PERIOD_MAX_S, Once, Run, format_period
-from ...raft.client.client import Client
 from ...raft.client.diagnosis import why_unavailable
 from ...raft.system.platforms import require_posix
 from ..supervision.children import run_job

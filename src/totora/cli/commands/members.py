@@ -12,8 +12,8 @@ import msgspec
 from click import ParamType
 
 from ...errors import ChangeFailed, OutcomeUnknown
+from ...facade.client import Client
 from ...raft.api.members import Members
-from ...raft.client.client import Client
 from ...types import Address, Membership, NodeId, NodeStatus, format_address
 from ..support.cluster_options import ClusterOptions, cluster_options
 from ..support.exits import Commands, Failed

@@ -10,14 +10,14 @@ import click
 
 from ...config import Settings
 from ...errors import ConfigurationError
+from ...facade.node import Node
+from ...facade.service.machine import ServiceMachine
 from ...ports import Ports
 from ...raft.api.discovery_names import Discovery
-from ...raft.machine.listing import Listed
-from ...raft.machine.signature import Described
 from ...raft.node.health.program import ProgramState
-from ...raft.node.node import Node
-from ...raft.service.machine import ServiceMachine
 from ...raft.system.descriptors import raise_limit
+from ...state.machine.listing import Listed
+from ...state.machine.signature import Described
 from .. import extensions
 from ..supervision.children import first_of
 from ..support import blocked_exit

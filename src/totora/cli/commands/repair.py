@@ -8,7 +8,7 @@ from typing import Any
 import click
 import msgspec
 
-from ...raft.client.client import Client
+from ...facade.client import Client
 from ...types import LISTED_MAX, NodeId, RepairStatus
 from ..support.cluster_options import ClusterOptions, cluster_options
 from ..support.options import INDEX

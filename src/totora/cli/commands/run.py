@@ -16,18 +16,18 @@ import click
 import msgspec
 
 from ...config import checked_nodes, is_loopback
-from ...determinism.checking import checking_side
 from ...environment import DEV_NODES, LOCAL_DATA, REPLACED_ARGUMENTS, ClusterConfig, variable_of
 from ...errors import ConfigurationError
-from ...raft.machine.listing import required_plugin
-from ...raft.node.node import Node
-from ...raft.service.service import Service, for_new_cluster
+from ...facade.node import Node
+from ...facade.service.service import Service, for_new_cluster
 from ...raft.storage.identity import IDENTITY, read_identity
 from ...raft.system.breakpoints import dev_ports
 from ...raft.system.disk import RealDisk
 from ...raft.system.platforms import IS_POSIX, require_posix
 from ...raft.system.processes import stop_when_asked
 from ...raft.system.real import node_ports
+from ...state.determinism.checking import checking_side
+from ...state.machine.listing import required_plugin
 from ...types import Address, Membership, NodeId, format_address
 from ..supervision.children import run_server
 from ..supervision.inherited import inherited

@@ -8,7 +8,7 @@ import click
 import msgspec
 
 from ...errors import RaftError
-from ...raft.client.client import Client
+from ...facade.client import Client
 from ...raft.client.diagnosis import format_nodes, why_unreachable
 from ...types import Address, NodeId, SnapshotStatus, format_address
 from ..support.cluster_options import ClusterOptions, cluster_options

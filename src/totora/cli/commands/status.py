@@ -14,7 +14,7 @@ import click
 import msgspec
 
 from ...errors import RaftError
-from ...raft.client.client import Client
+from ...facade.client import Client
 from ...raft.client.diagnosis import (
     Statuses,
     describe_additions,

@@ -15,7 +15,7 @@ from typing import Any, Final
 
 import click
 
-from ...raft.client.client import Client
+from ...facade.client import Client
 from ...types import Entry, NodeId
 from ..support.options import json_option
 from ..support.running import run

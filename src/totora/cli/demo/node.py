@@ -17,7 +17,7 @@ import msgspec
 
 from ...config import Settings
 from ...errors import RaftError
-from ...raft.node.node import Node
+from ...facade.node import Node
 from ...raft.system.loops import new_event_loop
 from ...raft.system.streams import Source
 from ...types import Address, NodeId, NodeStatus

@@ -12,7 +12,7 @@ import time
 from pathlib import Path
 from typing import Any, Final
 
-from ...raft.client.client import Client
+from ...facade.client import Client
 from ...types import Entry, NodeId
 from ..support.running import run
 from .cluster import LocalCluster, free_addresses

@@ -15,7 +15,7 @@ import click
 
 from ... import __version__
 from ...errors import NodeStopped
-from ...raft.node.node import Node
+from ...facade.node import Node
 from ...raft.system.descriptors import raise_limit
 from ...raft.system.log_messages import log_event
 from ...raft.system.real import node_ports

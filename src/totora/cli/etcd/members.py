@@ -15,7 +15,7 @@ from typing import Final
 
 from ...config import checked_nodes
 from ...errors import RaftError
-from ...raft.client.client import Client
+from ...facade.client import Client
 from ...raft.storage.identity import IDENTITY, foreign_files, read_identity
 from ...raft.system.shared_directory import shared_disk
 from ...types import Address, Membership, MemberStatus, NodeId, NodeStatus

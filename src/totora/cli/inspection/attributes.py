@@ -21,12 +21,12 @@ from ...classes.ready_made.plain import Members
 from ...classes.ready_made.queues import Queue
 from ...classes.values.attributes import Attribute
 from ...classes.values.unset_fields import completed
-from ...raft.machine.buckets import Buckets
 from ...raft.wire.entries import EntryReader
 from ...raft.wire.results import Results
 from ...schema.models import is_model
 from ...schema.schema import Schema
 from ...schema.translation import FromStored
+from ...state.machine.buckets import Buckets
 from .typed_calls import TypedCallReader, values_of
 from .values import UNTYPED, WantedKey, decode_untyped, decoded_by, key_text, shown_as, time_of
 

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 from ...errors import Compacted, OutOfRange
-from ...execution.pieces import is_first_piece
 from ...raft.api.backend import Backend
 from ...raft.core.batch import Batch, Kind
 from ...raft.wire.object_entries import GROUP_MAX
 from ...rules import Rule
+from ...state.execution.pieces import is_first_piece
 from ...types import LogIndex
 
 

@@ -8,8 +8,8 @@ from typing import Any, Final, Protocol
 
 import msgspec
 
-from ...execution.large_records import RecordPieces, is_piece_of_record
 from ...raft.core.batch import Batch, Kind
+from ...state.execution.large_records import RecordPieces, is_piece_of_record
 from ...types import LogIndex, Term
 from ..support.exits import Failed
 from ..support.text import count, escape, is_colorful, to_json

@@ -7,9 +7,9 @@ from typing import Any, Final
 
 import msgspec
 
-from ...execution.large_records import decode_with_steps
 from ...raft.wire.recorded import decode_recorded, with_texts
 from ...raft.wire.source_lines import without_marks
+from ...state.execution.large_records import decode_with_steps
 from .calls import Call
 from .effect_text import Effect
 from .values import decode_untyped

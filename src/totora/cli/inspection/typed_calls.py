@@ -16,7 +16,7 @@ from ...classes.program.records.sources import Source, sources_of
 from ...classes.ready_made.dead_letters import DeadLetters
 from ...classes.ready_made.delays import Delays
 from ...classes.store.changes import Name, RecordChange
-from ...raft.api.machine_api import codec_of
+from ...facade.machine_api import codec_of
 from ...raft.wire.entries import EntryCodec
 from .calls import CallReader
 from .values import decoded_by, shown_as

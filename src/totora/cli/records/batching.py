@@ -8,7 +8,7 @@ from typing import Final, TypeVar
 from ...classes.program.records.records import CHANGES_MAX
 from ...classes.program.records.sources import Record, Source
 from ...config import Settings
-from ...raft.service.service import Service
+from ...facade.service.service import Service
 from .plan import Write
 
 T = TypeVar("T")

@@ -18,8 +18,8 @@ from ...classes.program.records.sources import DictSource, Record, Source
 from ...classes.store.changes import RecordChange, ReturnedRecord
 from ...config import SECONDS_MAX, decimal_host
 from ...errors import InvalidRequest, RaftError, VersionTooNew
+from ...facade.client import Client, only_this_node, stay_at_node
 from ...raft.api.backend import Backend
-from ...raft.client.client import Client, only_this_node, stay_at_node
 from ...raft.session.requests import Stale
 from ...rules import Rule
 from ...schema.fitting import Fitting, Unfit

@@ -18,7 +18,7 @@ from ...classes.program.records.lacked import lacked_in_values
 from ...classes.program.records.sources import Record, Source, sources_of
 from ...classes.store.containers.pages import page_of
 from ...offline.points import Point, Wanted
-from ...raft.machine.steps import finish
+from ...state.machine.steps import finish
 from ..support.cluster_options import ClusterOptions
 from ..support.exits import Failed
 from ..support.output_file import output_file

@@ -6,9 +6,9 @@ import sys
 from contextlib import ExitStack
 from pathlib import Path
 
+from ...facade.service.machine import ServiceMachine
 from ...offline.points import Wanted
 from ...offline.upgrade_check import replayed_copy
-from ...raft.service.machine import ServiceMachine
 from ...sqlite import SqliteMachine
 from ...sqlite.saving.plain_file import SavedRows, saved_rows, write_plain_file
 from ..support.built_in import is_default_database

@@ -7,13 +7,13 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Final
 
+from ...facade.machine_api import codec_of
 from ...offline.first_state import write_first_state
-from ...raft.api.machine_api import codec_of
-from ...raft.state.stored.local import LocalStored
 from ...rules import RULES
 from ...sqlite import SqliteMachine
 from ...sqlite.adoption.adopting import FIRST_INDEX, adopted
 from ...sqlite.adoption.report import Report
+from ...state.stored.local import LocalStored
 from ...types import Address, NodeId
 from ..support.cluster_copy import exiting_on_sigterm
 from ..support.exits import Failed

@@ -9,8 +9,8 @@ from typing import Final
 
 import click
 
-from ...execution.large_records import RECORD_BYTES_MAX
 from ...sqlite.schema.sql_text import COUNTS_ROWS, first_word_of, without_quoted
+from ...state.execution.large_records import RECORD_BYTES_MAX
 from ..support.exits import Failed, Unusable
 from ..support.lines import ToUtf8
 

@@ -14,9 +14,9 @@ from inspect import isawaitable
 from typing import Any, Final
 
 from ...errors import LeaseLost, NodeStopped, RaftError, describe_error
+from ...facade.node import Node
 from ...raft.api.leadership import CANCEL_AGAIN_S, Leading
 from ...raft.deferred import require_finished
-from ...raft.node.node import Node
 from ...raft.system.log_messages import log_event
 from ...raft.system.native_threads import start_thread
 from ...raft.wire.texts import escaped

@@ -21,10 +21,10 @@ import click
 
 from ...environment import DEV_CLOCK, LOCAL_DATA
 from ...errors import ConfigurationError
-from ...raft.state.fingerprint.program import LIBRARIES
 from ...raft.system.breakpoints import SHARED_BYTES
 from ...raft.system.files import file_calls, remove_tree, temporary_directory
 from ...raft.system.platforms import command_that_sets
+from ...state.fingerprint.program import LIBRARIES
 from ..support.exits import Failed
 from ..support.text import escape
 from .children import first_of

@@ -13,8 +13,8 @@ from typing import Any, Final
 
 from ...config import checked_nodes, decimal_host
 from ...errors import ConfigurationError
+from ...facade.node import Node
 from ...monitoring.health import Readiness
-from ...raft.node.node import Node
 from ...raft.system.log_messages import log_event
 from ...types import Address, Membership, NodeId
 from .children import handling_signals

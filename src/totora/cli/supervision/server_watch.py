@@ -7,8 +7,8 @@ import logging
 from collections.abc import Callable, Coroutine
 from typing import Any, Final
 
+from ...facade.node import Node
 from ...raft.node.health.program import ProgramState
-from ...raft.node.node import Node
 from ...raft.system.log_messages import log_event
 from ..support import ctrl_c
 from ..support.exits import Failed

@@ -12,7 +12,7 @@ from collections import deque
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Final
 
-from ...raft.client.client import Client
+from ...facade.client import Client
 from ...raft.client.diagnosis import ASK_S, why_unavailable
 from ...types import Entry
 from .text import count, escape

@@ -8,13 +8,13 @@ from typing import Final, Literal
 
 import click
 
+from ...facade.machine_api import codec_of
+from ...facade.plugin import together
 from ...offline.past import open_past
-from ...raft.api.machine_api import codec_of
-from ...raft.api.plugin import together
-from ...raft.machine.signature import signature_of
 from ...raft.wire.handshake import Welcome
 from ...schema.catalog import Catalog
 from ...schema.entry_types import EntryTypes
+from ...state.machine.signature import signature_of
 from ...version_numbers import library_of
 from .cluster_options import ClusterOptions
 from .exits import Failed

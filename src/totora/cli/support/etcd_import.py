@@ -11,8 +11,8 @@ from ...classes.node.apply.local import LocalObjects
 from ...classes.objects import Objects
 from ...etcd.api import Etcd
 from ...etcd.snapshots.importing import load
+from ...facade.machine_api import codec_of
 from ...offline.first_state import write_first_state
-from ...raft.api.machine_api import codec_of
 from ...raft.storage.segment import opened
 from ...raft.system.disk import RealDisk
 from ...rules import Rule

@@ -9,7 +9,7 @@ from contextlib import contextmanager
 from typing import Any
 
 from ...errors import RaftError, ReplayMismatch
-from ...raft.node.node import Node
+from ...facade.node import Node
 from .exits import Failed, Interrupted
 from .log_printer import LogPrinter
 

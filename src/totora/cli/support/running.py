@@ -14,7 +14,7 @@ import click
 
 from ...config import Settings
 from ...errors import ConfigurationError, NotLeader, OutcomeUnknown, RaftError, Unavailable
-from ...raft.client.client import Client
+from ...facade.client import Client
 from ...raft.client.client_stream import ClientIdentity, NodeConnection
 from ...raft.client.diagnosis import ASK_S, why_unavailable
 from ...raft.system.loops import new_event_loop

@@ -75,10 +75,7 @@ def is_permanent(error: BaseException) -> bool:
 
 def _is_of_host(error: BaseException) -> bool:
     """Whether this very error is a lack of space, memory or descriptors, or a lock. All of them may pass."""
-    from ...raft.machine.local_failures import (  # `--help` starts faster without `raft`.
-        is_locked,
-        is_shortage,
-    )
+    from ...raft.system.local_failures import is_locked, is_shortage
 
     if isinstance(error, ImportError):
         return any(words in str(error).lower() for words in _SHORTAGES_OF_LOADER)

@@ -12,10 +12,10 @@ from typing import Any, Final
 
 import click
 
-from ...raft.machine.listing import is_listed, is_state_machine
-from ...raft.service.machine import ServiceMachine
-from ...raft.service.service import Service
+from ...facade.service.machine import ServiceMachine
+from ...facade.service.service import Service
 from ...raft.wire.django_advice import django_advice
+from ...state.machine.listing import is_listed, is_state_machine
 from .exits import Failed
 
 DEFAULT_DATABASE: Final = "totora.sqlite.default:service"

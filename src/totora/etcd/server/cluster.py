@@ -6,7 +6,7 @@ import asyncio
 from typing import Any, Final
 
 from ...errors import InvalidRequest, TransferFailed
-from ...raft.node.node import Node
+from ...facade.node import Node
 from ..store import Answer, Store
 from ..wire.cluster import (
     AlarmAction,

@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from typing import Any, Final
 
 from ...errors import RaftError
-from ...raft.node.node import Node
+from ...facade.node import Node
 from ...raft.system.log_messages import log_event
 from ..store import Store
 from ..store.rights import ROOT

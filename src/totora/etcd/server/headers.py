@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import Any, Final
 
+from ...facade.node import Node
 from ...ports import Clock
-from ...raft.node.node import Node
 from ...types import NodeStatus
 from ..wire.kv import ResponseHeader
 from ..wire.protobuf import encode, varint

@@ -13,9 +13,9 @@ from typing import Any, Final
 from urllib.parse import urlsplit
 
 from ...errors import ConfigurationError, RaftError
+from ...facade.node import Node
 from ...http.exchange import Exchange
 from ...http.server import HttpServer
-from ...raft.node.node import Node
 from ...raft.system.host_certificates import host_check_of
 from ...raft.system.log_messages import log_event
 from ...raft.system.tls import share_authority

@@ -14,8 +14,8 @@ from urllib.parse import urlsplit
 
 from ...config import HOST_CHARS_MAX
 from ...errors import ChangeFailed, InvalidRequest, RaftError
+from ...facade.node import Node
 from ...raft.core.configuration import Wanted
-from ...raft.node.node import Node
 from ...types import Address, Membership, MemberStatus, NodeId, format_address
 from ..store import Answer, Store
 from ..store.answers import error

@@ -11,8 +11,8 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final
 
+from ...facade.node import Node
 from ...raft.node.health.metrics import Metric, Sample, counter, gauge
-from ...raft.node.node import Node
 from ...types import NodeStatus
 from ..store import Store
 from .cluster import VERSION, reported_size

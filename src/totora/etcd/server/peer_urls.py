@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from typing import Any, Final
 
-from ...raft.node.node import Node
+from ...facade.node import Node
 from ...rules import Rule
 from ...types import Address, MemberStatus, NodeId, format_address
 from ..store import Store

@@ -10,7 +10,7 @@ from typing import Any, Final, NamedTuple, TypeAlias
 import msgspec
 
 from ...errors import RaftError
-from ...raft.node.node import Node
+from ...facade.node import Node
 from ..wire.health import HealthCheckRequest, HealthCheckResponse, ServingStatus
 from ..wire.protobuf import decode, encode
 from ..wire.status import Code, EtcdError

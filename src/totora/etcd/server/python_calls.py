@@ -8,9 +8,9 @@ from typing import Any, Final
 
 from ...classes.caller.eager import eager
 from ...errors import EntryTooLarge, RaftError
+from ...facade.client import Client
 from ...raft.api.futures import new_future, settle
-from ...raft.client.client import Client
-from ...raft.methods.wrapper import Options
+from ...state.methods.wrapper import Options
 from ..store import Answer, Store
 from ..store.rights import ROOT
 from ..store.store import QUERIES

@@ -7,8 +7,8 @@ from collections.abc import Callable
 from typing import Any, Final, TypeAlias
 
 from ...errors import NodeStopped, RaftError
+from ...facade.node import Node
 from ...http.exchange import Request
-from ...raft.node.node import Node
 from ...types import NodeId, NodeStatus
 from ..store import Store
 from ..wire.status import Code, EtcdError

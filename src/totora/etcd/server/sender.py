@@ -17,8 +17,8 @@ from typing import Any, Final, NamedTuple, TypeAlias, TypeVar
 from ...errors import NodeStopped, Overloaded
 from ...http.buffers import LARGE_BYTES, Account
 from ...raft.api.futures import new_future, settle
-from ...raft.methods.call import Call
 from ...raft.session.requests import Leased, Stale
+from ...state.methods.call import Call
 from ..store import Answer, Store
 from ..store.answers import requests_too_many
 from ..store.limits import KEY_READS_MAX, RESERVE_MORE, SMALL_BYTES, with_limits

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from operator import attrgetter, itemgetter
 from typing import Final
 
-from ...raft.machine.steps import Steps, sort
+from ...state.machine.steps import Steps, sort
 from ..store import Store
 from ..store.versions import Version, key_of, pair_of
 from ..wire.auth import Permission, PermissionType, UserAddOptions

@@ -7,7 +7,7 @@ from collections.abc import Iterable, Iterator
 from itertools import islice
 from typing import Final, TypeAlias
 
-from ...raft.machine.steps import Steps, sort, total
+from ...state.machine.steps import Steps, sort, total
 from ..wire.kv import (
     CompareTarget,
     DeleteRangeRequest,

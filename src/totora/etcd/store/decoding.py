@@ -6,7 +6,7 @@ from typing import Annotated, Final
 
 from msgspec import field
 
-from ...raft.machine.steps import Steps
+from ...state.machine.steps import Steps
 from ..wire.kv import Compare, DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest
 from ..wire.message import Message
 from ..wire.protobuf import DEPTH_MAX, decode

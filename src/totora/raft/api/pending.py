@@ -14,11 +14,11 @@ from types import CoroutineType, FrameType, FunctionType, MethodType
 from typing import Any, Final, TypeAlias, TypeVar, cast
 
 from ...errors import ConfigurationError
-from ..machine.bytecode import is_comparison
-from ..machine.discarded_calls import discards_call
-from ..machine.lines import Line, users_line
 from ..system.log_messages import log_event, message_of
 from ..system.running_loop import current_loop
+from .bytecode import is_comparison
+from .discarded_calls import discards_call
+from .lines import Line, users_line
 
 F = TypeVar("F", bound=Callable[..., Any])
 R = TypeVar("R")

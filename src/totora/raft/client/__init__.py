@@ -1,6 +1,5 @@
 """A client process: its connection to a node, and its requests until they have an outcome.
 
-- `client`: `Client`, for processes that use a cluster and are not members.
 - `client_link`: turns the calls of a client process into requests.
 - `client_stream`: one connection of a client process to a node: Hello, Welcome, then requests and responses.
 - `commit_polls`: asks the node for new commits, while callers wait for one.
@@ -12,7 +11,6 @@
 - `lender`: decides when an idle client lends its connection to callers, and takes it back.
 - `loan`: the connection and the next numbers of an idle client, while callers use them.
 - `one_node`: requests that only one node can serve.
-- `own_io`: a call sends its request and reads the answer in its own thread, or on its own event loop.
 - `pending`: requests of a client other than proposals.
 - `progress`: judges a node by the progress of its messages.
 - `requests`: all requests of a client that have no outcome yet, and their numbers.

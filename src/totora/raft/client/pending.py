@@ -13,7 +13,7 @@ from ...errors import CommandInterrupted, NotYet, OutcomeUnknown, ProtocolError,
 from ...types import FAR_NS
 from ..api.ranges import RangeGroup
 from ..core.messages import RunStatement
-from ..machine.deadlines import Deadlines
+from ..session.deadlines import Deadlines
 from ..wire.client import AskMachine, ClientMessage, QueryState
 from .progress import Kind
 from .routine import QUICK_NS, RoutineQueries

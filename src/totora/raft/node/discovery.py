@@ -22,13 +22,13 @@ from ..api.discovery_names import Discovery
 from ..core.configuration import Configuration, Member
 from ..links.streams import Accepted, StreamEnd
 from ..session.bootstrap import Begin, Bootstrap, Join, Promise, Wait
-from ..state.earlier_releases import ask_fingerprint
-from ..state.replica.opening import cannot_listen
 from ..storage.identity import DataDirectory, open_directory
 from ..system.worker import on_worker
 from ..wire import codec
 from ..wire.handshake import VERSION_MAX, Hello, Refusal, certificate_refusal, encode_handshake
 from ..wire.presence import Present, check_discovery_hello, decode_presence, discovery_hello, encode_presence
+from .directory.opening import cannot_listen
+from .earlier_releases import ask_fingerprint
 
 UNIDENTIFIED_MAX: Final = 128
 """The maximum number of connections that have not identified themselves. Beyond it the oldest one is closed."""

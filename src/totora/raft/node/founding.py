@@ -12,8 +12,8 @@ from typing import Final
 from ...errors import ProtocolError
 from ...types import NodeId
 from ..core.messages import Message, PreVoteAccepted, RequestPreVote, RequestVote, VoteAccepted
-from ..state.replica.node_context import NodeContext
 from ..wire.handshake import Refusal
+from .node_context import NodeContext
 
 ANSWER_WAIT_NS: Final = 2_000_000_000
 """A listed node that is silent counts as down after this time. That is enough to repeat a lost packet or a refusal over UDP."""

@@ -6,8 +6,8 @@ from functools import partial
 from typing import Final
 
 from ...types import LogIndex
-from ..state.replica.node_context import NodeContext
 from ..storage.segment import is_shortage
+from .node_context import NodeContext
 
 AGAIN_NS: Final = 1_000_000_000
 """How long nothing is prepared after there was no room or no file descriptor for it."""

@@ -5,6 +5,7 @@
 - `channel`: queues for requests and for responses in the same order, without threads.
 - `clocks`: estimates UTC from recent readings of the wall clocks of the members.
 - `confirmations`: read indexes that a node requests every second, so that it can answer stale reads in an outage.
+- `deadlines`: deadlines by key, in the order of their times.
 - `differences`: sentences about differences between replicas, which nodes and the status of a cluster share.
 - `effect_handler`: what the engine requests from its owner, for example a node on asyncio or the simulator.
 - `engine`: a node without I/O, which runs the core and brings requests to the leader.
@@ -19,6 +20,7 @@
 - `responses`: what this node answers to the requests that it has received as leader.
 - `scheduler`: groups writes, and holds messages back until their writes are synced.
 - `snapshots`: transfer of snapshots between nodes: in chunks, a few at a time, and with a limited rate.
+- `sorted_keys`: keys in sorted order, for range queries.
 
 A *request* is what one caller wants appended. A *proposal* has the requests that are numbered and sent together. A
 *group* has the requests of one iteration of the event loop, or the writes of one sync. A *renewal* is a command that

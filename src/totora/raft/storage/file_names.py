@@ -14,7 +14,7 @@ from .reserve import RESERVE
 from .scripts import SCRIPTS
 
 ATTEMPTS: Final = "ATTEMPTS"
-"""See `raft.state.supervision.attempts`."""
+"""See `state.supervision.attempts`."""
 
 _STATES: Final = "snapshot|checkpoint|([0-9]+[.])?(kept[.])?replaced|oldest"
 _OF_A_NODE: Final = re.compile(

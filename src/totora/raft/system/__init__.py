@@ -16,6 +16,7 @@
 - `host_certificates`: accepts nodes whose certificates name hosts instead of node IDs, as those of etcd's members do.
 - `intermediates`: decides which intermediate CAs in a CA file are trusted without their root.
 - `interpreter`: what a node asks of the interpreter while code of the user runs beside its event loop.
+- `local_failures`: errors of a state machine that are caused by its host.
 - `log_messages`: the log messages of a node: a sentence for each event.
 - `loops`: the event loop for nodes and commands: uvloop if it is installed.
 - `machine_directory`: the directory in which a stored machine keeps its files, and the space that is left beside it.

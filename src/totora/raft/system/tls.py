@@ -12,9 +12,9 @@ from typing import Any, Final, NoReturn, TypeAlias
 
 from ...class_names import encoded_as
 from ...errors import ConfigurationError
-from ..machine.local_failures import is_of_the_disk, remedy_for
 from .certificate_fields import Certificate, certificates_in
 from .intermediates import has_only_intermediates, issuers_without_root, trust_as_root
+from .local_failures import is_of_the_disk, remedy_for
 from .log_messages import log_event
 
 _Path: TypeAlias = str | PathLike[str]

@@ -7,8 +7,8 @@ from contextlib import suppress
 from typing import Any, Final
 
 from ...errors import LeaseLost, NodeStopped
+from ...facade.node import Node
 from ...raft.api.leadership import Leading
-from ...raft.node.node import Node
 from ...types import NodeId, Term
 from ..world import Host, World
 

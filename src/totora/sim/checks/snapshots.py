@@ -13,7 +13,7 @@ from collections.abc import Callable, Iterator
 from contextlib import suppress
 from typing import Any, Final, NamedTuple, TypeAlias
 
-from ...raft.machine.hooks import begin_snapshot
+from ...state.machine.hooks import begin_snapshot
 from ..determinism.guard import unguarded
 from .values import Plain, difference, plain
 

@@ -11,8 +11,8 @@ from typing import Any, Final, TypeAlias
 
 import msgspec
 
-from ...determinism.checking import checking_side
-from ...raft.machine.listing import is_replica
+from ...state.determinism.checking import checking_side
+from ...state.machine.listing import is_replica
 
 Plain: TypeAlias = "dict[str, Any] | list[Any] | str | int | float | bool | None"
 

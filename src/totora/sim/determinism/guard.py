@@ -22,9 +22,9 @@ from functools import partial
 from types import FrameType
 from typing import Final, NoReturn
 
-from ...determinism.callers import caller_of
-from ...determinism.interception import Replacement, Report, Source, intercepted
 from ...raft.system import running_loop
+from ...state.determinism.callers import caller_of
+from ...state.determinism.interception import Replacement, Report, Source, intercepted
 from ..env.clock import VirtualLoop
 from ..env.gate import Gate
 

@@ -19,8 +19,8 @@ from pathlib import Path
 from types import CodeType, FunctionType, MappingProxyType, ModuleType
 from typing import Any, Final
 
-from ...determinism.callers import EXEMPT
-from ...raft.state.fingerprint.references import each_once, module_of, names_in, variables_of
+from ...state.determinism.callers import EXEMPT
+from ...state.fingerprint.references import each_once, module_of, names_in, variables_of
 from .guard import guarded
 from .set_order import compile_with_checks
 

@@ -10,7 +10,7 @@ from collections.abc import Callable
 from functools import cache
 from typing import Any, Final
 
-from ...raft.state.stored.data import StoredData
+from ...state.stored.data import StoredData
 from .machine_thread import VirtualMachineThread
 
 _WAYS: Final = ("_machine", "_target", "_hooks")

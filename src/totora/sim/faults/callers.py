@@ -6,9 +6,9 @@ import random
 from collections.abc import Awaitable, Callable
 from typing import Any, Final
 
-from ...determinism.checking import inspected
 from ...errors import CommandFailed, RaftError
-from ...raft.client.client import Client
+from ...facade.client import Client
+from ...state.determinism.checking import inspected
 from ..world import World
 
 CALLER_HOST: Final = "caller"

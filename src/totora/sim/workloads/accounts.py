@@ -24,8 +24,8 @@ from ...classes.transactions.local import LocalTransaction
 from ...errors import ConfigurationError, InvalidRequest
 from ...objects.events import Events
 from ...objects.queues import Queue
-from ...raft.methods.method import command, query
 from ...raft.wire.object_entries import name_of_call
+from ...state.methods.method import command, query
 from ...types import Entry, NodeId
 from ..env.gate import spend_command_time
 from ..env.sampling import pick

@@ -25,10 +25,10 @@ from ...classes.ready_made.leases import Leases
 from ...classes.ready_made.locks import Locks as LocksMachine
 from ...classes.ready_made.queues import Queue as QueueMachine
 from ...errors import NodeStopped, NotAppended, NotYet, OutcomeUnknown, RaftError
+from ...facade.client import Client
+from ...facade.node import Node
 from ...objects import Barriers, Held, Locks, Queue
 from ...objects.holding import alarm
-from ...raft.client.client import Client
-from ...raft.node.node import Node
 from ...schema.additions import LEASES
 from ...trace.history.operations import Operation
 from ...types import Entry, NodeId

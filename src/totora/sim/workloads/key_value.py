@@ -12,7 +12,7 @@ from typing import Final, TypeAlias
 
 import msgspec
 
-from ...raft.machine.buckets import Buckets
+from ...state.machine.buckets import Buckets
 
 Value: TypeAlias = int | str
 

@@ -20,8 +20,8 @@ from typing import Any, Final, TypeAlias, assert_never
 import msgspec
 
 from ...errors import NotAppended
-from ...raft.api.machine_api import MachineApi
-from ...raft.client.client import Client
+from ...facade.client import Client
+from ...facade.machine_api import MachineApi
 from ...raft.session.requests import Err, Leased, Ok, Result, Stale, level_of
 from ...trace.history.linearizability import check_history
 from ...trace.history.operations import Operation, OperationKind, Status

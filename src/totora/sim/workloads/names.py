@@ -20,8 +20,8 @@ from ...classes.objects import Objects
 from ...classes.transactions.indexes.index import Index
 from ...classes.transactions.local import LocalTransaction
 from ...errors import NotUnique
-from ...raft.methods.method import command, query
 from ...raft.session.requests import Stale
+from ...state.methods.method import command, query
 from ...types import Entry, NodeId
 from ..env.clock import MS, S
 from ..env.gate import spend_command_time

@@ -18,10 +18,10 @@ from ...classes.declaring.tables.table import Table
 from ...classes.declaring.transactional import Transactional
 from ...classes.objects import Objects
 from ...errors import CommandInterrupted, LeaseLost, NotAppended, NotYet, OutcomeUnknown
+from ...facade.client import Client
 from ...objects import Counter as SharedCounter
 from ...objects import Locks, Queue
-from ...raft.client.client import Client
-from ...raft.methods.method import command, query
+from ...state.methods.method import command, query
 from ...trace.history.operations import Operation
 from ...types import FAR_NS, Entry, NodeId
 from ..env.clock import MS, S

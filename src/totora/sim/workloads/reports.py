@@ -20,7 +20,7 @@ from ...classes.declaring.waiting import not_yet, wake
 from ...classes.objects import Objects
 from ...errors import NodeStopped, NotAppended, NotYet, OutcomeUnknown, Unavailable
 from ...objects.events import Events
-from ...raft.methods.method import command, query
+from ...state.methods.method import command, query
 from ...types import Entry, NodeId
 from ..env.clock import MS, S
 from ..env.gate import spend_command_time

@@ -14,7 +14,7 @@ from typing import Any, Final, NamedTuple, cast
 
 from ...class_names import encoded_as
 from ...errors import TransferFailed, Unavailable
-from ...raft.methods.method import command, query
+from ...state.methods.method import command, query
 from ..env.clock import MS, S
 from ..env.sampling import pick
 from ..world import Host, World

@@ -10,9 +10,9 @@ from typing import Any, Final
 
 from ...config import Settings
 from ...errors import CommandInterrupted, NotAppended, OutcomeUnknown, Overloaded, RaftError, TransferFailed
-from ...raft.client.client import Client
-from ...raft.methods.method import command, query
+from ...facade.client import Client
 from ...sqlite import SqliteMachine
+from ...state.methods.method import command, query
 from ...types import NodeId
 from ..env.clock import MS
 from ..env.sampling import pick

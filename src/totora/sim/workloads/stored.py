@@ -19,7 +19,7 @@ from typing import Any, Final, NamedTuple, cast
 import msgspec
 
 from ...errors import CommandFailed, RaftError
-from ...raft.client.client import Client
+from ...facade.client import Client
 from ...raft.core.batch import Batch
 from ...raft.storage.audit import AuditFile
 from ...raft.wire.results import encode_results

@@ -23,8 +23,8 @@ from ...errors import ReplayMismatch
 from ...offline import restoring
 from ...offline.backup import BackupWriter, open_backup
 from ...offline.download import back_up
-from ...raft.state.stored.auditor import NO_VOTE
 from ...raft.wire.client import Agreement
+from ...state.stored.auditor import NO_VOTE
 from ...types import LogIndex
 from ..env.clock import EPOCH_NS, MS
 from ..env.disk import MemoryDisk

@@ -24,9 +24,9 @@ from ...classes.declaring.context import Context
 from ...classes.declaring.replicated import Replicated
 from ...classes.objects import Objects
 from ...errors import Compacted, KeyReused, NodeStopped, NotAppended, OutcomeUnknown, Overloaded
+from ...facade.client import Client
 from ...objects.events import Events
-from ...raft.client.client import Client
-from ...raft.methods.method import command, query
+from ...state.methods.method import command, query
 from ...trace.history.operations import Operation
 from ...types import Entry, NodeId
 from ..checks.clocks import HostClocks

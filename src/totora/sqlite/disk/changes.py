@@ -17,10 +17,10 @@ from pathlib import Path
 from typing import Final, NamedTuple, NoReturn
 
 from ...errors import LocalFailure
-from ...raft.state.stored.failures import FileChanged
 from ...raft.system.disk import sync_directory
 from ...raft.system.files import file_calls, remove_if_present
 from ...raft.system.platforms import IS_POSIX
+from ...state.stored.failures import FileChanged
 from ..schema.own_tables import OWN
 from .failures import code_of, failure_of
 from .files import KEPT_WAL_BYTES, PAGE_BYTES

@@ -16,10 +16,11 @@ from ...errors import RaftError, RepairFailed
 from ...raft.client.diagnosis import format_nodes
 from ...raft.core.batch import Batch
 from ...raft.core.messages import Halt, StateReport, StateView
-from ...raft.state.apply.checksum_entries import ChecksumEntry
-from ...raft.state.replica.repair import Need
-from ...raft.state.replica.replay_judge import Contradicted
-from ...raft.state.replica.verdict import (
+from ...rules import Rule
+from ...state.apply.checksum_entries import ChecksumEntry
+from ...state.replica.repair import Need
+from ...state.replica.replay_judge import Contradicted
+from ...state.replica.verdict import (
     Claim,
     disputed_replays,
     halt_of,
@@ -28,8 +29,7 @@ from ...raft.state.replica.verdict import (
     may_continue,
     passed_halt,
 )
-from ...raft.state.stored.auditor import StoredAuditor
-from ...rules import Rule
+from ...state.stored.auditor import StoredAuditor
 from ...types import LISTED_MAX, LogIndex, NodeId, RepairStatus
 from .continuation import Continuation, continued_in
 

@@ -13,11 +13,11 @@ from dataclasses import dataclass
 from typing import Final
 
 from ...errors import LocalFailure
-from ...raft.state.apply.progress import ignore
-from ...raft.state.replica.context import Context
-from ...raft.state.supervision.attempts import Call
-from ...raft.state.supervision.naming import Activity
-from ...raft.state.supervision.supervisor import ABANDONED_MAX, SupervisedCall, Terms
+from ...state.apply.progress import ignore
+from ...state.replica.context import Context
+from ...state.supervision.attempts import Call
+from ...state.supervision.naming import Activity
+from ...state.supervision.supervisor import ABANDONED_MAX, SupervisedCall, Terms
 
 STUCK_NS: Final = 1_000_000_000
 """An interrupted call has this time to end."""

@@ -18,10 +18,10 @@ import msgspec
 from ...errors import RaftError
 from ...raft.core.batch import Batch, Kind
 from ...raft.core.messages import Halt
-from ...raft.state.apply.reading import LogReader
-from ...raft.state.apply.stages import BETWEEN_BATCHES
-from ...raft.state.replica.audit_keeper import AuditKeeper
-from ...raft.state.replica.context import Context
+from ...raft.node.reading import LogReader
+from ...state.apply.stages import BETWEEN_BATCHES
+from ...state.replica.audit_keeper import AuditKeeper
+from ...state.replica.context import Context
 from ...types import LogIndex, Term
 from .store import OwnOutcomes
 

@@ -11,13 +11,6 @@ import msgspec
 
 from ...errors import ConfigurationError
 from ...raft.deferred import DEFERRED, evaluated
-from ...raft.machine.signature import Signature
-from ...raft.methods.digests import Digests, hashed
-from ...raft.methods.machines import EXECUTING
-from ...raft.methods.messages import hints_of, message_of
-from ...raft.methods.method import Method, methods_of
-from ...raft.methods.parameters import function_signature, require_parameters, require_runnable
-from ...raft.methods.results import query_schema, result_decoder, result_schema, result_translation
 from ...raft.wire.entries import EntryReader
 from ...raft.wire.exceptions import ANY_EXCEPTION
 from ...raft.wire.object_entries import KeyedCall
@@ -27,6 +20,13 @@ from ...schema.matching import Mismatch
 from ...schema.models import encode
 from ...schema.schema_reader import schema_of
 from ...schema.type_info import format_type
+from ...state.machine.signature import Signature
+from ...state.methods.digests import Digests, hashed
+from ...state.methods.machines import EXECUTING
+from ...state.methods.messages import hints_of, message_of
+from ...state.methods.method import Method, methods_of
+from ...state.methods.parameters import function_signature, require_parameters, require_runnable
+from ...state.methods.results import query_schema, result_decoder, result_schema, result_translation
 from ...version_numbers import library_of, program_of
 
 T = TypeVar("T")

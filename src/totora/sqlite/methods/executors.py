@@ -13,7 +13,7 @@ from typing import Final
 from ...raft.core.messages import ExecutorReport
 from ...raft.core.roles import Leader
 from ...raft.core.transfer import successor
-from ...raft.state.replica.node_context import NodeContext
+from ...raft.node.node_context import NodeContext
 from ...types import NodeId, Term
 
 REPORTS_NS: Final = 500_000_000

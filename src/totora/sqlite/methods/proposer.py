@@ -18,26 +18,26 @@ from typing import Final, NamedTuple, Protocol
 
 from msgspec.structs import replace
 
-from ...execution.early_refusals import EarlyRefusals
-from ...execution.large_records import EncodedSteps
-from ...execution.order import CallOrder
-from ...execution.pacing import Pieces, piece_bytes_for
-from ...execution.pieces import OF_RECORD, is_last_piece, split
-from ...execution.usage import Usage
-from ...execution.waiting import REPORT_NS, Waiting
-from ...execution.wakeups import Wakeups
-from ...execution.work import Work
 from ...raft.core.batch import HEADER_BYTES, Batch, join_payloads
 from ...raft.core.events import EffectsProposed, Proposed, ProposedTogether, UpgradeEnded
 from ...raft.core.messages import RefusalReason
 from ...raft.core.proposals import is_appended
 from ...raft.core.roles import Leader
 from ...raft.core.summary import HOLDER_MASK
-from ...raft.state.observers import Observer
-from ...raft.state.replica.context import Context
-from ...raft.state.stored.data import RUN_NS
-from ...raft.state.stored.jobs import Jobs
 from ...rules import Rule
+from ...state.execution.early_refusals import EarlyRefusals
+from ...state.execution.large_records import EncodedSteps
+from ...state.execution.order import CallOrder
+from ...state.execution.pacing import Pieces, piece_bytes_for
+from ...state.execution.pieces import OF_RECORD, is_last_piece, split
+from ...state.execution.usage import Usage
+from ...state.execution.waiting import REPORT_NS, Waiting
+from ...state.execution.wakeups import Wakeups
+from ...state.execution.work import Work
+from ...state.observers import Observer
+from ...state.replica.context import Context
+from ...state.stored.data import RUN_NS
+from ...state.stored.jobs import Jobs
 from ...types import LogIndex, Term
 from ...version_numbers import library_of, library_version, program_of
 from .call_watch import CallWatch

@@ -7,8 +7,8 @@ from typing import Final
 import msgspec
 
 from ...class_names import encoded_as
-from ...execution.large_records import EncodedSteps
 from ...raft.wire.recorded import TEXT_CHARACTERS_MAX, Step
+from ...state.execution.large_records import EncodedSteps
 
 _ENCODE: Final = msgspec.msgpack.Encoder().encode
 

@@ -10,8 +10,8 @@ from support.waiting import HANG_S, eventually_in_thread
 from totora import Client, Context, InvalidRequest, Node, Settings, Transactional, command, query
 from totora.classes.store.tasks import Task, as_task
 from totora.classes.transactions.running import running_here
-from totora.raft.machine.steps import STEP_ITEMS, Unfinished, advance, finish
 from totora.sim import Cluster
+from totora.state.machine.steps import STEP_ITEMS, Unfinished, advance, finish
 
 
 class Gate:

@@ -14,8 +14,8 @@ from tests.machinery.nodes import QUICK
 from totora import DecodeFailed, Node, OutcomeUnknown, Transactional, Unavailable, command, query
 from totora.errors import CommandFailed
 from totora.objects import Dict
-from totora.raft.state.apply.calls import KeptResults
 from totora.raft.wire.results import encode_results
+from totora.state.apply.calls import KeptResults
 
 BEGAN = threading.Event()
 MAY_END = threading.Event()

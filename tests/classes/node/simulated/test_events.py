@@ -12,8 +12,8 @@ from totora.classes.values.attributes import state_of
 from totora.classes.values.large_dicts import STEP_BYTES
 from totora.machines import Objects
 from totora.objects.feed import Feed
-from totora.raft.machine.checksums import differing
 from totora.sim import Cluster
+from totora.state.machine.checksums import differing
 
 
 class Held(BaseModel):

@@ -14,9 +14,9 @@ from totora.classes.ready_made import dictionary
 from totora.etcd import Etcd
 from totora.etcd.store import keys
 from totora.objects import Barriers, Dict, Locks, Queue
-from totora.raft.state.apply.calls import Calls
 from totora.sim import Cluster
 from totora.sim.checks.waiting import WOKEN, check_parked
+from totora.state.apply.calls import Calls
 
 
 class Flags(Replicated):

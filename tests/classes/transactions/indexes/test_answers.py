@@ -6,7 +6,7 @@ import pytest
 from pydantic import BaseModel
 
 from totora import Page
-from totora.raft.api.value_decoder import ValueDecoder
+from totora.facade.value_decoder import ValueDecoder
 from totora.schema.decoding import decoder_of
 from totora.schema.models import encode
 

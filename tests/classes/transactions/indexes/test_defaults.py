@@ -15,7 +15,7 @@ from totora.classes.transactions.indexes import sorting
 from totora.classes.transactions.indexes.entries import Entries
 from totora.classes.values.attributes import state_of
 from totora.machines import Objects
-from totora.raft.machine.steps import finish
+from totora.state.machine.steps import finish
 
 BY_NAME, BY_PERIOD = (lambda each: each.name), (lambda each: each.period)
 

@@ -9,8 +9,8 @@ from totora import InvalidRequest, Page, Table, Transactional, command, query
 from totora.classes.caller.execution import Execution
 from totora.classes.objects import Objects
 from totora.raft.core.batch import Batch, Kind
-from totora.raft.machine.moment import Moment
 from totora.rules import Rule
+from totora.state.machine.moment import Moment
 
 
 @dataclass

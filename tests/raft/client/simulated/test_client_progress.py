@@ -16,10 +16,10 @@ from totora import Client, NotYet, RaftError, Replicated, Stale, Unavailable, co
 from totora.classes.objects import Objects
 from totora.raft.client import client_stream
 from totora.raft.client.routine import ANSWERS_MIN, QUERIES_MAX, RoutineQueries
-from totora.raft.node.requests import client_access, running_queries
 from totora.raft.wire.client import AskMachine, MachineAnswered, QueryState, RequestStatus
 from totora.rules import Rule
 from totora.sim.world import Host, World
+from totora.state.node import client_access, running_queries
 
 HOOKS: dict[str, Any] = {}
 

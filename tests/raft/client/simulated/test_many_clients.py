@@ -17,8 +17,8 @@ from totora.classes.objects import Objects
 from totora.objects import Queue
 from totora.raft.core.batch import Kind
 from totora.raft.session import arrivals
-from totora.raft.state.apply.calls import Calls
 from totora.sim.world import World
+from totora.state.apply.calls import Calls
 
 CLIENTS, CALLS = 12, 12
 

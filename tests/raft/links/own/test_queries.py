@@ -9,8 +9,8 @@ from support.waiting import run
 from tests.raft.links.own import connections
 from tests.raft.links.own.connections import NAMES, Switch
 from totora import Client, Node, NotYet, SqliteMachine
-from totora.raft.state.apply.calls import Calls
 from totora.raft.wire import codec
+from totora.state.apply.calls import Calls
 
 ALONE = {1: NAMES[1]}
 

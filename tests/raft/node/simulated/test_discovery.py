@@ -14,9 +14,9 @@ import pytest
 
 from tests.machinery.levels import by_level
 from totora.errors import ConfigurationError, NodeStopped
+from totora.facade.node import Node
 from totora.raft.api.discovery_names import Discovery
 from totora.raft.core.configuration import Configuration
-from totora.raft.node.node import Node
 from totora.raft.storage.identity import read_identity
 from totora.sim.env.gate import Gate
 from totora.sim.world import PORT, Host, World, read_all

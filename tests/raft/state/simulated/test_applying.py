@@ -7,9 +7,9 @@ import pytest
 from tests.machinery import probe
 from totora import Settings
 from totora.raft.core.batch import Kind
-from totora.raft.state.apply import applier
 from totora.sim import Cluster
 from totora.sim.workloads.key_value import Get, KeyValue, Put
+from totora.state.apply import applier
 
 
 class Echo:

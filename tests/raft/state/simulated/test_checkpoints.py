@@ -9,9 +9,9 @@ from tests.machinery import probe
 from tests.machinery.levels import by_level
 from totora import Baseline, ReplayMismatch, Replicated, command
 from totora.classes.objects import Objects
-from totora.raft.state.apply import calls
-from totora.raft.state.replica import checkpoints
 from totora.sim.world import Host
+from totora.state.apply import calls
+from totora.state.replica import checkpoints
 
 each_command = pytest.mark.parametrize("method", ["book", "reserve"])
 each_seed = pytest.mark.parametrize("seed", range(by_level(quick=1, ci=6)))

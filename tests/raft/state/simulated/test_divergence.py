@@ -13,8 +13,8 @@ from totora.classes.objects import Objects
 from totora.objects import Dict
 from totora.raft.core.configuration import Configuration, Member
 from totora.raft.core.messages import StateReport, StateView
-from totora.raft.state.replica import catching_up
-from totora.raft.state.replica.verdict import decide
+from totora.state.replica import catching_up
+from totora.state.replica.verdict import decide
 
 
 @pytest.mark.parametrize(

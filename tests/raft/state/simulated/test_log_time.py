@@ -13,9 +13,9 @@ import pytest
 
 from totora.config import Settings
 from totora.errors import NotYet
-from totora.raft.state.apply.timekeeping import INTERVAL_MIN_NS, STEP_NS, wait_ns
 from totora.sim import Cluster
 from totora.sim.cluster import CHAOS
+from totora.state.apply.timekeeping import INTERVAL_MIN_NS, STEP_NS, wait_ns
 
 S = 1_000_000_000
 LEASE_S = 5.0

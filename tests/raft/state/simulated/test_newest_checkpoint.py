@@ -6,9 +6,9 @@ import pytest
 
 from tests.classes.upgrades.bookings import Service
 from totora import Context, ReplayMismatch, Replicated, command, query
-from totora.raft.state.replica.repair import Repair
-from totora.raft.state.replica.skipped import SkippedCheckpoint
 from totora.sim.env.gate import spend_command_time
+from totora.state.replica.repair import Repair
+from totora.state.replica.skipped import SkippedCheckpoint
 
 
 def shop(fee, *, has_new_field=False):
@@ -100,7 +100,7 @@ def test_download_cannot_interrupt_the_comparison_with_the_newest_checkpoint(mon
 def test_reported_difference_does_not_hide_that_from_the_newest_checkpoint(monkeypatch):
     with Service(1) as service:
         upgraded(service, "book", 0)
-        monkeypatch.setattr("totora.raft.state.replica.replica.restore_difference", lambda _: "it differs")
+        monkeypatch.setattr("totora.state.replica.replica.restore_difference", lambda _: "it differs")
         with pytest.raises(ReplayMismatch, match="cents"):
             service.deploy(shop(100))
 

@@ -16,8 +16,8 @@ from totora import Events, RepairFailed, Replicated, command, query
 from totora.classes.objects import Objects
 from totora.classes.plain.unsaved import CALLS
 from totora.raft.core import versions
-from totora.raft.state.replica import replica
 from totora.raft.storage.audit import AuditFile
+from totora.state.replica import replica
 
 
 class Ledger:
@@ -465,7 +465,7 @@ def test_automatic_repair_waits_for_room_for_the_replaced_state(monkeypatch):
         for _ in range(3):
             service.advance(1).call(lambda node: node.repair(1), at=2)
         service.advance(8).stop(2).stop(3)
-        monkeypatch.setattr("totora.raft.state.replica.replaced.FILES_MAX", 3)
+        monkeypatch.setattr("totora.state.replica.replaced.FILES_MAX", 3)
         service.deploy(with_limit("clamp", 5), 2, 3).advance(8).stop(2)
         host = service.deploy(with_limit("clamp", 10), 2).advance(3).host(2)
         assert "no room for another replaced state" in host.running.status().diverged

@@ -14,12 +14,6 @@ from totora import Client, ReplayMismatch, Settings, SqliteMachine
 from totora.offline import restoring
 from totora.offline.backup import BackupWriter, open_backup
 from totora.offline.download import back_up
-from totora.raft.state.replica.checkpoints import Checkpoints
-from totora.raft.state.replica.comparing import Comparer
-from totora.raft.state.replica.divergence import Auditor
-from totora.raft.state.stored.auditor import StoredAuditor
-from totora.raft.state.stored.comparing import StoredComparer
-from totora.raft.state.stored.state import NAMES
 from totora.sim import World
 from totora.sim.env.clock import EPOCH_NS, MS
 from totora.sim.env.disk import MemoryDisk
@@ -31,6 +25,12 @@ from totora.sim.workloads.stored_edits import (
     Stamps,
     release_of,
 )
+from totora.state.replica.checkpoints import Checkpoints
+from totora.state.replica.comparing import Comparer
+from totora.state.replica.divergence import Auditor
+from totora.state.stored.auditor import StoredAuditor
+from totora.state.stored.comparing import StoredComparer
+from totora.state.stored.state import NAMES
 
 
 def play(machine=None, size=3, joiners=0, **settings):
@@ -345,7 +345,7 @@ def test_snapshot_does_not_bring_back_a_mark_that_was_removed():
 @pytest.mark.parametrize("original", [edited(Stamps, release=1, snapshot=fail), release_of(1, BareStamps)])
 @pytest.mark.parametrize("replay", ["empty", "unknown", "contradicted"])
 def test_wait_for_an_original_that_supplies_no_state_ends(original, replay, monkeypatch):
-    monkeypatch.setattr("totora.raft.state.stored.auditor.ROUNDS_MAX", 3)
+    monkeypatch.setattr("totora.state.stored.auditor.ROUNDS_MAX", 3)
 
     @play(original)
     async def _(world, leader, follower, other):
@@ -534,7 +534,7 @@ def test_source_that_never_offers_its_state_is_replaced(monkeypatch):
             request(self, *arguments, **options)
 
     monkeypatch.setattr(Checkpoints, "request", hang_at_first_source)
-    monkeypatch.setattr("totora.raft.state.replica.repair.STALL_NS", 1_000 * MS)
+    monkeypatch.setattr("totora.state.replica.repair.STALL_NS", 1_000 * MS)
 
     @play()
     async def _(world, leader, follower, other):

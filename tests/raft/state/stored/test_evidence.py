@@ -14,11 +14,11 @@ from zlib import crc32
 import pytest
 
 from totora import SqliteMachine
-from totora.raft.state.apply.checksum_entries import ChecksumEntry, pack
-from totora.raft.state.fingerprint.program import LIBRARY_ONLY, fingerprint_of_method
-from totora.raft.state.stored.comparing import StoredComparer
-from totora.raft.state.stored.history import History
-from totora.raft.state.stored.state import CONTENT_CODE, NAMES
+from totora.state.apply.checksum_entries import ChecksumEntry, pack
+from totora.state.fingerprint.program import LIBRARY_ONLY, fingerprint_of_method
+from totora.state.stored.comparing import StoredComparer
+from totora.state.stored.history import History
+from totora.state.stored.state import CONTENT_CODE, NAMES
 
 REPLAYED_INDEX, POINT_INDEX = 5, 10
 METHODS = {

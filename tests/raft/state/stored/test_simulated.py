@@ -29,10 +29,10 @@ from totora import (
 from totora.offline import restoring
 from totora.offline.backup import BackupWriter, open_backup
 from totora.offline.download import back_up
-from totora.raft.state.apply import calls
 from totora.sim import Cluster, Divergence, Plan, simulate
 from totora.sim.env.clock import EPOCH_NS, MS, S
 from totora.sim.env.disk import MemoryDisk
+from totora.state.apply import calls
 
 FOREIGN = "belongs to another data directory"
 

@@ -12,10 +12,10 @@ from tests.raft.state.stored.ledgers import SavedLedger, play
 from totora.errors import SnapshotFailed
 from totora.offline.backup import BackupWriter
 from totora.offline.download import back_up
-from totora.raft.state.replica.replica import Replica
-from totora.raft.state.stored.saver import StoredSaver
 from totora.sim.env.clock import MS
 from totora.sim.env.disk import MemoryDisk
+from totora.state.replica.replica import Replica
+from totora.state.stored.saver import StoredSaver
 
 
 def spend(duration_ms):

@@ -12,11 +12,11 @@ from typing import Annotated, Any, Final, get_args, get_origin, get_type_hints
 import msgspec
 
 from ....errors import ConfigurationError, InvalidRequest
-from ....raft.machine.buckets import Buckets
-from ....raft.machine.steps import Steps, portions
-from ....raft.methods.parameters import own_annotations
 from ....schema.decoding import decoder_of
 from ....schema.depth import DEPTH_MAX, is_too_deep
+from ....state.machine.buckets import Buckets
+from ....state.machine.steps import Steps, portions
+from ....state.methods.parameters import own_annotations
 from ...schema.reading import Reading
 from ...store.containers.rows import Rows
 from ...store.database import ONLY_KEY

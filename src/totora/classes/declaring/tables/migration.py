@@ -6,7 +6,7 @@ from collections.abc import Callable
 from typing import Any
 
 from ....raft.deferred import require_finished
-from ....raft.machine.steps import Steps
+from ....state.machine.steps import Steps
 from ...transactions.kept import MigrationWatch, undo
 from ...transactions.running import HERE
 from ...transactions.transaction import Transaction

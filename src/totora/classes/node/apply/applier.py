@@ -7,11 +7,11 @@ from typing import Final
 
 from ....config import Settings
 from ....raft.core.batch import Batch, Kind
-from ....raft.machine.steps import Steps
-from ....raft.state.apply.applier import Applier
-from ....raft.state.apply.progress import Surroundings
-from ....raft.state.apply.stages import BETWEEN_BATCHES, Batches, BetweenBatches, InSteps
 from ....rules import Rule
+from ....state.apply.applier import Applier
+from ....state.apply.progress import Surroundings
+from ....state.apply.stages import BETWEEN_BATCHES, Batches, BetweenBatches, InSteps
+from ....state.machine.steps import Steps
 from ...store.tasks import Task
 from ..threads.task_runner import TaskRunner
 from .batches import RecordedBatches

@@ -8,15 +8,10 @@ from itertools import islice
 from typing import Any, Final
 
 from ....raft.core.batch import Batch
-from ....raft.machine.moment import Moment
-from ....raft.machine.steps import Steps, Unfinished
-from ....raft.state.apply.batches import (
-    NO_ENTRIES,
-    ExecutedBatches,
-    Payload,
-    Target,
-)
 from ....raft.wire.results import encode_without_digests
+from ....state.apply.batches import NO_ENTRIES, ExecutedBatches, Payload, Target
+from ....state.machine.moment import Moment
+from ....state.machine.steps import Steps, Unfinished
 from ....types import LogIndex
 from ...caller.execution import Execution
 from ...store.effects import Effects, EffectsReader

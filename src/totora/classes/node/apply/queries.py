@@ -7,11 +7,11 @@ from functools import cached_property
 from typing import Final
 
 from ....errors import RaftError
-from ....raft.machine.view import View
-from ....raft.machine.waiters import Waiters
-from ....raft.state.apply.query_source import Method, Reading
-from ....raft.state.apply.threaded_queries import THREADS_MAX, THREADS_PER_METHOD_MAX
 from ....raft.wire.object_entries import name_of_call
+from ....state.apply.query_source import Method, Reading
+from ....state.apply.threaded_queries import THREADS_MAX, THREADS_PER_METHOD_MAX
+from ....state.machine.view import View
+from ....state.machine.waiters import Waiters
 from ...caller.execution import Execution
 from ...declaring.call_types import CallType
 from ...declaring.metadata import numbers_of, waiters_of

@@ -6,8 +6,8 @@ from collections.abc import Callable
 from typing import Any
 
 from ....ports import Clock
-from ....raft.machine.moment import Run
-from ....raft.state.apply.timekeeping import MachineTime
+from ....state.apply.timekeeping import MachineTime
+from ....state.machine.moment import Run
 from ...declaring.replicated import Replicated
 from ...objects import Objects
 from ...transactions.running import RUNNING

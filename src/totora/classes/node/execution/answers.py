@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final
 
-from ....execution.work import Part
+from ....state.execution.work import Part
 from ....types import LogIndex, Term
 from ...effects.applying import known_outcomes
 

@@ -9,11 +9,11 @@ from typing import Final, TypeAlias
 from msgspec import Struct
 
 from ....config import Settings
-from ....execution.pacing import Pieces, piece_bytes_for
-from ....execution.pieces import is_last_piece
-from ....execution.work import Part
 from ....raft.core.events import EffectsProposed, Proposed
 from ....raft.session.engine import Engine
+from ....state.execution.pacing import Pieces, piece_bytes_for
+from ....state.execution.pieces import is_last_piece
+from ....state.execution.work import Part
 from ....types import LogIndex, Term
 from ...store.effects import RangeItem, encode_effects, pieces_of
 from .answers import Answers

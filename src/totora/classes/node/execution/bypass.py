@@ -9,11 +9,11 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final
 
-from ....execution.work import Work
 from ....raft.core.roles import Leader
 from ....raft.core.versions import needs_migration
-from ....raft.state.replica.context import Context
 from ....rules import Rule
+from ....state.execution.work import Work
+from ....state.replica.context import Context
 from ....version_numbers import library_of
 from ...effects.recorder import Role, roles_of
 from ...program.program import Program

@@ -17,11 +17,6 @@ from collections.abc import Callable
 from functools import lru_cache, partial
 from typing import Final
 
-from ....execution.order import CONFIRMATION_NS, CallOrder
-from ....execution.usage import Usage
-from ....execution.waiting import REPORT_NS, Waiting
-from ....execution.wakeups import Wakeups
-from ....execution.work import Failure, Work
 from ....ports import CallThreads
 from ....raft.core.batch import UNCOMMITTED_BYTES_MAX
 from ....raft.core.events import Proposed, ProposedTogether
@@ -30,10 +25,15 @@ from ....raft.core.proposals import is_appended
 from ....raft.core.roles import Leader
 from ....raft.core.summary import HOLDER_MASK
 from ....raft.node.peers import Peers
-from ....raft.state.observers import Observer
-from ....raft.state.replica.context import Context
 from ....raft.wire.object_entries import GROUP_MAX
 from ....rules import Rule
+from ....state.execution.order import CONFIRMATION_NS, CallOrder
+from ....state.execution.usage import Usage
+from ....state.execution.waiting import REPORT_NS, Waiting
+from ....state.execution.wakeups import Wakeups
+from ....state.execution.work import Failure, Work
+from ....state.observers import Observer
+from ....state.replica.context import Context
 from ....types import LogIndex, Term
 from ....version_numbers import library_of
 from ...effects.leader_state import LeaderState

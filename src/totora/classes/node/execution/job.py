@@ -7,11 +7,11 @@ from functools import partial
 from typing import Final
 
 from ....errors import CommandInterrupted
-from ....execution.deadlines import Deadlines
-from ....execution.work import Spent, Work
 from ....ports import Clock
-from ....raft.machine.moment import Moment
-from ....raft.state.supervision.attempts import Attempts, Call, why_blocking
+from ....state.execution.deadlines import Deadlines
+from ....state.execution.work import Spent, Work
+from ....state.machine.moment import Moment
+from ....state.supervision.attempts import Attempts, Call, why_blocking
 from ...caller.execution import Execution
 from ...effects.leader_state import EFFECTS_BYTES_MAX
 from ...effects.recorder import Recorder, TimerSuspected

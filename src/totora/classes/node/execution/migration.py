@@ -17,18 +17,18 @@ from collections.abc import Callable
 from functools import partial
 from typing import Final
 
-from ....execution.pacing import Pieces, piece_bytes_for
-from ....execution.pieces import is_last_piece
 from ....raft.core.batch import Batch
 from ....raft.core.events import MigrationProposed, UpgradeBegun
 from ....raft.core.roles import Leader
 from ....raft.core.versions import awaits_first_version
-from ....raft.machine.migration_failed import MigrationFailed
-from ....raft.machine.moment import Moment
-from ....raft.state.apply.migration import MIGRATION_DRAWS
-from ....raft.state.replica.context import Context
-from ....raft.state.supervision.naming import Activity
-from ....raft.state.supervision.supervisor import SupervisedCall, Terms
+from ....state.apply.migration import MIGRATION_DRAWS
+from ....state.execution.pacing import Pieces, piece_bytes_for
+from ....state.execution.pieces import is_last_piece
+from ....state.machine.migration_failed import MigrationFailed
+from ....state.machine.moment import Moment
+from ....state.replica.context import Context
+from ....state.supervision.naming import Activity
+from ....state.supervision.supervisor import SupervisedCall, Terms
 from ....version_numbers import program_of
 from ...caller.execution import marked
 from ...declaring.migrations import timed_out

@@ -14,8 +14,8 @@ from msgspec import Struct
 
 from ....ports import Timer
 from ....raft.node.peers import Peers
-from ....raft.state.replica.context import Context
 from ....rules import Rule
+from ....state.replica.context import Context
 from ....version_numbers import library_of, program_of
 from ...caller.execution import marked
 from ...effects.agreement_choice import DueTypes

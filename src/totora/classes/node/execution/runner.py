@@ -7,18 +7,18 @@ from functools import partial
 from typing import Final
 
 from ....errors import CommandInterrupted, LocalFailure
-from ....execution.deadlines import Deadlines
-from ....execution.order import CallOrder
-from ....execution.usage import Usage
-from ....execution.work import Failure, Spent
 from ....ports import CallThreads
 from ....raft.core.batch import Batch, Kind
 from ....raft.core.roles import Leader
-from ....raft.machine.moment import Moment
-from ....raft.state.apply.progress import SLOW_NS
-from ....raft.state.replica.context import Context
-from ....raft.state.supervision.naming import Activity
-from ....raft.state.supervision.supervisor import ABANDONED_MAX, SupervisedCall, Terms
+from ....state.apply.progress import SLOW_NS
+from ....state.execution.deadlines import Deadlines
+from ....state.execution.order import CallOrder
+from ....state.execution.usage import Usage
+from ....state.execution.work import Failure, Spent
+from ....state.machine.moment import Moment
+from ....state.replica.context import Context
+from ....state.supervision.naming import Activity
+from ....state.supervision.supervisor import ABANDONED_MAX, SupervisedCall, Terms
 from ...objects import Objects
 from ...transactions.running import CurrentCall
 from .job import Job

@@ -14,7 +14,7 @@ from typing import ClassVar, Final, TypeAlias
 
 from msgspec import Struct
 
-from ....execution.work import Work
+from ....state.execution.work import Work
 from ....types import LogIndex
 from ...effects.recorder import Recorder
 from .appender import Basis

@@ -13,8 +13,8 @@ from ....errors import NotYet
 from ....ports import Clock
 from ....raft.node.health.measures import BOUNDS_S, Histogram
 from ....raft.node.health.metrics import Metric, Sample, buckets
-from ....raft.state.apply.progress import Progress
-from ....raft.state.observers import Observer
+from ....state.apply.progress import Progress
+from ....state.observers import Observer
 from ....types import LogIndex
 from ...declaring.call_types import CallType
 from ...declaring.tables.store import stores_of

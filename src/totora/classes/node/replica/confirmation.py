@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from ....raft.state.replica.full_comparison import ATTEMPT_INTERVALS
-from ....raft.state.replica.replica import Replica
+from ....state.replica.full_comparison import ATTEMPT_INTERVALS
+from ....state.replica.replica import Replica
 from ....types import LogIndex
 
 

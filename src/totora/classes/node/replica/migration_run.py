@@ -8,11 +8,11 @@ from typing import Final
 
 from ....errors import LocalFailure
 from ....raft.core.batch import Batch
-from ....raft.machine.migration_failed import MigrationFailed
-from ....raft.machine.steps import Steps
-from ....raft.state.replica.context import Context
-from ....raft.state.supervision.naming import Activity
-from ....raft.state.supervision.supervisor import SupervisedCall, Terms
+from ....state.machine.migration_failed import MigrationFailed
+from ....state.machine.steps import Steps
+from ....state.replica.context import Context
+from ....state.supervision.naming import Activity
+from ....state.supervision.supervisor import SupervisedCall, Terms
 from ....version_numbers import program_of
 from ...caller.execution import Execution
 from ...declaring.migrations import timed_out

@@ -18,12 +18,12 @@ from typing import Final
 from ....errors import SnapshotFailed
 from ....raft.core.batch import Batch
 from ....raft.core.summary import Snapshot
-from ....raft.machine.migration_failed import MigrationFailed
-from ....raft.state.apply.parts import parts_of
-from ....raft.state.replica.context import Context
-from ....raft.state.replica.saver import SaveJob
 from ....raft.storage.memory import MemoryDisk
 from ....raft.storage.snapshots import SnapshotFiles
+from ....state.apply.parts import parts_of
+from ....state.machine.migration_failed import MigrationFailed
+from ....state.replica.context import Context
+from ....state.replica.saver import SaveJob
 from ...caller.execution import marked
 from .migration_run import MigrationRun
 

@@ -15,7 +15,16 @@ from typing import Final
 from msgspec.structs import replace
 
 from ....errors import InvalidRequest, Unavailable
-from ....execution.other_releases import (
+from ....raft.core.batch import HEADER_BYTES, join_payloads, split_payloads
+from ....raft.core.events import Proposed
+from ....raft.core.messages import Propose
+from ....raft.core.proposals import is_appended
+from ....raft.node.peers import Peers
+from ....raft.session.forwarded import check_shape
+from ....raft.wire.handshake import Hello
+from ....schema.interface import CallMatch, Interface, refused_call
+from ....schema.matching import Mismatch
+from ....state.execution.other_releases import (
     INTERFACES_MAX,
     MATCHES_MAX,
     CallConverter,
@@ -24,17 +33,8 @@ from ....execution.other_releases import (
     leave_to_client,
     name_of,
 )
-from ....execution.releases import Releases
-from ....raft.core.batch import HEADER_BYTES, join_payloads, split_payloads
-from ....raft.core.events import Proposed
-from ....raft.core.messages import Propose
-from ....raft.core.proposals import is_appended
-from ....raft.node.peers import Peers
-from ....raft.session.forwarded import check_shape
-from ....raft.state.replica.context import Context
-from ....raft.wire.handshake import Hello
-from ....schema.interface import CallMatch, Interface, refused_call
-from ....schema.matching import Mismatch
+from ....state.execution.releases import Releases
+from ....state.replica.context import Context
 from ....version_numbers import program_of
 from ...declaring.idempotency import inner_call, with_inner_call
 from ...program.program import Program

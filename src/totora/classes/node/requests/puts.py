@@ -15,10 +15,8 @@ from msgspec import Struct, msgpack
 from msgspec.structs import astuple
 
 from ....errors import InvalidRequest, Unavailable
-from ....execution.releases import Releases
 from ....raft.core.batch import HEADER_BYTES, UNCOMMITTED_BYTES_MAX, Kind, split_payloads
 from ....raft.node.peers import Peers
-from ....raft.state.replica.context import Context
 from ....raft.wire.entries import EntryCodec
 from ....schema.catalog import VALUE_TYPES_MAX, VALUES, Catalog
 from ....schema.compatibility import SchemaComparison, Use
@@ -26,6 +24,8 @@ from ....schema.fitting import Unfit, has_type, is_read_alike
 from ....schema.interface import Interface, owner_of
 from ....schema.matching import Matching, Purpose, reads
 from ....schema.schema import Schema
+from ....state.execution.releases import Releases
+from ....state.replica.context import Context
 from ....version_numbers import PROGRAM_VERSION_MAX, program_of
 from ...declaring.idempotency import inner_call
 from ...declaring.metadata import value_types_of

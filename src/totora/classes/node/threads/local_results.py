@@ -13,11 +13,11 @@ import msgspec
 from ....errors import OutcomeUnknown
 from ....ports import Timer
 from ....raft.api.backend import Decode, Deliver
-from ....raft.state.supervision.naming import Activity
-from ....raft.state.supervision.supervisor import SupervisedCall, Supervisor, Terms
 from ....raft.wire.exceptions import Raised, class_on_node
 from ....raft.wire.results import KeptOutcome, RecordedFailure, TypedResult
 from ....schema.analyses import once_per_type
+from ....state.supervision.naming import Activity
+from ....state.supervision.supervisor import SupervisedCall, Supervisor, Terms
 from ....types import FAR_NS, LogIndex
 from ..user_code.passive import is_passive, is_passive_value
 

@@ -19,8 +19,8 @@ from typing import Any, Final, TypeVar
 from ....errors import NodeStopped, Unavailable
 from ....raft.api.backend import Backend
 from ....raft.api.futures import new_future
-from ....raft.state.supervision.naming import Activity
-from ....raft.state.supervision.supervisor import SupervisedCall, Supervisor, Terms
+from ....state.supervision.naming import Activity
+from ....state.supervision.supervisor import SupervisedCall, Supervisor, Terms
 from ....types import FAR_NS, LogIndex
 
 R = TypeVar("R")

@@ -6,8 +6,8 @@ from collections.abc import Callable
 from functools import partial
 from typing import Final
 
-from ....raft.state.supervision.naming import Activity
-from ....raft.state.supervision.supervisor import SupervisedCall, Supervisor, Terms
+from ....state.supervision.naming import Activity
+from ....state.supervision.supervisor import SupervisedCall, Supervisor, Terms
 from ....types import FAR_NS, LogIndex
 from ...caller.execution import marked
 from ...store.tasks import Task

@@ -12,8 +12,8 @@ from itertools import takewhile
 from typing import Final, NamedTuple, TypeAlias
 
 from ....ports import Clock
-from ....raft.state.replica.context import Context
 from ....schema.matching import Mismatch
+from ....state.replica.context import Context
 from ...effects.timer_pauses import TimerPauses
 from ...program.program import Program
 from ...store.tasks import Task

@@ -15,16 +15,16 @@ from typing import Final, NamedTuple
 import msgspec
 
 from ....errors import ConfigurationError, RaftError
-from ....execution.releases import Releases
 from ....ports import Timer
 from ....raft.core.roles import Leader
 from ....raft.node.requests.requests import Requests
 from ....raft.session.groups import LENGTH_BYTES, Appended
-from ....raft.state.apply.progress import ignore
-from ....raft.state.observers import Observer
-from ....raft.state.replica.context import Context
 from ....raft.wire.object_entries import name_of_call
 from ....rules import Rule
+from ....state.apply.progress import ignore
+from ....state.execution.releases import Releases
+from ....state.observers import Observer
+from ....state.replica.context import Context
 from ....types import LogIndex
 from ...declaring.timers import REPEATING_IDS, TIMERS
 from ...effects.timer_pauses import TimerPauses

@@ -27,14 +27,14 @@ from uuid import UUID
 
 from msgspec import Struct
 
-from ....raft.machine.bytecode import instructions
-from ....raft.methods.call import Call
-from ....raft.methods.marks import Mark
-from ....raft.methods.method import Method
-from ....raft.state.fingerprint.program import Walk, is_library, is_reserved
-from ....raft.state.fingerprint.references import wrapped_by
+from ....raft.api.bytecode import instructions
 from ....schema.models import is_model
 from ....schema.type_info import fields_of
+from ....state.fingerprint.program import Walk, is_library, is_reserved
+from ....state.fingerprint.references import wrapped_by
+from ....state.methods.call import Call
+from ....state.methods.marks import Mark
+from ....state.methods.method import Method
 from ...declaring.metadata import is_ready_made
 from ...declaring.replicated import Replicated
 from ...declaring.state_guard import is_check

@@ -12,7 +12,7 @@ from types import FunctionType
 from typing import Any, Final
 
 from ....class_names import encoded_as
-from ....raft.state.fingerprint.references import module_of
+from ....state.fingerprint.references import module_of
 
 
 @encoded_as("totora.aio.host.user_code.core_schemas:Unproven")

@@ -22,8 +22,10 @@ from types import (
 )
 from typing import Any, Final
 
-from ....raft.state.fingerprint.program import describe, fingerprint_of, globals_named, is_of_user
-from ....raft.state.fingerprint.references import (
+from ....schema.models import is_model
+from ....schema.type_info import HOOKS, classes_in, fields_of
+from ....state.fingerprint.program import describe, fingerprint_of, globals_named, is_of_user
+from ....state.fingerprint.references import (
     each_once,
     enclosed_in,
     loaded_by,
@@ -31,8 +33,6 @@ from ....raft.state.fingerprint.references import (
     names_in,
     wrapped_by,
 )
-from ....schema.models import is_model
-from ....schema.type_info import HOOKS, classes_in, fields_of
 
 _USED_VALUES_MAX: Final = 10_000
 """The number of values and elements that `DecodingCode.fingerprint` describes one by one."""

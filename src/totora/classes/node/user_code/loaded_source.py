@@ -8,7 +8,7 @@ import linecache
 from types import CodeType, FunctionType
 from typing import Final
 
-from ....raft.state.fingerprint.references import codes_in
+from ....state.fingerprint.references import codes_in
 from .core_schemas import Unproven
 
 _BEHAVIOUR: Final = ("co_code", "co_consts", "co_names", "co_varnames", "co_freevars", "co_exceptiontable")

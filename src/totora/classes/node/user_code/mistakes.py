@@ -22,18 +22,18 @@ from traceback import walk_stack, walk_tb
 from types import FrameType
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
-from ....determinism.callers import caller_of, package_of
 from ....errors import LocalFailure, describe_error
 from ....raft.api.pending import warning_of_dropped_calls
-from ....raft.machine.buckets import Buckets
-from ....raft.machine.listing import Listed
-from ....raft.machine.steps import finish
-from ....raft.methods.call import Call
-from ....raft.state.fingerprint.program import is_library, is_reserved
 from ....raft.system.log_messages import log_event
 from ....raft.wire.texts import escaped
 from ....schema.decoding import decoder_of
 from ....schema.models import encode
+from ....state.determinism.callers import caller_of, package_of
+from ....state.fingerprint.program import is_library, is_reserved
+from ....state.machine.buckets import Buckets
+from ....state.machine.listing import Listed
+from ....state.machine.steps import finish
+from ....state.methods.call import Call
 from ....types import NodeId
 from ...declaring.call_types import CallType
 from ...declaring.metadata import is_ready_made, object_name
@@ -46,7 +46,7 @@ from ...transactions.sent_records import WATCHERS, watching
 from ...values.attributes import Attribute, state_of
 
 if TYPE_CHECKING:
-    from ....determinism.interception import Report, Source
+    from ....state.determinism.interception import Report, Source
 
 BUDGET_S: Final = 2.0
 SHARE: Final = 0.1
@@ -134,7 +134,7 @@ class _Checks:
         self._found: Final[list[_Mistake]] = []
         self._budget_s, self._refilled_s = BUDGET_S, time.monotonic()
         if objects.program.plain_classes or execute_on == "all":
-            from ....determinism.interception import intercepted
+            from ....state.determinism.interception import intercepted
 
             with intercepted(lambda source, frame: None):
                 pass  # The first search of all modules is slow. A command would be reported for that.
@@ -189,7 +189,7 @@ class _Checks:
 
     def _run_on_every_node(self, kind: CallType, run: Callable[..., Any], values: tuple[Any, ...]) -> Any:
         """The functions are replaced only during the command, because tools such as freezegun replace them too."""
-        from ....determinism.interception import intercepted
+        from ....state.determinism.interception import intercepted
 
         name, thread, outer = kind.message.__name__, threading.get_ident(), sys._getframe().f_code
 

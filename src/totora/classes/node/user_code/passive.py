@@ -44,10 +44,10 @@ import msgspec
 from msgspec import inspect as mi
 
 from ....errors import RemoteError, describe_error
-from ....raft.state.fingerprint.program import default_factories, is_reserved
-from ....raft.state.fingerprint.references import each_once, module_of, wrapped_by
 from ....schema.analyses import once_per_type
 from ....schema.type_info import RecordInfo, class_of, fields_of, type_info, walk
+from ....state.fingerprint.program import default_factories, is_reserved
+from ....state.fingerprint.references import each_once, module_of, wrapped_by
 from .core_schemas import Unproven, values_in_schema
 
 VALUES_MAX: Final = 10_000

@@ -9,9 +9,8 @@ from itertools import islice
 from types import FunctionType, MethodType, ModuleType
 from typing import Any, Final
 
-from ....raft.methods.call import Call
-from ....raft.state.fingerprint.program import is_of_user, is_reserved
-from ....raft.state.fingerprint.references import (
+from ....state.fingerprint.program import is_of_user, is_reserved
+from ....state.fingerprint.references import (
     each_once,
     enclosed_in,
     loaded_by,
@@ -20,6 +19,7 @@ from ....raft.state.fingerprint.references import (
     variables_of,
     wrapped_by,
 )
+from ....state.methods.call import Call
 from ...declaring.call_types import CallType
 from ...declaring.replicated import Replicated
 from .passive import CONSTANTS

@@ -15,8 +15,8 @@ from typing import Any, Final, get_args
 from msgspec import inspect as mi
 
 from ....errors import NotYet
-from ....raft.state.fingerprint.references import variables_of
 from ....schema.type_info import RecordInfo, children, fields_of, type_info
+from ....state.fingerprint.references import variables_of
 from ...declaring.call_types import CallType
 from ...declaring.context import Context
 from ...declaring.replicated import Replicated

@@ -10,11 +10,11 @@ from zlib import crc32
 import msgspec
 
 from ....errors import InvalidRequest
-from ....raft.machine.steps import Steps, in_steps
-from ....raft.methods.method import command, query
 from ....raft.wire import object_entries
 from ....rules import Rule
 from ....schema.schema import Schema
+from ....state.machine.steps import Steps, in_steps
+from ....state.methods.method import command, query
 from ....version_numbers import library_version
 from ...declaring.metadata import group_of, waiters_of
 from ...declaring.replicated import Replicated

@@ -12,7 +12,6 @@ from itertools import chain, islice, repeat
 from typing import Any, Final, TypeAlias, get_args
 
 from ....errors import InvalidRequest
-from ....raft.machine.steps import Steps, collect, drain
 from ....raft.wire.entries import EntryCodec
 from ....schema.decoding import decoder_of
 from ....schema.depth import DEPTH_MAX, is_too_deep
@@ -22,6 +21,7 @@ from ....schema.schema import Schema
 from ....schema.schema_reader import schema_of
 from ....schema.translation import FromStored, ToStored
 from ....schema.type_info import set_any_field
+from ....state.machine.steps import Steps, collect, drain
 from ....version_numbers import program_of
 from ...declaring.metadata import group_of, lifetime_of, object_name, value_types_of
 from ...declaring.replicated import Replicated

@@ -8,7 +8,7 @@ from types import FunctionType
 from typing import Any, Final
 
 from ....errors import ConfigurationError
-from ....raft.machine.bytecode import only_reads_attributes
+from ....raft.api.bytecode import only_reads_attributes
 
 
 class _Field:

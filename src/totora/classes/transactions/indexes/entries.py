@@ -6,7 +6,7 @@ from itertools import compress
 from operator import attrgetter
 from typing import Any, Final
 
-from ....raft.machine.steps import Steps
+from ....state.machine.steps import Steps
 from ...store.containers.rows import Rows
 from .definitions import UNREADABLE, Definition, Definitions
 from .ordering import pack_all

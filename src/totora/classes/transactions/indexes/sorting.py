@@ -7,7 +7,7 @@ from collections.abc import Iterable
 from operator import itemgetter
 from typing import Any, Final, TypeAlias
 
-from ....raft.machine.steps import Steps
+from ....state.machine.steps import Steps
 from ...store.containers.rows import Rows
 
 PIECE_ENTRIES: Final = 8_192

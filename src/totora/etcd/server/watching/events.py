@@ -9,7 +9,7 @@ from collections.abc import Sequence
 from io import BytesIO
 from typing import Final
 
-from ....raft.machine.steps import Steps
+from ....state.machine.steps import Steps
 from ...store import Change
 from ...store.feed import Feed
 from ...store.watching import EVENTS_TAG

@@ -11,7 +11,7 @@ from typing import Final
 from weakref import ref
 
 from ....ports import Clock
-from ...state.apply.reading import RangeReads
+from ..reading import RangeReads
 
 COLLECT_NS_MAX: Final = 5_000_000
 """Requests wait for no further iteration of the event loop after this time."""

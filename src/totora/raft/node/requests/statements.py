@@ -17,7 +17,7 @@ from ....rules import Rule
 from ....types import NodeId
 from ...core.messages import RunStatement, StatementAnswered, StatementMessage
 from ...core.roles import Leader
-from ...state.replica.node_context import NodeContext
+from ..node_context import NodeContext
 
 LOOK_NS: Final = 50_000_000
 """At this interval, a step without an answer looks for a new leader."""

@@ -12,9 +12,9 @@ from typing import Any, Final, Protocol, TypeAlias
 from ....errors import InvalidRequest, NotAppended, OutcomeUnknown, RaftError
 from ....raft.api.backend import Backend
 from ....raft.api.futures import asked
-from ....raft.methods.binding import NOT_SENT, own_io_of
-from ....raft.methods.call import Call, MethodOwner
 from ....raft.wire.recorded import Stamp
+from ....state.methods.binding import NOT_SENT, own_io_of
+from ....state.methods.call import Call, MethodOwner
 from ...db.database import Database
 from ..statements import Answer, Sql, Written, is_large
 from ..steps import (

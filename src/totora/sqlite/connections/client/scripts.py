@@ -10,7 +10,7 @@ from collections.abc import Iterator, Sequence
 from itertools import takewhile
 from typing import TYPE_CHECKING, Final
 
-from ....execution.large_records import RECORD_BYTES_MAX
+from ....state.execution.large_records import RECORD_BYTES_MAX
 from ...methods.recording import only_reads
 from ...running.commands import CHANGES_SCHEMA
 from ...schema.sql_text import COUNTS_ROWS, first_word_of, statement_of, statements_of, tokens_of

@@ -10,10 +10,10 @@ from collections.abc import Callable, Iterable, Iterator
 from typing import Final
 
 from ....config import MIGRATION_TIMEOUT_S, Settings
-from ....execution.work import Work
 from ....ports import Clock
 from ....raft.session.proposals import PROPOSALS_IN_FLIGHT_MAX
 from ....raft.wire.object_entries import name_of_call
+from ....state.execution.work import Work
 from ..database import TRANSACT
 from ..steps import REMEDY_OF_PAUSE, Mode, affordable_wait_ns
 

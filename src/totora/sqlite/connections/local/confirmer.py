@@ -17,12 +17,12 @@ from ....errors import RaftError
 from ....ports import Ports
 from ....raft.node.health.faults import Fault
 from ....raft.node.requests.requests import Requests
-from ....raft.state.apply.progress import ignore
-from ....raft.state.observers import Observer
-from ....raft.state.replica.context import Context
 from ....raft.system.disk import RealDisk
 from ....raft.system.files import remove_if_present
 from ....raft.system.forking import keep_socket_from_children
+from ....state.apply.progress import ignore
+from ....state.observers import Observer
+from ....state.replica.context import Context
 from ....types import LogIndex
 from ...disk.changes import Changes
 from ...machine import SqliteMachine

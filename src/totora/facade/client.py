@@ -1,0 +1,332 @@
+"""`Client`: for processes that use a cluster and are not members, for asyncio and for threads."""
+
+from __future__ import annotations
+
+import asyncio
+import ssl
+import warnings
+from collections.abc import Callable, Iterable, Mapping
+from contextlib import AbstractContextManager
+from dataclasses import replace
+from types import MethodType, UnionType
+from typing import TYPE_CHECKING, Any, Final, NoReturn, TypeVar
+
+from ..config import Settings, checked_nodes, require_safety
+from ..errors import ConfigurationError, NodeStopped, RaftError
+from ..ports import Dial, Ports, StateMachine
+from ..raft.api.leadership import no_member
+from ..raft.api.lines import warn_at_users_line
+from ..raft.api.pending import must_be_awaited
+from ..raft.api.portal import Portal
+from ..raft.client.client_link import ClientLink
+from ..raft.client.client_stream import STATUS_TIMEOUT_S, status_of
+from ..raft.client.leader_requests import compare, finalize
+from ..raft.client.one_node import acknowledge, check_file, repair, take_snapshot
+from ..raft.system.native_threads import is_own_thread
+from ..raft.system.network import AsyncioNetwork
+from ..raft.system.own_network import OwnNetwork, check_dial
+from ..raft.system.real import real_ports
+from ..raft.wire.entries import EntryCodec
+from ..state.machine.listing import Listed
+from ..state.machine.signature import Described, signature_of
+from ..state.methods.binding import NOT_SENT
+from ..stored import StoredMachine
+from ..types import Address, NodeId, NodeStatus, RepairStatus, SnapshotStatus, UpgradeStatus, format_address
+from .machine_api import MachineApi
+from .own_io import OwnIo
+from .plugin import CallerObjects, together
+
+if TYPE_CHECKING:
+    from .machine_api import AnswerT_co, QueryT_contra, ResultT_co, T
+else:
+    from ..ports import AnswerT_co, QueryT_contra, ResultT_co
+
+    T = TypeVar("T")
+
+_OWN_REQUESTS: Final[dict[object, tuple[bool, set[str]]]] = {
+    vars(MachineApi)["apply"]: (True, {"timeout_s", "key"}),
+    vars(MachineApi)["query"]: (False, {"timeout_s", "read"}),
+}
+"""The methods whose request a waiting thread can send itself: whether it is a command, and the names of its options."""
+
+
+class Client(MachineApi[T, ResultT_co, QueryT_contra, AnswerT_co]):
+    """Uses a cluster from another process. Use it with `async with`, with `with` in threads, or call `start` and `stop`.
+
+        async with Client(nodes, entry_type=str) as client:
+            receipt = await client.propose("hello")
+            entries = await client.index_range(1, receipt.index)
+
+        async with Client(nodes, machine=Bank) as client:
+            balance = await client.apply(Deposit("ann", 5))
+            balance = await client.query(Balance("ann"))
+
+    A client connects to any node, and uses another one if that fails. Each request takes effect once, even if it is sent
+    again (section 8). It moves to the leader if it can, until its first stale read or read of the log.
+
+    nodes: the addresses of all members, by ID, or as text: `1=host:port,2=...`.
+    entry_type: the same as on the members. Not needed if the state machine annotates it, and for administration.
+        For a union, type checkers need an annotation: `client: Client[Opened | Closed]`.
+    machine: the class of the state machine of the members. It does not run here; it defines the types of commands and results.
+        For a `SqliteMachine` with methods, pass an object, and call its methods.
+    objects: all or some of the replicated objects of the members, to call their methods. The state is on
+        the members: reading it here gives a RuntimeWarning.
+    tls: a client context, see `totora.tls_contexts`. The certificates of the members are for `node-<id>`.
+    insecure_plaintext: allow unencrypted traffic to other hosts.
+    dial: opens the connections to the members instead of TCP (`ports.Dial`), if they have `dial` too.
+    authenticated: states that your program checks who is at the other end of each connection. `dial` requires it.
+    settings: only `request_timeout_s` and the sizes of entries matter for a client.
+    ports: clock, network and random numbers, for simulations. Default: the real ones.
+
+    Raises ConfigurationError, also from requests if every node has rejected this client.
+    """
+
+    def __init__(
+        self,
+        nodes: str | Mapping[NodeId, Address | str] | Iterable[tuple[NodeId, Address | str]],
+        *,
+        entry_type: type[T] | UnionType | None = None,
+        machine: type[
+            StateMachine[T, ResultT_co, QueryT_contra, AnswerT_co]
+            | StoredMachine[T, ResultT_co, QueryT_contra, AnswerT_co]
+        ]
+        | StoredMachine[T, ResultT_co, QueryT_contra, AnswerT_co]
+        | None = None,
+        objects: Iterable[Listed] | Described | None = None,
+        tls: ssl.SSLContext | None = None,
+        insecure_plaintext: bool = False,
+        dial: Dial | None = None,
+        authenticated: bool = False,
+        settings: Settings | None = None,
+        ports: Callable[[], Ports] | None = None,
+    ) -> None:
+        whole = together(objects, machine)
+        described: object = machine if whole is None else whole
+        signature = None if described is None else signature_of(described)
+        super().__init__(entry_type, signature, settings, whole, machine=machine, any_entries=True)
+        if signature is not None:
+            self._queries = EntryCodec(
+                signature.query,
+                are_calls=signature.has_calls,
+                name="the machine's query type",
+                warn=None if signature.has_objects else warn_at_users_line,
+            )
+        self._nodes = checked_nodes(nodes)
+        check_dial(dial, authenticated, self._settings, ports=ports, tls=tls)
+        if ports is None and dial is None:
+            require_safety(
+                self._nodes.values(), self._settings, encrypted=tls is not None, allowed=insecure_plaintext
+            )
+        self._open_ports: Ports
+        self._ports = ports or (lambda: _client_ports(tls, self._nodes, dial))
+        self._link: ClientLink | None = None
+        self._own_io: OwnIo | None = None
+
+    def __repr__(self) -> str:
+        if not hasattr(self, "_link"):  # A debugger or a traceback shows it within the constructor.
+            return super().__repr__()
+        nodes = ",".join(f"{id}={format_address(address)}" for id, address in self._nodes.items())
+        state = "not started" if self._link is None else "stopped" if self._has_ended() else "running"
+        return f"<Client of {nodes}, {state}>"
+
+    @must_be_awaited(instead="a `with` block")
+    async def start(self) -> None:
+        """Make the client ready. It connects with the first request."""
+        if self._link is not None:
+            raise ConfigurationError("a client starts once: make a new Client")
+        self._begin()
+        ports = self._open_ports = self._ports()
+        self._link = ClientLink(
+            self._nodes,
+            self._codec,
+            self._open_ports,
+            self._settings,
+            None if self._signature is None else self._signature.packages,
+        )
+        self._link.start()
+        self._running = self._link
+        if self._signature is not None and is_own_thread() and isinstance(ports.network, AsyncioNetwork):
+            ports.network.shares_sockets = True
+            self._own_io = OwnIo(
+                self._link,
+                self,
+                self._started_portal,
+                self._settings.request_timeout_ns,
+                is_idle=lambda: not self._delayed.queue,
+            )
+
+    def _wait_here(self, ask: object, args: tuple[Any, ...], kwargs: dict[str, Any]) -> Any:
+        if self._own_io is None or not isinstance(ask, MethodType) or ask.__self__ is not self:
+            return NOT_SENT
+        request = _OWN_REQUESTS.get(ask.__func__)  # An override in a subclass is not found, so it runs.
+        if request is None:
+            return NOT_SENT
+        changes, option_names = request
+        if len(args) != 1 or not option_names.issuperset(kwargs):  # The method itself binds or refuses them.
+            return NOT_SENT
+        return self._own_io.wait(args[0], changes, kwargs)
+
+    def _started_portal(self) -> Portal:
+        assert self._portal is not None, "it was started"
+        return self._portal
+
+    @must_be_awaited(instead="a `with` block")
+    async def stop(self) -> None:
+        """Give every request an outcome and disconnect. May be called twice. Does nothing in a forked child."""
+        if self._link is not None and not self._is_forked:
+            if self._objects is not None and self._link.is_open:
+                self._release_objects(self._objects)
+            if self._own_io is not None:
+                self._own_io.drop_reader()
+            await self._link.close()
+            if isinstance(self._open_ports.network, OwnNetwork):
+                await self._open_ports.network.finish()
+
+    def _bind_objects(self, objects: CallerObjects, *, is_starting: bool) -> None:
+        super()._bind_objects(objects, is_starting=is_starting)
+        if is_starting:
+            objects.guard_state(_warn)
+
+    def _release_objects(self, objects: CallerObjects) -> None:
+        objects.unguard_state()
+
+    @property
+    def _real_cluster_id(self) -> bytes | None:
+        """For any thread. None: it has reached no node yet, has ended, or has a simulated network or one of the program."""
+        link = self._link
+        if link is None or not link.is_open or not isinstance(self._open_ports.network, AsyncioNetwork):
+            return None
+        return link.cluster_id
+
+    def _has_ended(self) -> bool:
+        return self._link is None or not self._link.is_open
+
+    @must_be_awaited()
+    async def statuses(self, *, timeout_s: float = STATUS_TIMEOUT_S) -> dict[NodeId, NodeStatus | RaftError]:
+        """The state of each node, or the error if it does not answer. All nodes are asked at the same time."""
+        self._find_backend().check_open()
+        asked = {id: status_of(self._open_ports, address, timeout_s) for id, address in self._nodes.items()}
+        return dict(zip(asked, await asyncio.gather(*asked.values()), strict=True))
+
+    @must_be_awaited()
+    async def snapshot(self, id: NodeId, *, timeout_s: float | None = None) -> SnapshotStatus:
+        """Take a snapshot on node `id` now, and compact its log. Returns the newest snapshot.
+
+        Raises SnapshotFailed, Unavailable, ConfigurationError, NodeStopped.
+        """
+        link, address = self._find_backend(), self._address_of(id)
+        link.check_open()
+        return await take_snapshot(self._open_ports, address, link.deadline_ns(timeout_s))
+
+    @must_be_awaited()
+    async def repair(
+        self, id: NodeId, source: NodeId | None = None, *, timeout_s: float | None = None
+    ) -> RepairStatus:
+        """Replace the state of node `id`, see `Node.repair`. After the timeout, the repair continues::
+
+            await client.repair(3, source=1)
+
+        Raises RepairFailed, Unavailable, ConfigurationError, NodeStopped.
+        """
+        link, address = self._find_backend(), self._address_of(id)
+        link.check_open()
+        return await repair(self._open_ports, address, source, link.deadline_ns(timeout_s))
+
+    @must_be_awaited()
+    async def acknowledge(self, id: NodeId, *, timeout_s: float | None = None) -> tuple[str, ...]:
+        """Make node `id` forget the differences that it has found, and return them. See `NodeStatus.unacknowledged`::
+
+            for difference in await client.acknowledge(3):
+                print(difference)
+
+        Raises Unavailable, ConfigurationError, NodeStopped.
+        """
+        link, address = self._find_backend(), self._address_of(id)
+        link.check_open()
+        return await acknowledge(self._open_ports, address, link.deadline_ns(timeout_s))
+
+    @must_be_awaited()
+    async def finalize(self, *, force: bool = False, timeout_s: float | None = None) -> UpgradeStatus:
+        """Put the release that all members run in force, after `Settings.hold` or a failed migration. It can be repeated.
+        All members compare their states first, so a large state needs a longer timeout.
+
+        force: run the migrations even if the members have different source code.
+
+        Raises ConfigurationError if the members run different releases, one reports a difference between the replicas,
+        or a migration fails; then nothing has changed.
+        Raises Unavailable at the timeout; then a migration that has begun continues. Raises NodeStopped.
+
+        Example::
+
+            await client.finalize(timeout_s=600)
+        """
+        link = self._find_backend()
+        if not link.is_open:
+            raise NodeStopped(None)
+        return await finalize(self._open_ports, self._nodes, link.deadline_ns(timeout_s), force=force)
+
+    @must_be_awaited()
+    async def compare(self, *, timeout_s: float | None = None) -> str | None:
+        """Have all members compare their states after the same entry. Each reads its whole state, while commands continue.
+
+        Returns a sentence about a difference, also about an earlier one that is not acknowledged. None: they agree.
+        Machines in memory are compared by the bytes of their snapshots, which may also differ for equal states.
+
+        Raises ConfigurationError if a member is down, or the machine lacks snapshots, or a stored one lacks `content`.
+        Raises Unavailable, NodeStopped.
+
+        Example::
+
+            if (difference := await client.compare(timeout_s=600)) is not None:
+                print(difference)
+        """
+        link = self._find_backend()
+        link.check_open()
+        return await compare(self._open_ports, self._nodes, link.deadline_ns(timeout_s))
+
+    def leading(self) -> NoReturn:
+        """Raises ConfigurationError, because only a `Node` can lead. Use `Locks.election`."""
+        raise no_member("Client")
+
+    def leaders(self) -> NoReturn:
+        """Raises ConfigurationError, because only a `Node` is told of each leader. Use `statuses`."""
+        raise no_member("Client")
+
+    def _address_of(self, id: NodeId) -> Address:
+        if id not in self._nodes:
+            raise ConfigurationError(f"node {id} is not in nodes: add its address there")
+        return self._nodes[id]
+
+    def _find_backend(self) -> ClientLink:
+        self._check_loop()
+        if self._link is None:
+            raise NodeStopped(
+                ConfigurationError("the client was never started: use `async with`, or await start()")
+            )
+        return self._link
+
+
+def _warn(message: str) -> None:
+    warnings.warn(message, RuntimeWarning, stacklevel=3)
+
+
+def _client_ports(tls: ssl.SSLContext | None, nodes: Mapping[NodeId, Address], dial: Dial | None) -> Ports:
+    # A client listens nowhere, so the server's half of the pair is never used.
+    ports = real_ports(None, None if tls is None else (tls, tls), nodes)
+    return ports if dial is None else replace(ports, network=OwnNetwork(dial, is_patient=True))
+
+
+async def check_file_of(client: Client[Any], id: NodeId) -> str | None:
+    """See `one_node.check_file`."""
+    deadline_ns = client._find_backend().deadline_ns(None)
+    return await check_file(client._open_ports, client._address_of(id), deadline_ns)
+
+
+def stay_at_node(client: Client[Any]) -> None:
+    """Send all further requests to the client's own node, for queries that leave a state on the node."""
+    client._find_backend().stay_at_node()
+
+
+def only_this_node(client: Client[Any]) -> AbstractContextManager[None]:
+    """After `stay_at_node`: within the block, requests wait for that node if it fails, because no other has their state."""
+    return client._find_backend().only_this_node()

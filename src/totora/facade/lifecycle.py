@@ -1,0 +1,146 @@
+"""`Lifecycle`: start and stop of a node or client, on the running event loop, or for threads on an event loop of its own."""
+
+from __future__ import annotations
+
+import asyncio
+from abc import ABC, abstractmethod
+from collections.abc import Awaitable, Callable
+from types import TracebackType
+from typing import Any, Final, ParamSpec, Self, TypeVar, overload
+
+from ..errors import ConfigurationError, InvalidRequest
+from ..raft.api.appends import copied_entries, copied_entry
+from ..raft.api.futures import failed
+from ..raft.api.pending import Arguments, must_be_awaited
+from ..raft.api.portal import Portal
+from ..schema.copies import copied_if_mutable, with_copies
+from ..state.methods.binding import NOT_SENT
+from ..state.methods.call import Call
+from .cleanups import finish_cleanups
+
+P = ParamSpec("P")
+R = TypeVar("R")
+
+_COPIERS: Final[dict[str, tuple[str, Callable[[Any], Any]]]] = {
+    "append": ("entries", copied_entries),
+    "propose": ("entry", copied_entry),
+    "apply": ("command", copied_entry),
+    "query": ("query", copied_if_mutable),
+}
+"""The requests that take a value: the name of their first parameter, and the function that copies it."""
+
+
+class Lifecycle(ABC):
+    """What `Node` and `Client` have in common apart from their requests."""
+
+    _loop: asyncio.AbstractEventLoop | None = None
+    _portal: Portal | None = None
+
+    @abstractmethod
+    async def start(self) -> None:
+        """Start. Returns when requests can be made."""
+
+    @abstractmethod
+    async def stop(self) -> None:
+        """Give every request an outcome and stop. May be called twice. Does nothing in a forked child."""
+
+    @abstractmethod
+    def _has_ended(self) -> bool:
+        """Whether it has stopped, or failed to start."""
+
+    def _begin(self) -> None:
+        """Bind this node or client to the running event loop."""
+        self._loop = asyncio.get_running_loop()
+        self._portal = Portal(self._loop)
+
+    @property
+    def _is_forked(self) -> bool:
+        """Whether this is a forked child of the process that started it."""
+        return self._portal is not None and self._portal.is_forked
+
+    def _check_loop(self) -> None:
+        """Raises ConfigurationError on another event loop, and NodeStopped in a forked child."""
+        if self._portal is not None:
+            self._portal.require_loop()
+
+    async def __aenter__(self) -> Self:
+        await self.start()
+        return self
+
+    async def __aexit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
+    ) -> None:
+        if kind is GeneratorExit or self._is_forked:  # The event loop may not run.
+            await self.stop()
+        else:
+            await self._stop_after_cleanup(owns_loop=False)
+
+    def __enter__(self) -> Self:
+        portal = Portal.open("totora")
+        try:
+            portal.call(self.start)
+        except BaseException:
+            portal.close()
+            raise
+        self._portal = portal  # `start` has made one that does not know the thread.
+        return self
+
+    def __exit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
+    ) -> None:
+        assert self._portal is not None, "it was entered"
+        if self._portal.is_forked:
+            return
+        try:
+            self._portal.call(self._stop_after_cleanup)
+        finally:
+            self._portal.close()
+
+    async def _stop_after_cleanup(self, *, owns_loop: bool = True) -> None:
+        try:
+            await finish_cleanups(owns_loop=owns_loop)
+        finally:
+            await self.stop()
+
+    @overload
+    def wait(self, ask: Callable[P, Awaitable[R]], /, *args: P.args, **kwargs: P.kwargs) -> R: ...
+
+    @overload
+    def wait(self, ask: Callable[P, R], /, *args: P.args, **kwargs: P.kwargs) -> R: ...
+
+    def wait(self, ask: Callable[P, Any], /, *args: P.args, **kwargs: P.kwargs) -> Any:
+        """Call a method from a thread and wait for its result: `node.wait(node.propose, "hello")`.
+
+        Methods that are not awaited, such as `status`, work too. Not for the thread of the event loop itself.
+        """
+        if self._portal is None:
+            raise ConfigurationError("it was never started: use `with` or `async with`")
+        if (result := self._wait_here(ask, args, kwargs)) is not NOT_SENT:
+            return result
+        return self._portal.call(lambda: ask(*args, **kwargs))
+
+    def _wait_here(self, ask: object, args: tuple[Any, ...], kwargs: dict[str, Any]) -> Any:
+        """Make a call in the thread of its caller. NOT_SENT: the event loop must make it."""
+        return NOT_SENT
+
+    def _fixed_arguments(self, ask: Callable[..., object], /, *args: Any, **kwargs: Any) -> Arguments:
+        """Only those of requests are copied, because a function of the user may want to change its arguments."""
+        if issubclass(type(ask), Call):
+            return (with_copies(ask, args, kwargs),), {}
+        if getattr(ask, "__self__", None) is self and (found := _COPIERS.get(getattr(ask, "__name__", ""))):
+            name, copy = found
+            try:
+                if args:
+                    args = (copy(args[0]), *args[1:])
+                elif name in kwargs:
+                    kwargs[name] = copy(kwargs[name])
+            except InvalidRequest as error:  # Like other errors, it is raised when the call is awaited.
+                return (failed, error), {}
+        return (ask, *args), kwargs
+
+    @must_be_awaited(at_call=_fixed_arguments)
+    async def run(self, ask: Callable[P, Awaitable[R]], /, *args: P.args, **kwargs: P.kwargs) -> R:
+        """Call a method as a coroutine. `asyncio.TaskGroup` and anyio accept no futures:
+        `tasks.create_task(node.run(node.propose, "hello"))`, or `tasks.start_soon(node.run, node.propose, "hello")`.
+        """
+        return await ask(*args, **kwargs)

@@ -1,0 +1,42 @@
+"""`LocalQueries`: prepares the queries that a node passes to its own custom state machine, without an encoding."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from contextlib import suppress
+from typing import Any
+
+import msgspec
+
+from ..errors import ConfigurationError, InvalidRequest
+from ..raft.api.lines import warn_at_users_line
+from ..raft.wire.entries import EntryCodec
+from ..schema.conversions import flat_classes
+from ..schema.copies import CONSTANT, copied_if_mutable, is_frozen
+
+
+class LocalQueries:
+    """It refuses nothing, because a node also accepts values that cannot be encoded."""
+
+    def __init__(self, hint: Any) -> None:
+        self._try_encoding: Callable[[Any], bytes] | None = None
+        self._frozen: set[type] = set()
+        if hint is not Any:  # Such a machine may never be meant for clients.
+            with suppress(ConfigurationError):  # The start has reported the annotation.
+                self._try_encoding = EntryCodec(hint, warn=_warn).encode
+                self._frozen = set(filter(is_frozen, flat_classes(hint)))
+
+    def fixed(self, query: Any) -> Any:
+        """A query that its caller cannot change. Warns if a client would send it as another class."""
+        if type(query) in CONSTANT:
+            return query
+        if type(query) in self._frozen and CONSTANT.issuperset(map(type, msgspec.structs.astuple(query))):
+            return query
+        if self._try_encoding is not None:
+            with suppress(InvalidRequest):
+                self._try_encoding(query)
+        return copied_if_mutable(query)
+
+
+def _warn(text: str) -> None:
+    warn_at_users_line(f"if a client sends this query, {text}")

@@ -1,0 +1,332 @@
+"""Requests to the log that `Node` and `Client` share. They encode and decode the entries here."""
+
+from __future__ import annotations
+
+import asyncio
+from abc import abstractmethod
+from collections.abc import Callable, Sequence
+from functools import partial
+from itertools import count, repeat
+from threading import get_ident
+from typing import Any, Final, Generic, Literal, TypeVar
+
+from ..config import Settings, checked_settings
+from ..errors import InvalidRequest, OutOfRange, RaftError
+from ..raft.api.appends import AppendEncoder, EncodedAppend, entries_in
+from ..raft.api.backend import Backend, Deliver
+from ..raft.api.callers import Callers, Committed, Wake, wake_futures
+from ..raft.api.futures import asked, failed, new_future, submitted
+from ..raft.api.members import Members
+from ..raft.api.pending import CallFuture, must_be_awaited
+from ..raft.api.ranges import Readers
+from ..raft.api.steps import ThreadSteps
+from ..raft.api.watching import Pages, Watch
+from ..raft.session.groups import LENGTH_BYTES, Appended
+from ..raft.session.proposals import SAME_DEADLINE_NS
+from ..raft.session.requests import (
+    LINEARIZABLE,
+    AppendRequest,
+    ClientRequest,
+    IndexRange,
+    Leased,
+    Response,
+    Stale,
+    level_of,
+)
+from ..raft.system.running_loop import current_loop
+from ..raft.wire.entries import EntryCodec
+from ..types import NUMBER_MAX, Entry, LogIndex, NodeId, Term
+from .lifecycle import Lifecycle
+
+T = TypeVar("T")
+
+
+def _deliver_entries(values: Sequence[Any], appended: Appended, _deadline_ns: int, deliver: Deliver) -> None:
+    deliver(_entries_at(appended, values))
+
+
+def _entries_at(appended: Appended, values: Sequence[T]) -> list[Entry[T]]:
+    return list(map(Entry, count(appended.first_index), repeat(appended.term), values))
+
+
+class LogApi(Lifecycle, Generic[T]):
+    """Requests to a log with entries of type T.
+
+    Each request returns a future. It is sent in the order of the calls, also if you do not await the future. Errors are raised
+    when you await it, not by the call. Cancelling the future does not cancel the request.
+    """
+
+    def __init__(self, entries: EntryCodec[T], settings: Settings | None) -> None:
+        self._settings = checked_settings(settings)
+        self._codec = entries
+        self._encode = self._codec.encode
+        self._appends: Final = AppendEncoder(entries, self._settings)
+        self._group_bytes = self._appends.single_max_bytes + LENGTH_BYTES
+        self._check_size: Final = self._appends.check_size
+        self._waiters: Callers[T] | None = None
+        self._readers: Readers[T] | None = None
+        self._running: Backend | None = None
+        """Set by `start`."""
+        self.members = Members(self._backend)
+
+    def _backend(self) -> Backend:
+        """Raises NodeStopped if the node or client was not started, and ConfigurationError on another event loop."""
+        if current_loop() is not self._loop:
+            self._check_loop()
+        return self._running or self._find_backend()
+
+    @abstractmethod
+    def _find_backend(self) -> Backend:
+        """The backend while `start` is in progress. Raises NodeStopped."""
+
+    # -- requests
+
+    def append(
+        self,
+        entries: Sequence[T],
+        *,
+        prev_log_index: LogIndex | None = None,
+        prev_log_term: Term | None = None,
+        timeout_s: float | None = None,
+    ) -> asyncio.Future[Sequence[Entry[T]]]:
+        """Append `entries`, all or none. Returns them with their indexes once they are committed (section 5.3).
+
+        prev_log_index, prev_log_term: only if this is the last entry of a user in the log; (0, 0): there is none yet.
+        timeout_s: default: the setting `request_timeout_s`.
+        Raises InvalidRequest, EntryTooLarge, LogMismatch, Overloaded, Unavailable, OutcomeUnknown, NodeStopped.
+        """
+        return asked(
+            lambda respond: self._append(
+                AppendRequest(entries, prev_log_index, prev_log_term), timeout_s, respond
+            )
+        )
+
+    def propose(self, entry: T, *, timeout_s: float | None = None) -> asyncio.Future[Entry[T]]:
+        """Append one entry. Returns it with its index once it is committed. Raises the same errors as `append`.
+
+        A thread without an event loop can send an entry too. It needs `wait` to get the outcome.
+        """
+        try:
+            if self._codec.must_read_back:
+                payload, value = self._codec.encode_with_copy(entry)
+            else:
+                payload, value = self._encode(entry), entry
+            need_bytes = len(payload) + LENGTH_BYTES
+            waiters = self._waiters
+            if (
+                waiters is None
+                or waiters.thread != get_ident()
+                or need_bytes > waiters.group.room_bytes
+                or timeout_s != waiters.timeout_s
+                or (timeout_s is not None and not waiters.takes_timed_call())
+            ):
+                if current_loop() is None and self._portal is not None and self._portal.is_running:
+                    return self._portal.send(partial(self._propose_encoded, value, payload, timeout_s))
+                waiters = self._waiters = self._next_group(waiters, payload, timeout_s, _deliver_entries)
+        except RaftError as error:
+            if current_loop() is None and isinstance(error, InvalidRequest):
+                raise  # A thread has no event loop for the future of the error.
+            return failed(error)
+        group = waiters.group
+        group.room_bytes -= need_bytes
+        group.taken.append(payload)
+        future: asyncio.Future[Entry[T]] = CallFuture(loop=waiters.loop)
+        waiters.entries.append(value)
+        waiters.receivers.append(future)
+        return future
+
+    def _propose_encoded(self, value: T, payload: bytes, timeout_s: float | None) -> asyncio.Future[Entry[T]]:
+        """The second half of `propose`, for the entry of a thread."""
+        future: asyncio.Future[Entry[T]] = new_future()
+        self._waiters = self._add_to_group(self._waiters, value, payload, timeout_s, future, wake_futures)
+        return future
+
+    def _add_to_group(
+        self,
+        waiters: Callers[T] | None,
+        value: T,
+        payload: bytes,
+        timeout_s: float | None,
+        receiver: object,
+        wake: Wake,
+    ) -> Callers[T]:
+        """Append one entry in this group or a new one, and return that. `propose` repeats this, to save a call for each entry."""
+        need_bytes = len(payload) + LENGTH_BYTES
+        if (
+            waiters is None
+            or need_bytes > waiters.group.room_bytes
+            or timeout_s != waiters.timeout_s
+            or (timeout_s is not None and not waiters.takes_timed_call())
+        ):
+            waiters = self._next_group(waiters, payload, timeout_s, _deliver_entries, wake)
+        waiters.group.room_bytes -= need_bytes
+        waiters.group.taken.append(payload)
+        waiters.entries.append(value)
+        waiters.receivers.append(receiver)
+        return waiters
+
+    def _next_group(
+        self,
+        former: Callers[T] | None,
+        payload: bytes,
+        timeout_s: float | None,
+        committed: Committed[T],
+        wake: Wake = wake_futures,
+    ) -> Callers[T]:
+        """Begin another group: for the first entry of an iteration, if the last group is full, or for another deadline."""
+        need_bytes = len(payload) + LENGTH_BYTES
+        if need_bytes > self._group_bytes:
+            self._check_size((payload,))
+        backend = self._backend()
+        assert self._loop is not None, "a backend belongs to an event loop"
+        waiters = Callers(self._loop, timeout_s, committed, wake)
+        if timeout_s is not None:
+            waiters.clock = backend.clock
+            waiters.opened_ns = waiters.clock.now_ns()
+        waiters.group = backend.open_group(need_bytes, self._group_bytes, timeout_s, waiters.resolve)
+        waiters.deadline_ns = waiters.group.deadline_ns
+        if former is not None:
+            # The two refer to each other. Without this, only the garbage collector could free them.
+            del former.group
+        return waiters
+
+    def index_range(
+        self,
+        start_index: LogIndex,
+        end_index: LogIndex | None = None,
+        *,
+        read: Stale | Leased | None = None,
+        timeout_s: float | None = None,
+    ) -> asyncio.Future[Sequence[Entry[T]]]:
+        """The entries from `start_index` to `end_index`, both included. The read is linearizable.
+
+        end_index: None: the last committed entry. The result is empty if `start_index` is beyond that.
+        read: `Stale(max_age_s)`: the result may be this old. `Leased()`: a leader with a lease answers without a round trip.
+        Raises OutOfRange, RangeTooLarge (over 8 MiB), Compacted, DecodeFailed, Unavailable, NodeStopped.
+        """
+        return asked(lambda respond: self._read(IndexRange(start_index, end_index), read, timeout_s, respond))
+
+    def entries(
+        self, start_index: LogIndex | None = None, *, timeout_s: float | None = None
+    ) -> ThreadSteps[Entry[T]]:
+        """Iterate over the entries from `start_index` to the last one that is committed when the iteration starts.
+
+        start_index: None: the first entry that the log still has. Entries are loaded in pages. Raises the same errors as
+            `index_range`. A step that raised or was cancelled can be repeated. In a thread, use `for`.
+        """
+        return ThreadSteps(Pages(self._backend, self._codec, start_index, timeout_s).read, self.wait)
+
+    def watch(self, from_index: LogIndex | Literal["oldest"] | None = None) -> ThreadSteps[Entry[T]]:
+        """Iterate over the entries from `from_index` on, without end. Each entry comes once, in order, as soon as it is
+        committed.
+
+        from_index: to continue after an interruption, pass the index of the last entry that you have seen + 1. None: entries that
+            are committed after the first step; use `await read_index()` + 1 to begin at an earlier moment.
+            "oldest": the first entry that the log still has.
+
+        At most one page is read ahead. During elections and partitions, the iteration waits. A step that was cancelled, for
+        example by a timeout, loses nothing. There is nothing to close. In a thread, use `for`.
+
+        The iteration ends with Compacted (the log no longer has the next entry, because the reader is too slow or was away),
+        DecodeFailed, Overloaded (there are 4,096 watchers), ConfigurationError, StorageError or NodeStopped.
+        """
+        return ThreadSteps(Watch(self._backend(), self._codec, from_index).read, self.wait)
+
+    @must_be_awaited()
+    async def read_index(self, *, timeout_s: float | None = None) -> LogIndex:
+        """A commit index that includes everything acknowledged before this call (ReadIndex, thesis 6.4)."""
+        return await self._backend().read_index(timeout_s)
+
+    # -- leadership
+
+    def transfer(
+        self, target: NodeId | None = None, *, timeout_s: float | None = None
+    ) -> asyncio.Future[NodeId]:
+        """Transfer leadership to `target`; None: to the most up-to-date voter. Returns the ID of the new leader.
+
+        Requests wait meanwhile, for a few round trips (thesis 3.10). Raises TransferFailed, Unavailable, Overloaded, NodeStopped.
+        """
+        try:
+            return self._backend().transfer(target, timeout_s)
+        except RaftError as error:
+            return failed(error)
+
+    # -- the same with callbacks
+
+    def submit(
+        self,
+        request: ClientRequest[T],
+        respond: Callable[[Response[T]], None],
+        timeout_s: float | None = None,
+    ) -> None:
+        """Send a request. `respond` gets the response once, on the event loop, possibly before this returns."""
+        match request:
+            case AppendRequest():
+                submitted(partial(self._append, request, timeout_s), respond)
+            case IndexRange():
+                submitted(partial(self._read, request, None, timeout_s), respond)
+
+    def _append(self, request: AppendRequest[T], timeout_s: float | None, respond: Deliver) -> None:
+        self._backend()  # Its errors come before those of the entries.
+        self._append_encoded(self._appends.encode(entries_in(request), request.condition), timeout_s, respond)
+
+    def _append_encoded(self, request: EncodedAppend[T], timeout_s: float | None, respond: Deliver) -> None:
+        values = request.values
+
+        def resolve(outcome: Appended | RaftError) -> None:
+            respond(outcome if isinstance(outcome, RaftError) else _entries_at(outcome, values))
+
+        self._backend().submit(request.payloads, request.condition, timeout_s, resolve)
+
+    def _read(
+        self, request: IndexRange, read: Stale | Leased | None, timeout_s: float | None, answer: Deliver
+    ) -> None:
+        level = LINEARIZABLE if read is None else level_of(read)
+        start, end = request.start_index, request.end_index
+        if end is None:
+            self._read_to_end(start, read, timeout_s, answer)
+            return
+        readers = self._readers
+        alone = level.max_age_ns > 0
+        if (
+            alone
+            or readers is None
+            or not readers.group.room
+            or readers.group.level != level
+            or timeout_s != readers.timeout_s
+            or (timeout_s is not None and self._ends_later(timeout_s, readers.group.deadline_ns))
+        ):
+            readers = Readers(self._codec, timeout_s)
+            backend = self._backend()
+            group = readers.group = backend.open_reads(timeout_s, readers.resolve, level)
+            readers.bounds = group.bounds
+            former, self._readers = self._readers, readers
+            if former is not None:
+                del former.group
+        readers.group.add(start, end, alone=alone)
+        readers.answers.append(answer)
+
+    def _ends_later(self, timeout_s: float, deadline_ns: int) -> bool:
+        """Whether the deadline of a group is too early for a new call, because the program has blocked since the first one."""
+        return self._backend().deadline_ns(timeout_s) - deadline_ns >= SAME_DEADLINE_NS
+
+    def _read_to_end(
+        self, start: LogIndex, read: Stale | Leased | None, timeout_s: float | None, answer: Deliver
+    ) -> None:
+        """A node of any release refuses a range beyond its log with its commit index, which is as recent as `read` requires."""
+        backend = self._backend()
+        deadline_ns = backend.deadline_ns(timeout_s)
+
+        def refused(outcome: Sequence[object] | RaftError) -> None:
+            if not isinstance(outcome, OutOfRange):
+                answer(outcome)
+            elif start > outcome.commit_index:
+                answer([])
+            else:
+                left_s = (deadline_ns - backend.clock.now_ns()) / 1e9
+                try:
+                    self._read(IndexRange(start, outcome.commit_index), read, left_s, answer)
+                except RaftError as error:
+                    answer(error)
+
+        self._read(IndexRange(start, NUMBER_MAX), read, timeout_s, refused)

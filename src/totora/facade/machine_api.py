@@ -1,0 +1,587 @@
+"""Commands and queries for the state machine, which `Node` and `Client` share."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Container, Sequence
+from contextlib import suppress
+from dataclasses import replace
+from functools import cache, cached_property, partial
+from itertools import count
+from threading import get_ident
+from types import UnionType
+from typing import TYPE_CHECKING, Any, Final, Generic, Never, Self
+
+import msgspec
+
+from ..config import Settings
+from ..errors import (
+    CommandFailed,
+    ConfigurationError,
+    EntryTooLarge,
+    InvalidRequest,
+    QueryFailed,
+    RaftError,
+    VersionTooNew,
+)
+from ..ports import Clock
+from ..raft.api.backend import RENEWAL_RESULT_NS, Deliver, ResultQueue
+from ..raft.api.callers import Callers
+from ..raft.api.futures import asked, failed, new_future, running_loop, settle, submitted
+from ..raft.api.lines import warn_at_users_line
+from ..raft.api.pending import CallFuture
+from ..raft.session.groups import LENGTH_BYTES, Appended
+from ..raft.session.requests import LINEARIZABLE, Leased, Result, Stale, level_of
+from ..raft.wire.client import QUERY_BYTES_MAX, VersionAnswer
+from ..raft.wire.entries import AnyEntries, EntryCodec
+from ..raft.wire.exceptions import decode_typed
+from ..raft.wire.recorded import RecordedCalls
+from ..raft.wire.results import KeptOutcome, RecordedFailure, TypedResult, decode_results
+from ..schema.copies import copied
+from ..schema.depth import CALL_DEPTH_MAX, TOO_DEEP, is_too_deep
+from ..schema.schema_reader import schema_of
+from ..schema.translation import WithoutLaterFields
+from ..schema.type_info import format_type
+from ..state.machine.signature import Described, Signature
+from ..state.methods.machines import calls_of
+from ..state.methods.wrapper import require_key
+from ..version_numbers import includes, joined, library_version
+from .delayed import Delayed
+from .local_queries import LocalQueries
+from .log_api import LogApi
+from .plugin import CallerObjects, caller_side
+from .value_decoder import StoredDecoder, ValueDecoder
+
+if TYPE_CHECKING:
+    # Of the checkers' own, for defaults, which `typing` has from 3.13 on: `Node[str]` is a node of any machine, or of none.
+    from typing_extensions import TypeVar
+
+    T = TypeVar("T", default=Any)
+    ResultT_co = TypeVar("ResultT_co", covariant=True, default=object)
+    QueryT_contra = TypeVar("QueryT_contra", contravariant=True, default=Never)
+    AnswerT_co = TypeVar("AnswerT_co", covariant=True, default=object)
+else:
+    from typing import TypeVar
+
+    from ..ports import AnswerT_co, QueryT_contra, ResultT_co
+
+    T = TypeVar("T")
+
+
+class MachineApi(LogApi[T], Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
+    """Sends commands and queries to a state machine, in addition to requests to the log.
+
+    entry_type: None: the type of the commands of the state machine. signature: None: there is no state machine. objects: the
+        replicated objects that it consists of. any_entries: without a type, accept entries of any type, and append none.
+    machine: the state machine. If it has methods, their calls are sent from here.
+    """
+
+    def __init__(
+        self,
+        entry_type: type[T] | UnionType | None,
+        signature: Signature | None,
+        settings: Settings | None,
+        objects: Described | None = None,
+        *,
+        machine: object = None,
+        any_entries: bool = False,
+    ) -> None:
+        entries: Any
+        if entry_type is None and signature is None and any_entries:
+            entries = AnyEntries()
+        else:
+            entries = codec_of(entry_type, signature, is_client=any_entries)
+        super().__init__(entries, settings)
+        if signature is not None and signature.declared is not None:
+            signature.declared.warn_of_unusable(has_entry_type=entry_type is not None)
+        self._signature = signature
+        self._has_calls = signature is not None and signature.has_calls
+        self._unwraps_errors = self._has_calls
+        side = None if signature is None or signature.plugin is None else caller_side(signature.plugin)
+        self._renewal: Final = None if side is None else side.renewal
+        self._patient: Final[Container[str]] = (
+            signature.builtin if signature is not None and signature.has_methods and not any_entries else ()
+        )
+        """The writes of connections at a node. Like a commit, they wait while it repeats a long migration."""
+        self._objects: Final[CallerObjects | None] = (
+            calls_of(machine) if side is None or objects is None else side.for_caller(objects)
+        )
+        self._has_begun = False
+        if self._objects is not None:
+            self._bind_objects(self._objects, is_starting=False)
+        self._queries: EntryCodec[Any] | None = None
+        """Encodes queries; None: the backend takes them as they are."""
+        self._check_of: Final[Callable[[type], EntryCodec[Any] | None]] = cache(
+            partial(_check_of, warns=signature is not None and signature.has_methods)
+        )
+        self._decoder: Final = StoredDecoder() if self._has_calls else ValueDecoder()
+        self._results: ResultQueue | None = None
+        """None: results are decoded at once, because this is a client, or has no replicated objects."""
+        self._calls: Callers[T] | None = None
+        self._delayed: Final = Delayed(self._backend)
+
+    if not TYPE_CHECKING:
+
+        def __class_getitem__(cls, kinds: Any) -> Any:
+            # `Node[str]` at run time, where the variables have no defaults.
+            kinds = kinds if isinstance(kinds, tuple) else (kinds,)
+            defaults = (object, Never, object) if len(cls.__parameters__) == 4 else ()
+            return super().__class_getitem__(kinds + defaults[len(kinds) - 1 :])
+
+    def _begin(self) -> None:
+        """Also bind the replicated objects to this node or client. Raises ConfigurationError if another one uses them."""
+        super()._begin()
+        if self._objects is not None:
+            self._bind_objects(self._objects, is_starting=True)
+        self._has_begun = True
+
+    def _bind_objects(self, objects: CallerObjects, *, is_starting: bool) -> None:
+        objects.bind(self, self._uses_objects)
+        if is_starting:
+            objects.begin()
+
+    def __enter__(self) -> Self:
+        super().__enter__()
+        if self._objects is not None and (portal := self._portal) is not None:
+            self._objects.share_portal(portal)
+        return self
+
+    def _uses_objects(self) -> bool:
+        return self._has_begun and not self._is_forked and not self._has_ended()
+
+    # -- commands and queries
+
+    @property
+    def clock(self) -> Clock:
+        """The clock of this node or client."""
+        return self._backend().clock
+
+    def apply(
+        self, command: T, *, timeout_s: float | None = None, key: str | None = None
+    ) -> asyncio.Future[ResultT_co]:
+        """Append a command. Returns the result of the state machine once the command is committed and executed.
+
+        key: an idempotency key, for the commands of replicated objects; see `Call.using`.
+
+        Raises CommandFailed if the state machine raised an error, ConfigurationError without a state machine, and the errors of
+        `propose`.
+        """
+        if timeout_s is not None and type(command).__name__ == self._renewal:
+            return asked(partial(self._renew, command, timeout_s), self._settle)
+        # A group is the short way for many commands. It encodes no key, has one deadline, and would overtake delayed commands.
+        if self._delayed.queue or key is not None or type(command).__name__ in self._patient:
+            return asked(partial(self._command, command, timeout_s, key=key), self._settle)
+        try:
+            payload = self._encode(command)
+            need_bytes = len(payload) + LENGTH_BYTES
+            if need_bytes > CALL_DEPTH_MAX:  # Each level takes a byte, so a shorter call cannot be too deep.
+                self._check_depth(command, payload)
+            waiters = self._calls
+            # A group has one deadline, so a command with another timeout needs another one.
+            if (
+                waiters is None
+                or waiters.thread != get_ident()
+                or need_bytes > waiters.group.room_bytes
+                or timeout_s != waiters.timeout_s
+                or (timeout_s is not None and not waiters.takes_timed_call())
+            ):
+                running_loop()  # It raises in a thread without an event loop.
+                self._backend().admit()
+                waiters = self._calls = self._next_group(waiters, payload, timeout_s, self._await_results)
+        except VersionTooNew:  # The cluster may have been upgraded since this process last asked.
+            return asked(partial(self._command, command, timeout_s), self._settle)
+        except RaftError as error:
+            return failed(error)
+        group = waiters.group
+        group.room_bytes -= need_bytes
+        group.taken.append(payload)
+        future: asyncio.Future[ResultT_co] = CallFuture(loop=waiters.loop)
+        waiters.entries.append(command)
+        waiters.receivers.append(future)
+        return future
+
+    def _renew(self, command: T, timeout_s: float, respond: Callable[[Any], None]) -> None:
+        """Renew leases, ahead of all other commands. The result None means that it is committed, but not applied yet."""
+
+        def deliver(outcomes: Sequence[object] | RaftError) -> None:
+            respond(None if isinstance(outcomes, RaftError) else outcomes[0])
+
+        def resolve(outcome: Appended | RaftError) -> None:
+            if isinstance(outcome, RaftError):
+                respond(outcome)
+            else:
+                self._await_results((command,), outcome, backend.clock.now_ns() + RENEWAL_RESULT_NS, deliver)
+
+        backend = self._backend()
+        payload = self._encode(command)
+        backend.admit()
+        self._check_size((payload,))
+        backend.renew(payload, timeout_s, resolve)
+
+    def _check_depth(self, call: object, encoded: bytes) -> None:
+        """Raises InvalidRequest if this is a call of a replicated object, and is nested too deeply."""
+        if self._has_calls and is_too_deep(encoded, CALL_DEPTH_MAX):
+            raise InvalidRequest(f"an argument of {type(call).__name__} {TOO_DEEP}")
+
+    def _check_query(self, query: object, encoded: bytes) -> None:
+        """Like `_check_depth`. Raises EntryTooLarge if no frame can contain it, because a node would close the connection."""
+        if len(encoded) > QUERY_BYTES_MAX:
+            raise EntryTooLarge(len(encoded), QUERY_BYTES_MAX, "a query")
+        self._check_depth(query, encoded)
+
+    def _await_results(
+        self, commands: Sequence[T], appended: Appended, deadline_ns: int, deliver: Deliver
+    ) -> None:
+        def decode(outcomes: Sequence[object] | RaftError) -> None:
+            if isinstance(outcomes, RaftError):
+                deliver(outcomes)
+                return
+            if (results := self._results) is not None:
+                # Each write passes here, so these tests call no function.
+                kinds = set(map(type, outcomes))
+                has_unproven_type = (
+                    msgspec.Raw in kinds and set(map(type, commands)) - results.passive_commands
+                )
+                if results.waiting or has_unproven_type or kinds & _NAMING_CLASSES:
+                    results.add(commands, outcomes, index, deadline_ns, self._result_of_object, deliver)
+                    return
+            deliver(self._outcomes_of(commands, outcomes, index))
+
+        index = appended.first_index
+        self._backend().await_results(index, len(commands), deadline_ns, decode)
+
+    def query(
+        self, query: QueryT_contra, *, read: Stale | Leased | None = None, timeout_s: float | None = None
+    ) -> asyncio.Future[AnswerT_co]:
+        """Query the state machine. The read is linearizable: it sees everything acknowledged before this call (thesis 6.4).
+
+        read: `Stale(max_age_s)`: the result may be this old. `Leased()`: a leader with a lease answers without a round trip.
+        Raises QueryFailed if the state machine raised an error, NotYet if it had no answer in time, ConfigurationError without a
+        state machine, Overloaded, Unavailable, NodeStopped.
+        """
+        return asked(partial(self._ask, query, read, timeout_s), self._settle)
+
+    def _settle(self, future: asyncio.Future[Any], outcome: object) -> None:
+        settle(
+            future,
+            _unwrapped(outcome) if self._unwraps_errors and isinstance(outcome, RaftError) else outcome,
+        )
+
+    # -- the same with callbacks
+
+    def submit_command(
+        self, command: T, respond: Callable[[Result[ResultT_co]], None], timeout_s: float | None = None
+    ) -> None:
+        """`apply` with a callback. `respond` gets the result once, on the event loop, possibly before this returns."""
+        submitted(partial(self._command, command, timeout_s), respond)
+
+    def _command(
+        self, command: T, timeout_s: float | None, respond: Callable[[Any], None], key: str | None = None
+    ) -> None:
+        """Send a command outside of a group, after all delayed ones."""
+
+        def decode(command: T, outcome: object, index: int) -> object:
+            if key is not None:
+                outcome = self._inner_outcome(command, outcome, index)
+            return self._outcome_of(command, outcome, index)
+
+        def respond_with_first(results: Sequence[object] | RaftError) -> None:
+            respond(results if isinstance(results, RaftError) else results[0])
+
+        def deliver(index: int, outcomes: Sequence[object] | RaftError) -> None:
+            if isinstance(outcomes, RaftError):
+                respond(outcomes)
+            elif self._results is None:
+                respond(decode(command, outcomes[0], index))
+            else:
+                outcome = outcomes[0]
+                if key is not None and type(outcome) is msgspec.Raw:  # It may contain an error.
+                    outcome = self._decoded(outcome, KeptOutcome)
+                self._results.add((command,), (outcome,), index, deadline_ns, decode, respond_with_first)
+
+        def resolve(outcome: Appended | RaftError) -> None:
+            if isinstance(outcome, RaftError):
+                respond(outcome)
+            else:
+                backend.await_results(
+                    outcome.first_index, 1, deadline_ns, partial(deliver, outcome.first_index)
+                )
+
+        backend = self._backend()
+        backend.admit()
+        deadline_ns = backend.deadline_ns(timeout_s)
+        if type(command).__name__ in self._patient:
+            deadline_ns += self._settings.migration_timeout_ns
+        try:
+            payload = self._encode(command)
+            self._check_depth(command, payload)
+            if key is not None:
+                payload = self._encode_with_key(command, payload, key)
+        except VersionTooNew as error:
+            # Nothing was sent. Later commands wait for the version too, so that they keep their order.
+            version: asyncio.Future[object] = new_future()
+            backend.ask_version(timeout_s, version.set_result)
+            send_later = partial(self._send_if_known, error, copied(command), key, respond, version)
+            self._delayed.add(send_later, respond, 0, timeout_s, after=version)
+            return
+        self._check_size((payload,))
+        send = partial(backend.submit, (payload,), None, resolve=resolve)
+        if self._delayed.queue:
+            self._delayed.add(send, respond, len(payload), timeout_s)
+        else:
+            send(timeout_s)
+
+    def _encode_with_key(self, command: T, call: bytes, key: str) -> bytes:
+        if self._signature is None or self._signature.with_key is None:
+            raise ConfigurationError(
+                "idempotency keys are for replicated objects and SQLite methods, not for other state machines"
+            )
+        require_key(key)
+        return self._encode(self._signature.with_key(key, command, call))
+
+    def _inner_outcome(self, command: object, outcome: object, index: int = 0) -> object:
+        """The outcome of the call inside a call with an idempotency key. index: that of its entry; 0: unknown."""
+        assert self._signature is not None, "it was asked for with a machine's command"
+        if self._signature.has_methods:  # Its record has the outcome itself.
+            return outcome
+        if type(outcome) is msgspec.Raw:
+            outcome = self._decoded(outcome, KeptOutcome)
+        if not isinstance(outcome, KeptOutcome):
+            return outcome
+        if not outcome.written or self._objects is None:
+            return decode_results(outcome.results, index, self._signature.packages)[0]
+        # An earlier call with this key has stored its result, whose type may have changed since.
+        return self._objects.kept_result(type(command).__name__, outcome)
+
+    def _send_if_known(
+        self,
+        refused: VersionTooNew,
+        command: T,
+        key: str | None,
+        respond: Callable[[Any], None],
+        question: asyncio.Future[object],
+        timeout_s: float,
+    ) -> None:
+        """Send the command if all members know its version by now. They never forget a version."""
+        answer = question.result()
+        if type(answer) is msgspec.Raw:
+            answer = self._decoded(answer, VersionAnswer)
+        if not isinstance(answer, VersionAnswer):
+            respond(answer)
+            return
+        version = joined(library_version(answer.library), answer.version)
+        self._codec.in_force(version)
+        if not includes(version, joined(library_version(refused.library), refused.version)):
+            why = answer.why
+            # A command of a transactional class needs rules and a version of the program. Name the one that is missing.
+            missing_rules = refused.library if refused.library > answer.library else 0
+            # A node says this if it knows no later release than the other members.
+            if missing_rules and why.startswith("all members know version"):
+                why = "the cluster still runs an older one"
+            raise VersionTooNew(refused.version, why, missing_rules)
+        self._command(command, timeout_s, respond, key)
+
+    def submit_query(
+        self,
+        query: QueryT_contra,
+        respond: Callable[[Result[AnswerT_co]], None],
+        timeout_s: float | None = None,
+        read: Stale | Leased | None = None,
+    ) -> None:
+        """`query` with a callback. `respond` gets the result once, on the event loop, possibly before this returns."""
+        submitted(partial(self._ask, query, read, timeout_s), respond)
+
+    def _ask(
+        self,
+        query: QueryT_contra,
+        read: Stale | Leased | None,
+        timeout_s: float | None,
+        respond: Callable[[Any], None],
+    ) -> None:
+        backend = self._backend()
+        backend.admit()
+        message: object = query
+        if self._queries is not None:
+            try:
+                message = encoded = self._queries.encode(query)
+            except EntryTooLarge as error:  # The codec names the limit of an entry.
+                raise EntryTooLarge(error.size_bytes, QUERY_BYTES_MAX, "a query with a beginning") from None
+            if len(encoded) > CALL_DEPTH_MAX:
+                self._check_query(query, encoded)
+        elif not self._has_calls:
+            message = self._local_queries.fixed(query)
+        elif (codec := self._check_of(type(query))) is not None:
+            encoded = codec.encode(query)  # A node does not send it, but refuses the same arguments.
+            self._check_depth(query, encoded)
+            # It needs a copy, because it may be executed later, and several times.
+            message = codec.read_back(encoded) if codec.must_read_back else copied(query)
+        level = LINEARIZABLE if read is None else level_of(read)
+        backend.ask_machine(message, timeout_s, partial(self._answered, query, respond), level)
+
+    @cached_property
+    def _local_queries(self) -> LocalQueries:
+        assert self._signature is not None, "only a node with a state machine admits a query"
+        return LocalQueries(self._signature.query)
+
+    # -- for callers that send their requests themselves, in any thread
+
+    def _encode_call(self, call: Any, changes: bool, key: str | None) -> bytes:
+        """An encoded command or query. Raises the errors that `apply` and `query` find before they send it."""
+        assert self._queries is not None, "a client encodes its queries"
+        payload = self._encode(call) if changes else self._queries.encode(call)
+        if len(payload) > CALL_DEPTH_MAX:
+            check = self._check_depth if changes else self._check_query
+            check(call, payload)
+        if key is not None:
+            payload = self._encode_with_key(call, payload, key)
+        if changes and len(payload) + LENGTH_BYTES > self._group_bytes:
+            self._check_size((payload,))
+        return payload
+
+    def _decode_outcome(self, call: Any, changes: bool, key: str | None, outcome: object) -> object:
+        """The result of such a call, or the error to raise."""
+        if key is not None:
+            outcome = self._inner_outcome(call, outcome)
+        if type(outcome) is msgspec.Raw:
+            signature = self._signature
+            assert signature is not None, "it was asked for with a machine's command or query"
+            kind = signature.result_of(call) if changes else signature.answer_of(call)
+            outcome = self._decoded(outcome, kind)
+        return _unwrapped(outcome) if self._unwraps_errors and isinstance(outcome, RaftError) else outcome
+
+    # -- what comes back
+
+    def _outcomes_of(self, commands: Sequence[T], outcomes: Sequence[Any], index: int) -> Sequence[object]:
+        """The results of many commands from this index on, decoded. Errors of objects are those that their methods raised."""
+        kinds = set(map(type, outcomes))
+        if kinds == {msgspec.Raw}:
+            assert self._signature is not None, "they were asked for with a machine's commands"
+            returned = set(map(self._signature.result_of, commands))
+            if len(returned) == 1:
+                with suppress(Exception):  # One of them has another type. The code below finds out which.
+                    return self._decoder.decode_all(outcomes, returned.pop())
+        elif not any(issubclass(kind, _NOT_READY) for kind in kinds):
+            return outcomes
+        decoded = map(self._outcome_of, commands, outcomes, count(index))
+        return list(map(_unwrapped, decoded) if self._unwraps_errors else decoded)
+
+    def _result_of_object(self, command: T, outcome: object, index: int) -> object:
+        """Like `_outcomes_of`, for one command of a replicated object."""
+        return _unwrapped(self._outcome_of(command, outcome, index))
+
+    def _outcome_of(self, command: T, outcome: object, index: int) -> object:
+        """The result of one command, decoded, or an error to be raised."""
+        if type(outcome) is RecordedFailure:
+            return outcome.at(index)
+        if type(outcome) is TypedResult:
+            with suppress(Exception):  # The `__post_init__` of a user's type may raise anything.
+                return decode_typed(outcome.typed)
+            outcome = outcome.value
+        if type(outcome) is msgspec.Raw:
+            assert self._signature is not None, "it was asked for with a machine's command"
+            return self._decoded(outcome, self._signature.result_of(command))
+        return outcome
+
+    def _answered(self, query: QueryT_contra, respond: Callable[[Any], None], answer: object) -> None:
+        if type(answer) is msgspec.Raw:
+            assert self._signature is not None, "it was asked for with a machine's query"
+            answer = self._decoded(answer, self._signature.answer_of(query))
+        respond(answer)
+
+    def _decoded(self, value: msgspec.Raw, kind: Any) -> object:
+        try:
+            return self._decoder.decode(value, kind)
+        except Exception as error:  # The `__post_init__` of a user's type may raise anything.
+            return self._decoded_otherwise(value, kind, error)
+
+    def _decoded_otherwise(self, value: msgspec.Raw, kind: Any, error: Exception) -> object:
+        """A value whose decoding has raised this error, or the error for the caller."""
+        with suppress(Exception):  # The leader may run a later release. Otherwise report the first error.
+            if (shortened := WithoutLaterFields(schema_of(kind))).is_needed:
+                return self._decoder.decode(msgspec.Raw(shortened(bytes(value))), kind)
+        # On a node, simple values are not compared with the annotation either.
+        with suppress(ValueError, TypeError, RecursionError):  # For example, records are keys.
+            if isinstance(error, ValueError) and type(plain := msgspec.msgpack.decode(value)) in _PLAIN:
+                return plain
+        failure = ConfigurationError(
+            f"the command or query succeeded, but its result is not a {format_type(kind)}, as this process expects: {error}"
+        )
+        failure.__cause__ = error
+        return failure
+
+
+_NOT_READY: Final = (msgspec.Raw, TypedResult, RaftError)
+_NAMING_CLASSES: Final = frozenset((RecordedFailure, TypedResult))
+"""These outcomes name the classes that their decoding creates, whatever the annotation of the command is."""
+_PLAIN: Final = frozenset((type(None), bool, int, float, str, bytes))
+
+
+def _check_of(query: type, *, warns: bool) -> EntryCodec[Any] | None:
+    """A codec that raises InvalidRequest if an argument has another type than the method declares.
+
+    None: the query has no arguments, or some that cannot be encoded, which only a node may use.
+    """
+    if getattr(query, "__struct_fields__", ()):
+        with suppress(ConfigurationError):
+            return EntryCodec(query, are_calls=True, warn=warn_at_users_line if warns else None)
+    return None
+
+
+def _unwrapped(outcome: object) -> object:
+    """The error that a method raised, without its wrapper. A future cannot raise StopIteration."""
+    if isinstance(outcome, CommandFailed | QueryFailed) and not isinstance(outcome.error, StopIteration):
+        return outcome.error
+    return outcome
+
+
+def codec_of(entry_type: Any, signature: Signature | None, *, is_client: bool = False) -> EntryCodec[Any]:
+    """entry_type: None: the type of the commands of the state machine. Raises ConfigurationError."""
+    if signature is not None and signature.has_calls and entry_type not in (None, signature.command):
+        raise ConfigurationError("the objects determine the entry type: leave entry_type= out")
+    kind = _commands_of(signature) if entry_type is None else entry_type
+    if signature is None:
+        return EntryCodec(kind, warn=warn_at_users_line)
+    new_codec: type[EntryCodec[Any]] = RecordedCalls if signature.has_methods else EntryCodec
+    codec = new_codec(
+        kind,
+        signature.since,
+        signature.version,
+        removed=signature.removed,
+        sent_since=signature.sent_since,
+        are_calls=signature.has_calls,
+        is_partial=is_client and signature.has_calls,
+        name="the machine's command type" if entry_type is None else "entry_type",
+        warn=None if signature.has_objects else warn_at_users_line,
+    )
+    removed = {kind.__name__: version for kind, version in signature.removed.items()}
+    commands = {
+        name: msgspec.structs.replace(
+            command, removed=removed.get(name, 0), is_builtin=name in signature.builtin
+        )
+        for name, command in codec.types.commands.items()
+    }
+    codec.types = replace(
+        codec.types,
+        commands=commands,
+        values=signature.values,
+        objects=signature.objects,
+        baseline=signature.baseline,
+        needs_marks=signature.needs_marks,
+        interface=signature.interface,
+    )
+    return codec
+
+
+def _commands_of(signature: Signature | None) -> Any:
+    if signature is None:
+        raise ConfigurationError("the type of the entries is missing: pass entry_type=, machine= or objects=")
+    if signature.declared is not None and (problem := signature.declared.command.problem):
+        raise ConfigurationError(
+            f"the type of the commands is missing: pass entry_type=, or correct the annotation of "
+            f"{signature.declared.name}.apply: {problem}"
+        )
+    if signature.command is Any:
+        raise ConfigurationError(
+            "the type of the commands is missing: annotate the argument of apply() in the state machine, or pass entry_type="
+        )
+    return signature.command

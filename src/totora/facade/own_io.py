@@ -1,0 +1,315 @@
+"""`OwnIo`: a call sends its request and reads the answer in its own thread, or on its own event loop.
+
+This saves two changes of thread. It is possible while the client has lent its connection (`lender`).
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Mapping
+from contextlib import suppress
+from functools import partial
+from queue import Empty, SimpleQueue
+from threading import get_ident
+from typing import Any, Final, Protocol, cast
+
+from ..errors import InvalidRequest, NodeStopped, RaftError
+from ..raft.api.futures import hand_over, own_copy, settle
+from ..raft.api.interrupts import raise_interrupt
+from ..raft.api.pending import CallFuture
+from ..raft.api.portal import Portal
+from ..raft.client.client_link import ClientLink
+from ..raft.client.loan import REPORTED, Loan, OwnRequest
+from ..raft.session.requests import LINEARIZABLE, level_of, timeout_ns_of
+from ..raft.system.native_threads import uses_gevent
+from ..raft.system.running_loop import current_loop
+from ..raft.system.shared_socket import SharedSocket
+from ..state.methods.binding import NOT_SENT
+from ..types import FAR_NS
+
+OWN_WAIT_NS: Final = 100_000_000
+"""After this time without an answer, the event loop of the client continues the call. It has the timers and the retries."""
+
+CHECK_ALIVE_S: Final = 1.0
+
+
+class Codec(Protocol):
+    """Encodes calls and decodes their outcomes, in any thread. See `MachineApi`."""
+
+    def _encode_call(self, call: Any, changes: bool, key: str | None) -> bytes: ...
+
+    def _decode_outcome(self, call: Any, changes: bool, key: str | None, outcome: object) -> object: ...
+
+
+class OwnIo:
+    """`state.methods.binding.OwnIo` for a client with a thread of its own. It is created on the event loop of that thread.
+
+    timeout_ns: the default of calls. is_idle: see `Lender`.
+    """
+
+    def __init__(
+        self,
+        link: ClientLink,
+        codec: Codec,
+        portal: Callable[[], Portal],
+        timeout_ns: int,
+        is_idle: Callable[[], bool],
+    ) -> None:
+        self._link: Final = link
+        self._lender: Final = link.allow_loans(self.give_back, is_idle)
+        self._codec: Final = codec
+        self._portal: Final = portal
+        self._timeout_ns: Final = timeout_ns
+        self._loop: Final = asyncio.get_running_loop()
+        self._thread: Final = get_ident()
+        self._now_ns: Final = link.clock.now_ns
+        self._reader: _Reader | None = None
+        self._check_ns = FAR_NS
+        """When the event loop of the client next looks for a call that takes too long."""
+
+    def give_back(self, loan: Loan, request: OwnRequest, rest: tuple[bytes, bytes] | None) -> None:
+        """See `Loan`."""
+        if not self._portal().is_forked:
+            try:
+                self._loop.call_soon_threadsafe(self._lender.given_back, loan, request, rest)
+            except RuntimeError:  # The client was closed, and has left only the descriptor open.
+                if loan.release(request):
+                    loan.socket.take_back()
+
+    @property
+    def is_elsewhere(self) -> bool:
+        return self._link.is_open and not self._portal().is_forked and current_loop() is not self._loop
+
+    def _begin_call(self) -> Loan | None:
+        """Count a call for the `Lender`. Returns the loan, if the call may use it."""
+        portal = self._portal()
+        lender = self._lender
+        if portal.has_calls:  # Earlier calls that are still in the portal must start first.
+            lender.lone_calls = 0
+            return None
+        loan = lender.loan
+        if loan is None:
+            lender.lone_calls += 1
+            return None
+        return None if portal.is_forked or uses_gevent() else loan
+
+    def _request(
+        self,
+        loan: Loan,
+        call: object,
+        changes: bool,
+        options: Mapping[str, Any],
+        respond: Callable[[object], None],
+    ) -> OwnRequest | None:
+        """None: the event loop of the client must send this call, or report what is wrong with it."""
+        turn = loan.turn
+        now = self._now_ns()
+        if turn.steps or now >= loan.until_ns:  # Another caller has this turn, or the loan is over.
+            return None
+        if changes and turn.position is None:  # Only the event loop opens a session.
+            return None
+        timeout_ns = self._timeout_ns
+        level = None if changes else LINEARIZABLE
+        try:
+            if (timeout_s := options.get("timeout_s")) is not None:
+                timeout_ns = timeout_ns_of(timeout_s)
+            if (read := options.get("read")) is not None:
+                level = level_of(read)
+                if level.max_age_ns and not loan.allows_stale:
+                    return None
+            payload = self._codec._encode_call(call, changes, options.get("key"))
+        except InvalidRequest as error:
+            raise_interrupt(error, self._codec._encode_call, call, changes, options.get("key"))
+            return None
+        except RaftError:
+            return None
+        if not changes and not payload:  # The link checks that the node knows `Rule.EMPTY_QUERIES`.
+            return None
+        if timeout_ns <= 0:
+            return None
+        # The node may have left. After sending, the outcome of a command could only be reported as unknown.
+        if changes and loan.socket.wait(0):
+            return None
+        return OwnRequest(turn, payload, level, now, timeout_ns, respond)
+
+    def _decode(self, call: object, changes: bool, key: str | None, outcome: object) -> object:
+        """The result, or the error to raise. Raises only the exceptions of signal handlers."""
+        result = self._codec._decode_outcome(call, changes, key, outcome)
+        if isinstance(result, Exception):
+            raise_interrupt(result, self._codec._decode_outcome, call, changes, key, outcome)
+        return result
+
+    # -- blocking calls
+
+    def wait(self, call: object, changes: bool, options: Mapping[str, Any]) -> Any:
+        if get_ident() == self._thread or (loan := self._begin_call()) is None:
+            return NOT_SENT
+        later: SimpleQueue[object] = SimpleQueue()
+        if (request := self._request(loan, call, changes, options, later.put)) is None:
+            return NOT_SENT
+        if (outcome := self._exchange(loan, request, later)) is NOT_SENT:
+            return NOT_SENT
+        result = self._decode(call, changes, options.get("key"), outcome)
+        if isinstance(result, Exception):
+            raise own_copy(result)
+        return result
+
+    def run_statement(self, body: bytes, timeout_s: float) -> object:
+        if get_ident() == self._thread or (loan := self._begin_call()) is None:
+            return NOT_SENT
+        if (now := self._now_ns()) >= loan.until_ns:
+            return NOT_SENT
+        later: SimpleQueue[object] = SimpleQueue()
+        request = OwnRequest(
+            loan.turn, body, None, now, timeout_ns_of(timeout_s), later.put, is_statement=True
+        )
+        return self._exchange(loan, request, later)
+
+    def lend_for_statements(self, is_open: Callable[[], bool]) -> None:
+        if not uses_gevent():
+            # After the flush that the last answer has scheduled, and before its caller continues.
+            self._loop.call_soon(self._lender.lend, is_open)
+
+    def _exchange(self, loan: Loan, request: OwnRequest, later: SimpleQueue[object]) -> object:
+        """The outcome, or NOT_SENT. later: gets the outcome if the loan ends before."""
+        outcome = None
+        try:
+            if not loan.claim(request):
+                return NOT_SENT
+            if loan.send(request):
+                loan.socket.wait(min(request.timeout_ns, OWN_WAIT_NS) / 1e6)
+                if (outcome := loan.receive(request)) is REPORTED:
+                    loan.socket.wait(max(0, _due_ns(request) - self._now_ns()) / 1e6)
+                    outcome = loan.receive(request)
+        except BaseException:
+            loan.abandon(request)
+            raise
+        return _wait_for(later, self._portal()) if outcome is None else outcome
+
+    # -- awaited calls
+
+    def submit(self, call: object, changes: bool, options: Mapping[str, Any]) -> asyncio.Future[Any] | None:
+        loop = current_loop()
+        if loop is None or loop is self._loop or (loan := self._begin_call()) is None:
+            return None
+        future: asyncio.Future[Any] = CallFuture(loop=loop)
+
+        def finish(outcome: object) -> None:
+            try:
+                settle(future, self._decode(call, changes, options.get("key"), outcome))
+            except BaseException:  # An interrupt belongs to the event loop. The call still needs its outcome.
+                settle(future, self._codec._decode_outcome(call, changes, options.get("key"), outcome))
+                raise
+
+        if (request := self._request(loan, call, changes, options, partial(_pass_on, loop, finish))) is None:
+            return None
+        try:
+            if not loan.claim(request):
+                return None
+            if (due_ns := _due_ns(request)) < self._check_ns:
+                with suppress(RuntimeError):  # The client was closed, which gave this request its outcome.
+                    self._loop.call_soon_threadsafe(self._check_at, due_ns)
+            reader = self._reader_for(loop, loan)
+            if not loan.send(request):
+                return future
+            if reader is None:
+                self.give_back(loan, request, (b"", b""))
+            else:
+                reader.expected = request, finish
+        except BaseException:
+            loan.abandon(request)
+            raise
+        return future
+
+    def _reader_for(self, loop: asyncio.AbstractEventLoop, loan: Loan) -> _Reader | None:
+        """None: this event loop cannot watch the socket."""
+        reader = self._reader
+        if reader is None or not reader.is_active or reader.loop is not loop or reader.loan is not loan:
+            self.drop_reader()
+            try:
+                reader = self._reader = _Reader(loop, loan)
+            except (OSError, NotImplementedError):
+                return None
+        return reader
+
+    def drop_reader(self) -> None:
+        """No call waits for the reader any more."""
+        reader, self._reader = self._reader, None
+        if reader is not None and reader.is_active:
+            with suppress(RuntimeError):  # Its event loop is closed.
+                reader.loop.call_soon_threadsafe(reader.stop)
+
+    # -- on the event loop of the client, because that of a caller may be blocked, stopped or closed
+
+    def _check_at(self, when_ns: int) -> None:
+        if when_ns < self._check_ns:
+            self._check_ns = when_ns
+            self._link.clock.call_at(when_ns, partial(self._check, when_ns))
+
+    def _check(self, when_ns: int) -> None:
+        if when_ns != self._check_ns:
+            return
+        self._check_ns = FAR_NS  # First, so that a call which is not seen below asks for a check.
+        loan = self._lender.loan
+        if loan is not None and (request := loan.request) is not None:
+            if _due_ns(request) <= self._now_ns():
+                self._lender.end_loan()
+            else:
+                self._check_at(_due_ns(request))
+
+
+def _due_ns(request: OwnRequest) -> int:
+    """Before the timeout, because nobody may have read the answer yet, and a large one takes many steps."""
+    return request.sent_ns + min(request.timeout_ns // 2, OWN_WAIT_NS)
+
+
+def _pass_on(loop: asyncio.AbstractEventLoop, finish: Callable[[object], None], outcome: object) -> None:
+    hand_over(loop, partial(finish, outcome))
+
+
+def _wait_for(later: SimpleQueue[object], portal: Portal) -> object:
+    """The outcome from the event loop of the client. Raises NodeStopped if that event loop is gone."""
+    while True:
+        with suppress(Empty):
+            return later.get(timeout=CHECK_ALIVE_S)
+        portal.require_process()
+        if portal.is_closed and later.empty():
+            raise NodeStopped(None)
+
+
+class _Reader:
+    """Watches the socket of a loan on the event loop of a caller, until `stop`, or until something unexpected arrives.
+
+    After an error of the socket, uvloop drops the callback, and refuses the number of the descriptor until it is removed. So
+    the event loop gets the `Descriptor` itself, and keeps it open until then.
+
+    expected: the request that was sent last from this event loop, and the function that takes its outcome.
+    """
+
+    def __init__(self, loop: asyncio.AbstractEventLoop, loan: Loan) -> None:
+        self.loop: Final = loop
+        self.loan: Final = loan
+        self.expected: tuple[OwnRequest, Callable[[object], None]] | None = None
+        self._descriptor: Final = cast(SharedSocket, loan.socket).duplicate()
+        self.is_active = True
+        loop.add_reader(self._descriptor, self._read)
+
+    def stop(self) -> None:
+        self.is_active = False
+        self.loop.remove_reader(self._descriptor)
+
+    def _read(self) -> None:
+        expected, self.expected = self.expected, None
+        if expected is None:
+            self.stop()
+            return
+        request, finish = expected
+        try:
+            if (outcome := self.loan.receive(request)) is REPORTED:
+                self.expected = expected
+            elif outcome is not None:
+                finish(outcome)
+        except BaseException:
+            if (outcome := self.loan.abandon(request)) is not None:
+                self.loop.call_soon(finish, outcome)
+            raise

@@ -1,0 +1,73 @@
+"""What a `Node` or `Client` needs of a `Plugin` to send the calls of replicated objects."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from pkgutil import resolve_name
+from typing import Protocol, cast
+
+import msgspec
+
+from ..errors import ConfigurationError, OutcomeUnknown
+from ..raft.wire.results import KeptOutcome
+from ..state.machine.listing import Listed, as_list, required_plugin
+from ..state.machine.plugin import Plugin
+from ..state.machine.signature import Described, Signature
+from ..state.methods.binding import Caller, Relay
+
+
+class CallerObjects(Protocol):
+    """The objects of one node or client."""
+
+    def bind(self, caller: Caller, in_use: Callable[[], bool]) -> None:
+        """Send their calls through `caller`, see `Binding`. Raises ConfigurationError if another one uses them."""
+
+    def attach(self, caller: Caller, in_use: Callable[[], bool], portal: Callable[[], Relay]) -> None:
+        """Like `bind`, even if a node executes them."""
+
+    def begin(self) -> None:
+        """Reset those that were used before. Raises ConfigurationError if that is not possible."""
+
+    def share_portal(self, portal: Relay) -> None:
+        """Let other event loops call them through this portal, unless they have one."""
+
+    def guard_state(self, report: Callable[[str], None]) -> None:
+        """Report each use of their state, which a client does not have."""
+
+    def unguard_state(self) -> None:
+        """Undo `guard_state`."""
+
+    def kept_result(self, command: str, outcome: KeptOutcome) -> msgspec.Raw | OutcomeUnknown:
+        """The result that was stored for an idempotency key, converted to the present result type of the command."""
+        ...
+
+
+class CallerSide(Protocol):
+    """renewal: the name of the command that renews leases, and therefore may overtake other commands."""
+
+    renewal: str
+
+    def combine(self, objects: Iterable[Listed]) -> Described:
+        """The state machine that consists of these objects. Raises ConfigurationError."""
+        ...
+
+    def for_caller(self, machine: Described) -> CallerObjects:
+        """The objects in a result of `combine`."""
+        ...
+
+
+def caller_side(plugin: Plugin) -> CallerSide:
+    return cast(CallerSide, resolve_name(plugin.caller))
+
+
+def together(objects: Iterable[Listed] | Described | None, machine: object) -> Described | None:
+    """The state machine for the argument `objects`. Raises ConfigurationError, also if there is another one."""
+    if objects is None:
+        return None
+    if machine is not None:
+        raise ConfigurationError("a cluster has one state machine: pass machine= or objects=, not both")
+    signature = getattr(objects, "signature", None)
+    if isinstance(signature, Signature) and signature.has_objects:  # They are combined already.
+        return cast(Described, objects)
+    listed = as_list(cast("Iterable[Listed]", objects))
+    return caller_side(required_plugin(listed)).combine(listed)

@@ -1,0 +1,61 @@
+"""What a `Service` needs of a `Plugin`, beyond what its client does."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from contextlib import AbstractContextManager
+from datetime import timedelta
+from pkgutil import resolve_name
+from typing import TYPE_CHECKING, Protocol, cast
+
+from ...ports import Ports
+from ...state.machine.listing import Listed
+from ...state.machine.plugin import Plugin
+from ...state.machine.signature import Described
+from ...state.methods.binding import Relay
+
+if TYPE_CHECKING:  # Clients do not load the server.
+    from ...raft.system.breakpoints import Breakpoints
+    from ..node import Node
+
+
+class ServiceObjects(Protocol):
+    """The objects of one service."""
+
+    @property
+    def names(self) -> Iterable[str]: ...
+
+    def attach(self, portal: Callable[[], Relay], timeout_s: float, now_ns: Callable[[], int]) -> None:
+        """Let their calls connect through `portal`, and refuse other uses of their state. timeout_s: the default of calls."""
+
+
+class ServiceSide(Protocol):
+    def for_service(self, objects: Iterable[Listed]) -> ServiceObjects:
+        """Raises ConfigurationError if an item is no object, or a running node or client uses it."""
+        ...
+
+    def log_mistakes(self) -> None:
+        """From now on, log the mistakes in the calls of this process. It may be called again."""
+
+
+class TestingSide(Protocol):
+    """The parts of `Service.testing` that need the code of a node."""
+
+    def warning_of_mistakes(self, machine: Described, execute_on: str | None) -> AbstractContextManager[None]:
+        """Within the block, mistakes of commands give a RuntimeWarning. machine: from `CallerSide.combine`."""
+        ...
+
+    def client_ports(self, node: Node[object], breakpoints: Breakpoints) -> Callable[[], Ports]:
+        """Creates the ports of a client whose clock advances with that of the node."""
+        ...
+
+    def advance(self, node: Node[object], duration_s: float | timedelta) -> None:
+        """See `Service.advance`."""
+
+
+def service_side(plugin: Plugin) -> ServiceSide:
+    return cast(ServiceSide, resolve_name(plugin.service))
+
+
+def testing_side(plugin: Plugin) -> TestingSide:
+    return cast(TestingSide, resolve_name(plugin.testing))

@@ -1,0 +1,516 @@
+"""`Service`: a state machine or replicated objects, which connect to their cluster at the first call."""
+
+from __future__ import annotations
+
+import asyncio
+import atexit
+import inspect
+import logging
+import os
+import threading
+from collections.abc import Awaitable, Callable, Generator, Iterable, Mapping
+from contextlib import AbstractContextManager, ExitStack, closing, contextmanager, suppress
+from dataclasses import replace
+from datetime import timedelta
+from functools import partial
+from types import UnionType
+from typing import TYPE_CHECKING, Any, Final, Generic, Literal, NoReturn, ParamSpec
+from weakref import WeakSet
+
+from ...config import Settings, checked_nodes, is_loopback, with_execute_on
+from ...environment import DEV_CLOCK, DEV_NODES, LOCAL_DATA, ClusterConfig
+from ...errors import ConfigurationError, NodeStopped
+from ...ports import Ports, StateMachine
+from ...raft.api.leadership import Leading, no_member
+from ...raft.api.portal import Portal
+from ...raft.session.requests import Leased, Stale
+from ...raft.system.clock import awake_ns
+from ...raft.system.contexts import background_context
+from ...raft.system.native_threads import uses_gevent
+from ...raft.system.process_identity import this_process
+from ...raft.system.real import real_ports
+from ...raft.wire.exceptions import keeping_tracebacks
+from ...state.machine.listing import Listed, plugin_of
+from ...state.machine.signature import Described, signature_of
+from ...state.methods.machines import calls_of
+from ...stored import StoredMachine
+from ...types import Address, NodeId, format_address
+from ...version_numbers import program_of
+from ..cleanups import finish_cleanups
+from ..plugin import caller_side
+from .client import ServiceClient
+from .machine import ServiceMachine, require_outside_machine
+from .plugin import service_side, testing_side
+
+if TYPE_CHECKING:
+    from typing_extensions import TypeVar
+
+    from ..node import Node
+
+    # With these defaults, the annotation `Service` accepts every service.
+    CommandT = TypeVar("CommandT", default=Any)
+    ResultT = TypeVar("ResultT", default=Any)
+    QueryT = TypeVar("QueryT", default=Any)
+    AnswerT = TypeVar("AnswerT", default=Any)
+else:
+    from typing import TypeVar
+
+    CommandT = TypeVar("CommandT")
+    ResultT = TypeVar("ResultT")
+    QueryT = TypeVar("QueryT")
+    AnswerT = TypeVar("AnswerT")
+
+P = ParamSpec("P")
+R = TypeVar("R")
+
+_LOOPBACK: Final = "127.0.0.1"
+
+_services: Final[WeakSet[Service]] = WeakSet()
+_locks: Final[dict[tuple[int, bool], threading.RLock]] = {}
+
+
+def _lock() -> threading.RLock:
+    """The lock for opening and closing clients. One from before a fork or gevent's patches could deadlock."""
+    return _locks.setdefault((this_process(), uses_gevent()), threading.RLock())
+
+
+class Service(Generic[CommandT, ResultT, QueryT, AnswerT]):
+    """The state machine or the replicated objects of an application. Declare it once, in a module::
+
+        service = Service(machine=Bank())
+
+    Or::
+
+        bookings, locks = Bookings(), Locks()
+        service = Service(bookings, locks)
+
+    `totora run module:service` runs a node for them. All other processes are clients. Each connects at its
+    first call, from any thread, event loop, greenlet or forked child. Creating a service does no I/O.
+
+    objects: those of the cluster, or some of them.
+    machine: instead of objects, a new state machine, for `apply` and `query`. Or its class, which only nodes then call.
+        The methods of a `SqliteMachine` are called on the object, which is also `service.machine`.
+    entry_type: the type of the machine's commands, if its `apply` has no annotation.
+    leader_task: a function, with or without `async`, that `totora run` calls with a `Leading` whenever its node leads.
+    nodes: the members, as for `Client`. Default: TOTORA_NODES.
+    tls_cert, tls_key, tls_ca: PEM files. Default: TOTORA_TLS_CERT, TOTORA_TLS_KEY and TOTORA_TLS_CA.
+    insecure_plaintext: allow unencrypted traffic to other hosts. Default: TOTORA_INSECURE_PLAINTEXT.
+    settings: for the clients and the node.
+    execute_on: "leader", or "all" for every node, which needs deterministic commands. Default: the leader, if all your
+        classes are transactional.
+    dial, authenticated: are refused, because only `Node` and `Client` can use your own connections.
+
+    Calls raise ConfigurationError if no cluster is configured. So does reading or assigning the state of an
+    object outside of its commands and queries.
+    """
+
+    def __init__(
+        self,
+        *objects: Listed,
+        machine: StateMachine[CommandT, ResultT, QueryT, AnswerT]
+        | StoredMachine[CommandT, ResultT, QueryT, AnswerT]
+        | type[
+            StateMachine[CommandT, ResultT, QueryT, AnswerT]
+            | StoredMachine[CommandT, ResultT, QueryT, AnswerT]
+        ]
+        | None = None,
+        entry_type: type[CommandT] | UnionType | None = None,
+        leader_task: Callable[[Leading], object] | None = None,
+        nodes: str | Mapping[NodeId, Address | str] | Iterable[tuple[NodeId, Address | str]] | None = None,
+        tls_cert: str | os.PathLike[str] | None = None,
+        tls_key: str | os.PathLike[str] | None = None,
+        tls_ca: str | os.PathLike[str] | None = None,
+        insecure_plaintext: bool | None = None,
+        settings: Settings | None = None,
+        execute_on: Literal["leader", "all"] | None = None,
+        dial: object = None,
+        authenticated: bool = False,
+    ) -> None:
+        if dial is not None or authenticated:
+            raise ConfigurationError(
+                "a Service and `totora run` use only TCP: pass dial= to a Node or a Client"
+            )
+        self.objects: Final = objects
+        """The objects, for `Node(..., objects=service.objects)`. Their calls then go to that node."""
+        self._leader_task: Final = _checked_task(leader_task)
+        self._cluster_of_node: ClusterConfig | None = None
+        self.settings: Final = with_execute_on(settings, execute_on)
+        cert, key, ca = (None if path is None else os.fspath(path) for path in (tls_cert, tls_key, tls_ca))
+        self.config: Final = ClusterConfig(
+            None if nodes is None else checked_nodes(nodes), cert, key, ca, insecure_plaintext
+        )
+        self._client: ServiceClient | None = None
+        self._opened: Final[dict[int, ServiceClient]] = {}
+        """By `this_process`. Those of parent processes stay, so that their finalizers do not touch what the parents still use."""
+        self._test: tuple[ClusterConfig, Described | None, Callable[[], Ports]] | None = None
+        self._test_node: Node[Any] | None = None
+        self._now_ns = awake_ns
+        plugin = plugin_of(objects)
+        if plugin is None and machine is None:
+            raise ConfigurationError(
+                "a service needs objects, as in Service(bookings, locks), or a state machine, as in Service(machine=Bank())"
+            )
+        if plugin is not None and (machine is not None or entry_type is not None):
+            raise ConfigurationError("a service with objects takes neither machine= nor entry_type=")
+        if (
+            machine is not None
+            and self.settings.execute_on == "leader"
+            and not signature_of(machine).has_methods
+        ):
+            raise ConfigurationError(
+                'execute_on="leader" is only for transactional classes: every node executes the commands of a '
+                "state machine, so they must be deterministic"
+            )
+        self._machine: Final = None if machine is None else ServiceMachine(machine, entry_type)
+        self._plugin: Final = plugin
+        # These sides are imported now, because a signal handler or a forked child may make the first call.
+        side = None if plugin is None else service_side(plugin)
+        self._caller_side: Final = None if plugin is None else caller_side(plugin)
+        self._replicas: Final = None if side is None else side.for_service(objects)
+        self._attach()
+        _services.add(self)
+        # `totora run --dev` or a test has started this process.
+        if side is not None and os.environ.get(DEV_NODES):
+            side.log_mistakes()
+
+    def __repr__(self) -> str:
+        names = [self._required_machine().name] if self._replicas is None else self._replicas.names
+        return f"<Service of {', '.join(names)}>"
+
+    @property
+    def machine(self) -> Any:
+        """The state machine, or None if the service has objects.
+
+        Example::
+
+            node = Node(1, nodes, machine=service.machine, data_dir="data")
+        """
+        return None if self._machine is None else self._machine.instance
+
+    def apply(self, command: CommandT, /, *, timeout_s: float | None = None) -> asyncio.Future[ResultT]:
+        """Like `Client.apply`, on any event loop. An exception of the machine keeps its class, without CommandFailed.
+
+        Example::
+
+            balance = await service.apply(Deposit("ann", 5))
+        """
+        return self._machine_client().send_call(*_command(command, timeout_s=timeout_s))
+
+    def query(
+        self, query: QueryT, /, *, read: Stale | Leased | None = None, timeout_s: float | None = None
+    ) -> asyncio.Future[AnswerT]:
+        """Like `Client.query`, on any event loop. An exception of the machine keeps its class, without QueryFailed.
+
+        Example::
+
+            balance = await service.query(Balance("ann"))
+        """
+        return self._machine_client().send_call(*_query(query, read=read, timeout_s=timeout_s))
+
+    def wait(self, ask: Callable[P, Awaitable[R]], /, *args: P.args, **kwargs: P.kwargs) -> R:
+        """Call `apply` or `query` from a thread, and wait for its result.
+
+        Example::
+
+            balance = service.wait(service.apply, Deposit("ann", 5))
+        """
+        client = self._machine_client()
+        requests: dict[object, Callable[..., _Request]] = {self.apply: _command, self.query: _query}
+        if ask not in requests:
+            return client.wait(ask, *args, **kwargs)
+        result: R = client.wait_for_call(*requests[ask](*args, **kwargs))
+        return result
+
+    def testing(self, *, version: int | None = None) -> AbstractContextManager[None]:
+        """Run an empty cluster of one node, in memory and on a free port, and use it within the block::
+
+            with service.testing():
+                bookings.hold.wait("A1")
+
+        Meanwhile no service of this process or of a new child process uses its configured cluster.
+        A state machine starts from a deep copy of the given object, or from a new object of the given class.
+        Its files are temporary.
+
+        With objects, a RuntimeWarning reports a timer whose command raises an exception, and a command that changes an
+        attribute that is not stored. If every node executes commands, it also reports one that reads a real clock, draws
+        random numbers, or changes a plain object and then raises an exception.
+
+        version: the version of the program that is in force, as while a later release is held. What later versions add raises
+            VersionTooNew, and their migrations do not run. Default: the latest one.
+
+        Raises ConfigurationError within another such block of this service, and for a version that the program cannot run.
+        """
+        return _Block(partial(self._start_test, version))
+
+    def advance(self, duration_s: float | timedelta) -> None:
+        """Within `testing()`: let this time pass at once. It returns when the timers that are due have run, each at its
+        own time. Keys, locks and other leases expire as if all processes had been paused, and `Once` gets to later periods.
+
+        Example::
+
+            with service.testing():
+                service.advance(600)
+        """
+        if self._plugin is None:
+            raise ConfigurationError("service.advance() is for replicated objects, not for a state machine")
+        if self._test_node is None:
+            raise ConfigurationError(
+                "service.advance() is for tests: call it within `with service.testing():`"
+            )
+        testing_side(self._plugin).advance(self._test_node, duration_s)
+
+    def close(self) -> None:
+        """Disconnect. Calls in progress fail, and the next call connects again. It is not needed at exit.
+
+        Example::
+
+            service.close()
+        """
+        with _lock():
+            if (client := self._client) is not None and not client.portal.is_forked:
+                try:
+                    client.__exit__(None, None, None)
+                finally:
+                    if self._client is client:  # A signal handler may have opened the next one.
+                        self._opened.pop(this_process(), None)
+                        self._client = None
+
+    def leading(self) -> NoReturn:
+        """Raises ConfigurationError, because only a `Node` can lead. Use `leader_task` or `Locks.election`."""
+        raise no_member("Service")
+
+    def leaders(self) -> NoReturn:
+        """Raises ConfigurationError, because only a `Node` is told of each leader. Use `Client.statuses`."""
+        raise no_member("Service")
+
+    def _attach(self) -> None:
+        if self._replicas is not None:
+            self._replicas.attach(self._portal, self.settings.request_timeout_s, self._now_ns)
+        elif (calls := calls_of(self._required_machine().for_client)) is not None:
+            calls.binding.portal = self._portal
+
+    def _use_beside(self, node: Node[Any], config: ClusterConfig) -> None:
+        """Let other threads of a node's process make calls. config: that of the node, which its options may have changed."""
+        self._cluster_of_node = config
+        if node._objects is not None and node._portal is not None:
+            node._objects.share_portal(node._portal)
+
+    def _combined(self) -> Described | None:
+        return None if self._caller_side is None else self._caller_side.combine(self.objects)
+
+    def _required_machine(self) -> ServiceMachine:
+        if self._machine is None:
+            raise ConfigurationError("this service has objects, and no machine=: call their methods")
+        return self._machine
+
+    def _machine_client(self) -> ServiceClient:
+        self._required_machine()
+        require_outside_machine()
+        client = self._client
+        return self._connect() if client is None or client.portal.is_forked else client
+
+    def _portal(self) -> Portal:
+        """The event loop of this process's client, which is started if necessary."""
+        client = self._client
+        if client is None or client.portal.is_forked:
+            client = self._connect()
+        return client.portal
+
+    def _connect(self) -> ServiceClient:
+        """The lock only excludes other threads. A signal handler or a greenlet of this one may call this at any point.
+
+        So each call starts a client that no object knows, and one step decides which of them is used.
+        """
+        with _lock():
+            if (client := self._client) is not None and not client.portal.is_forked:
+                return client
+            try:
+                started = self._start_client()
+                client = self._opened[this_process()]
+                client.attach(self._portal)
+                self._client = client
+            finally:
+                self._attach()
+            if started is not None and started is not client:
+                started.__exit__(None, None, None)
+            return client
+
+    def _start_client(self) -> ServiceClient | None:
+        """Start a client, and put it into `_opened` unless another call was faster. None: none was started."""
+        process = this_process()
+        try:
+            config, objects, ports = self._test or (self._configured(), self._combined(), None)
+        except ConfigurationError:
+            if process not in self._opened:  # Otherwise the objects are refused because that client has them.
+                raise
+            return None
+        if process in self._opened:
+            return None
+        if ports is None and os.environ.get(DEV_NODES) and DEV_CLOCK in os.environ:
+            from ...raft.system.breakpoints import dev_ports
+
+            ports = partial(dev_ports, partial(real_ports, None, None, config.nodes))
+        client = ServiceClient(config, objects, self._machine, self.settings, ports)
+        self._opened.setdefault(process, background_context().run(client.__enter__))
+        return client
+
+    def _configured(self) -> ClusterConfig:
+        config = self._cluster_of_node or self.config.completed(os.environ)
+        if config.nodes is None:
+            raise ConfigurationError(
+                "no cluster is configured: set TOTORA_NODES (1=host:port,2=...) or pass nodes= to Service; "
+                "for development use `totora run MODULE:service --dev -- COMMAND`, and in tests "
+                "`with service.testing():`"
+            )
+        exposed = next((host for host, _ in config.nodes.values() if not is_loopback(host)), None)
+        if exposed and not config.tls_files() and not config.insecure_plaintext:
+            raise ConfigurationError(
+                f"{exposed} is not a loopback address: set TOTORA_TLS_CERT, TOTORA_TLS_KEY and TOTORA_TLS_CA, "
+                "or TOTORA_INSECURE_PLAINTEXT=1 if the network is trusted"
+            )
+        return config
+
+    def _start_test(self, version: int | None, stack: ExitStack) -> None:
+        """The node executes the objects themselves: commands may use other objects by their global names."""
+        from ...raft.system.breakpoints import Breakpoints
+        from ..node import Node  # Clients do not load the server.
+
+        if self._test is not None:
+            raise ConfigurationError("service.testing() is active already: use one block at a time")
+        self._close_all()
+        stack.callback(self._attach)
+        objects = self._combined()
+        machine = self._machine
+        signature = self._required_machine().signature if objects is None else objects.signature
+        first, last = signature.baseline, program_of(signature.version)
+        if version is not None and (type(version) is not int or not first <= version <= last):
+            known = f"only version {last}" if first == last else f"the versions {first} to {last}"
+            raise ConfigurationError(f"service.testing(version={version!r}): this program can run {known}")
+        side = None if self._plugin is None else testing_side(self._plugin)
+        if side is not None and objects is not None:
+            stack.enter_context(side.warning_of_mistakes(objects, self.settings.execute_on))
+        # Nothing connects to the listed port of the only member.
+        node: Node[Any] = Node(
+            1,
+            {1: (_LOOPBACK, 1)},
+            bind=(_LOOPBACK, 0),
+            objects=objects,
+            machine=None if machine is None else machine.for_trial(),
+            entry_type=None if machine is None else machine.entry_type,
+            settings=replace(for_new_cluster(self.settings), transport="tcp"),
+        )
+        breakpoints = stack.enter_context(closing(Breakpoints()))
+        self._now_ns = breakpoints.now_ns
+        node._ports = partial(breakpoints.ports, node._ports)
+        stack.enter_context(keeping_tracebacks())
+        node._version = version or 0
+        with _without_event("volatile"):
+            stack.enter_context(node)
+        stack.enter_context(_variable(DEV_NODES, f"1={format_address(node.address)}"))
+        stack.enter_context(_variable(LOCAL_DATA, ""))
+        pausing_ports = partial(breakpoints.ports, partial(real_ports, None, None))
+        ports = pausing_ports if side is None else side.client_ports(node, breakpoints)
+        self._test = ClusterConfig({1: node.address}), objects, ports
+        self._test_node = node
+        stack.callback(self._end_test)
+        self._connect()
+
+    def _end_test(self) -> None:
+        self._test = self._test_node = None
+        self._close_all()
+
+    @staticmethod
+    def _close_all() -> None:
+        """Make the services that have no test node read their configuration again."""
+        for service in list(_services):
+            if service._test is None:
+                service.close()
+
+
+def _checked_task(task: object) -> Callable[[Leading], object] | None:
+    if task is None:
+        return None
+    rule = "leader_task must be a function with one parameter"
+    if not callable(task):
+        raise ConfigurationError(f"{rule}, not {task!r:.100}")
+    try:
+        # A decorator may supply arguments. A compiled function may have no signature.
+        with suppress(ValueError):
+            inspect.signature(task, follow_wrapped=False).bind(None)
+    except TypeError as error:
+        raise ConfigurationError(f"{rule}, which gets the `Leading`: {error}") from None
+    return task
+
+
+_Request = tuple[object, bool, dict[str, object]]
+"""The arguments of `ServiceClient.send_call`."""
+
+
+def _command(command: object, /, *, timeout_s: float | None = None) -> _Request:
+    return command, True, {"timeout_s": timeout_s}
+
+
+def _query(
+    query: object, /, *, read: Stale | Leased | None = None, timeout_s: float | None = None
+) -> _Request:
+    return query, False, {"read": read, "timeout_s": timeout_s}
+
+
+@atexit.register
+def _finish_cancelled_calls() -> None:
+    """Let a call that Ctrl-C has interrupted leave the queue of its lock.
+
+    The clients stay open and keep their locks, because daemon threads and other exit handlers may use them.
+    """
+    for service in list(_services):
+        if (client := service._client) is not None:
+            with suppress(NodeStopped):  # It was closed, or belongs to the parent process.
+                client.portal.call(finish_cleanups)
+
+
+def for_new_cluster(settings: Settings) -> Settings:
+    """These settings without the log indexes and the hold of the configured cluster."""
+    return replace(settings, accept_replay=0, skip_entries=(), hold=False)
+
+
+class _Block(AbstractContextManager[None]):
+    """Unlike a `contextmanager` it is no decorator, which would end before an asynchronous test begins."""
+
+    def __init__(self, start: Callable[[ExitStack], None]) -> None:
+        self._start: Final = start
+        self._stack = ExitStack()
+
+    def __enter__(self) -> None:
+        with _lock(), ExitStack() as stack:
+            self._start(stack)
+            self._stack = stack.pop_all()
+
+    def __exit__(self, *error: object) -> None:
+        with _lock():
+            self._stack.close()
+
+
+@contextmanager
+def _variable(name: str, value: str) -> Generator[None]:
+    before = os.environ.get(name)
+    os.environ[name] = value
+    try:
+        yield
+    finally:
+        if before is None:
+            os.environ.pop(name, None)
+        else:
+            os.environ[name] = before
+
+
+@contextmanager
+def _without_event(event: str) -> Generator[None]:
+    def is_wanted(record: logging.LogRecord) -> bool:
+        return getattr(record, "event", None) != event
+
+    logger = logging.getLogger("totora")
+    logger.addFilter(is_wanted)
+    try:
+        yield
+    finally:
+        logger.removeFilter(is_wanted)

@@ -1,0 +1,239 @@
+"""Chooses the checkpoint or the snapshot from which a node starts, and restores it. This blocks."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Generator, Iterator
+from contextlib import ExitStack, contextmanager
+from functools import partial
+from typing import Final, NamedTuple, Protocol
+
+from msgspec.structs import replace
+
+from ....ports import Ports
+from ....schema.catalog import Catalog
+from ....types import LogIndex
+from ...core.log import Recovered
+from ...core.summary import Snapshot
+from ...storage.audit import Audit, AuditFile, FailedCommands
+from ...storage.checkpoints import CheckpointFiles, Label, Labelled, state_of
+from ...storage.snapshots import SnapshotFiles
+from ...storage.store import LogStore
+from .value_checks import StoredValues
+
+FORMER_PROGRAMS_MAX: Final = 3
+"""The last checkpoints of this many earlier programs are kept, so that a node can go back to them."""
+
+
+class OwnData(Protocol):
+    """The data that a stored machine keeps on disk. The calls block, and raise ConfigurationError for foreign data."""
+
+    def open(self, ports: Ports, owner: str, stack: ExitStack) -> None:
+        """Open the machine. owner: see `stored.Claimable`. stack: closes it."""
+        ...
+
+    @property
+    def is_empty(self) -> bool:
+        """Whether the data had no index when it was last opened or restored."""
+        ...
+
+    def is_older(self, pieces: Iterator[bytes]) -> bool:
+        """Whether the data may lack a part of this saved state. Reads only its first part."""
+        ...
+
+    def continue_after(self, pieces: Iterator[bytes]) -> None:
+        """Keep the data, which includes this saved state. Reads only its first part."""
+        ...
+
+    def find_start(self, store: LogStore, recovered: Recovered, saved_index: LogIndex) -> LogIndex:
+        """The entry after which the applier begins. saved_index: the end of the saved state; 0: there is none."""
+        ...
+
+    @property
+    def failed(self) -> FailedCommands | None:
+        """The last commands since this start, if they have left no index in the data."""
+        ...
+
+    def record_failed(self, audit: AuditFile) -> None:
+        """Make `failed` durable. An edited program could otherwise execute these commands with success. Raises StorageError."""
+        ...
+
+    def pass_over(self, failed: FailedCommands) -> None:
+        """Do not execute these commands again, if the data is that on which they have failed."""
+        ...
+
+
+class Restore(NamedTuple):
+    """A state machine for a start.
+
+    restore: takes the parts of a snapshot, which was verified before.
+    program: the fingerprint of its program. has_snapshots: it can read checkpoints.
+    may_refuse: whether `restore` may refuse these parts, because another program has written them.
+    values: those that its objects decode later. own_data: None: its state is in memory.
+    """
+
+    restore: Callable[[Iterator[bytes]], None]
+    program: int
+    has_snapshots: bool = False
+    may_refuse: Callable[[Iterator[bytes]], bool] = lambda parts: False
+    values: StoredValues = StoredValues()
+    own_data: OwnData | None = None
+
+
+class Replay(NamedTuple):
+    """The entries that lead from a saved state to a checkpoint. read_base: None: from the initial state."""
+
+    base_index: LogIndex
+    read_base: Callable[[], Iterator[bytes]] | None
+    last_index: LogIndex
+    read_checkpoint: Callable[[], Iterator[bytes]]
+
+
+class Origin(NamedTuple):
+    """Where the state of a starting node comes from.
+
+    checkpoint: the one that was restored; None: the snapshot was, if there is one.
+    label: of that checkpoint, or else of the newest. former_checkpoints: the last ones of other programs.
+    replay: nothing is restored yet, because this must lead to the checkpoint.
+    outdated_index: of the snapshot, if this program may be unable to restore it; otherwise 0.
+    skipped: a newer checkpoint of another program, which this one cannot restore. The replay must agree with it.
+    rejected: see `Audit`.
+    stored_index: the data of a stored machine includes the entries up to this one, so they are not read.
+    """
+
+    checkpoint: Snapshot | None = None
+    label: Label | None = None
+    former_checkpoints: tuple[Snapshot, ...] = ()
+    replay: Replay | None = None
+    outdated_index: LogIndex = 0
+    skipped: Snapshot | None = None
+    rejected: tuple[Snapshot, ...] = ()
+    stored_index: LogIndex = 0
+
+
+def index_of(saved: Snapshot | None) -> LogIndex:
+    return 0 if saved is None else saved.last_included_index
+
+
+def with_audit(
+    origin: Origin,
+    audit: Audit,
+    recovered: Recovered,
+    snapshots: list[Snapshot],
+    checkpoints: list[Snapshot],
+    *,
+    has_data: bool = False,
+) -> Origin:
+    """Add what the node has found out since its checkpoint.
+
+    snapshots, checkpoints: the files in the directory. has_data: a stored machine continues with its own data.
+    """
+    rejected = audit.rejected
+    if audit.download is not None and audit.download.checkpoint in checkpoints:
+        rejected += audit.download.rejects(snapshots)
+    origin = origin._replace(rejected=tuple(each for each in snapshots if each in rejected))
+    quarantine = audit.quarantine
+    if origin.checkpoint is None and recovered.snapshot in rejected:
+        quarantine = (
+            quarantine or "its checkpoint is lost, and its snapshot has the state from before a repair"
+        )
+    if not (snapshots or checkpoints or has_data):  # The whole log is executed and compared again.
+        audit = Audit(program=audit.program)
+    is_alone = len(recovered.summary.configuration.members) == 1  # No member could repair it.
+    if is_alone or not (quarantine or audit.mismatch or audit.is_disputed):
+        return origin
+    label = origin.label or Label(audit.program)
+    label = replace(
+        label,
+        quarantine=label.quarantine or quarantine,
+        mismatch=label.mismatch or audit.mismatch,
+        is_disputed=label.is_disputed or audit.is_disputed,
+    )
+    return origin._replace(label=label)
+
+
+@contextmanager
+def explained(files: CheckpointFiles) -> Generator[None]:
+    """Add the remedy to an error from the restore of the program's own checkpoint."""
+    try:
+        yield
+    except Exception as error:
+        error.add_note(
+            "this program cannot restore its own checkpoint: correct it, or move "
+            f"{files.disk.path}/*.checkpoint elsewhere to execute the log again"
+        )
+        raise
+
+
+class Restorer:
+    """Restores one state machine. snapshot: the one that the log continues."""
+
+    def __init__(
+        self, machine: Restore, snapshot: Snapshot | None, snapshots: SnapshotFiles, files: CheckpointFiles
+    ) -> None:
+        self._machine = machine
+        self._snapshot, self._snapshots, self._files = snapshot, snapshots, files
+
+    def restore_newest(self, usable: list[Labelled], former: Catalog | None) -> Origin:
+        """Raises the errors of the state machine, and ConfigurationError if an edit would change stored values.
+
+        usable: the checkpoints, newest first.
+        former: the catalog of the directory.
+        """
+        edited = self._machine.values.edited_since(former)
+        # The fingerprint may miss such an edit, and the values can only be checked in a restored state.
+        origin, snapshot = self._restore_newest(usable, may_replay=not edited), self._snapshot
+        self._machine.values.require_kept(self._files.disk.path, edited)
+        if origin.checkpoint and snapshot and self._machine.may_refuse(self._snapshots.parts(snapshot)):
+            return origin._replace(outdated_index=snapshot.last_included_index)
+        return origin
+
+    def _restore_newest(self, usable: list[Labelled], *, may_replay: bool) -> Origin:
+        if not usable:
+            return Origin(self._restore(None))
+        newest, last_of = usable[0], dict[int, Labelled]()
+        for each in usable:
+            last_of.setdefault(each.label.program, each)
+        own = last_of.pop(self._machine.program, None)
+        former = tuple(each.checkpoint for each in last_of.values())[:FORMER_PROGRAMS_MAX]
+        if own is newest and self._replaces_snapshot(newest.checkpoint):
+            replay = self._plan_replay(newest, usable) if may_replay else None
+            if replay is None:
+                with explained(self._files):
+                    self._restore(newest.checkpoint)
+            return Origin(newest.checkpoint, newest.label, former, replay)
+        try:
+            return Origin(self._restore(newest.checkpoint), newest.label, former)
+        except Exception:
+            if own is None or own is newest:
+                raise
+            # After an upgrade that was taken back, the previous program continues from its own last state.
+            # A quarantined state was never the acknowledged one.
+            skipped = newest.checkpoint if newest.label.quarantine is None else None
+            return Origin(self._restore(own.checkpoint), own.label, former, skipped=skipped)
+
+    def _replaces_snapshot(self, checkpoint: Snapshot) -> bool:
+        return self._machine.has_snapshots and index_of(checkpoint) >= index_of(self._snapshot)
+
+    def _read(self, checkpoint: Snapshot) -> Iterator[bytes]:
+        return state_of(self._files.parts(checkpoint))
+
+    def _restore(self, checkpoint: Snapshot | None) -> Snapshot | None:
+        """Restore this checkpoint and return it, or the snapshot if that is newer."""
+        if checkpoint is not None and self._replaces_snapshot(checkpoint):
+            self._machine.restore(self._read(checkpoint))
+            return checkpoint
+        if self._snapshot is not None:
+            self._machine.restore(self._snapshots.parts(self._snapshot))
+        return None
+
+    def _plan_replay(self, own: Labelled, usable: list[Labelled]) -> Replay | None:
+        """None: no replay is needed, or the state that the program began with is gone."""
+        snapshot, last_index = self._snapshot, index_of(own.checkpoint)
+        base_index = max(own.label.base_index, index_of(snapshot))
+        states: dict[LogIndex, Callable[[], Iterator[bytes]] | None] = {
+            index_of(checkpoint): partial(self._read, checkpoint) for checkpoint, _ in usable
+        }
+        states[index_of(snapshot)] = None if snapshot is None else partial(self._snapshots.parts, snapshot)
+        if own.label.is_complete or base_index >= last_index or base_index not in states:
+            return None
+        return Replay(base_index, states[base_index], last_index, partial(self._read, own.checkpoint))

@@ -1,0 +1,147 @@
+"""`CallGate`: admits commands and queries to a state machine, lets them wait, or refuses them."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from typing import Any, Final
+
+from ...errors import OutcomeUnknown, Overloaded, RaftError, Unavailable
+from ...raft.api.backend import Deliver
+from ...types import LogIndex
+from .calls import Calls
+from .local_machine import LocalMachine
+from .parked import Caller
+from .progress import Progress
+from .query_scheduler import QueryScheduler
+from .stages import SUSPENDED, InSteps
+
+PENDING_CALLS_MAX: Final = 65_536
+"""The maximum number of commands and queries that wait for the state machine. A group that has begun may exceed it."""
+
+
+class CallGate:
+    """The side of a state machine that callers see.
+
+    wake: runs a slice soon. expedite: gets an entry that a caller waits for.
+    refusal: why calls are refused; None: they are not.
+    refused_calls: counts the calls for which `admit` has raised Overloaded.
+    """
+
+    calls_max: Final = PENDING_CALLS_MAX
+
+    def __init__(
+        self,
+        local: LocalMachine,
+        progress: Progress,
+        calls: Calls,
+        queries: QueryScheduler,
+        wake: Callable[[], None],
+        expedite: Callable[[LogIndex], None],
+    ) -> None:
+        self._local, self._progress, self.calls, self.queries = local, progress, calls, queries
+        self._threaded, self._wake, self._expedite = queries.threaded, wake, expedite
+        self.refusal: str | None = None
+        self.refused_calls = 0
+        self._is_held = False
+        self.unusable: str | None = None
+        """Why this release cannot use the state. The node refuses calls then, but goes on applying entries."""
+        self.on_unusable: Callable[[bool], object] = lambda _: None
+        self.on_restricted: Callable[[], None] = lambda: None
+        """Called when `is_open` may have changed."""
+        self.quarantine: str | None = None
+
+    @property
+    def is_open(self) -> bool:
+        """Whether calls are neither refused nor held."""
+        return self.refusal is None and not self._is_held
+
+    @property
+    def is_held(self) -> bool:
+        return self._is_held
+
+    def review(self) -> bool:
+        """The state has changed. Call this before any query reads it. Returns whether it has become unusable."""
+        before = self.unusable
+        self.unusable = self._local.review_usability()
+        if before != self.unusable:
+            self.restrict(refusal=self.quarantine, is_held=self._is_held)
+            self.on_unusable(self.unusable is not None)
+        return before is None and self.unusable is not None
+
+    def restrict(self, *, refusal: str | None, is_held: bool) -> None:
+        """Refuse all calls for a reason, or let them wait, because the state is in doubt. Commands are still executed."""
+        self.quarantine = refusal
+        refusal = refusal or self.unusable
+        self.refusal = refusal
+        self._is_held = is_held
+        if refusal is not None:
+            self.calls.refuse(refusal, lambda: Unavailable(refusal))
+            if self._threaded is not None:
+                self._threaded.refuse(lambda: Unavailable(refusal))
+        if is_held:
+            self.calls.hold()
+        elif self.calls.is_held:
+            self.release()
+        self.on_restricted()
+
+    def release(self) -> None:
+        if not self._is_held and not self._progress.is_restoring:
+            self.calls.release(self._progress.first_index - 1, self._remembered)
+        self._wake()
+
+    def admit(self) -> None:
+        """Called before each command or query. Raises Overloaded, Unavailable."""
+        if self.refusal is not None:
+            raise Unavailable(self.refusal)
+        if self.calls.count >= PENDING_CALLS_MAX:
+            self.refused_calls += 1
+            raise Overloaded(PENDING_CALLS_MAX, "commands and queries")
+
+    def await_results(self, index: LogIndex, count: int, deadline_ns: int, deliver: Deliver) -> None:
+        """The results of `count` committed commands from `index` on; 0: of the whole batch that begins there.
+
+        They belong to one batch. `deliver` is called once, possibly at once.
+        """
+        if self.refusal is not None:
+            deliver(OutcomeUnknown(f"committed at {index}; {self.refusal}"))
+        elif index < self._progress.first_index and not self.calls.is_held:
+            deliver(self._remembered(index, count))
+        else:
+            self.calls.await_results(index, count, deadline_ns, deliver)
+            self._expedite(index)
+
+    def _remembered(self, index: LogIndex, count: int) -> Sequence[object] | RaftError:
+        signature = self._local.signature
+        # The errors of objects must not be created on the event loop.
+        packages = None if signature.has_calls else signature.packages
+        found = self._local.state.kept.find(index, count, packages)
+        return OutcomeUnknown(f"applied at {index}; its result is not kept") if found is None else found
+
+    def query(
+        self,
+        index: LogIndex,
+        query: object,
+        deadline_ns: int,
+        respond: Callable[[Any], None],
+        caller: Caller | None = None,
+    ) -> None:
+        """Answer a query once the entries up to `index` are executed. `respond` gets the answer or a RaftError once."""
+        progress = self._progress
+        index = max(index, progress.former_index)
+        must_wait = self._is_held or isinstance(progress.stage, SUSPENDED)
+        if self.refusal is not None:
+            respond(Unavailable(self.refusal))
+        elif index <= progress.applied_index and not must_wait:
+            is_busy = isinstance(progress.stage, InSteps)
+            self.queries.ask_soon(index, query, deadline_ns, respond, caller, is_busy)
+            if self.calls.ready:
+                self._wake()
+        else:
+            self.calls.await_index(index, deadline_ns, self.queries.prepare(query, caller), respond, caller)
+            self._expedite(index)
+
+    def expire(self, now: int) -> None:
+        """End all calls whose deadline has passed."""
+        self.calls.expire(now, self._progress.applied_index)
+        if self.calls.ready:
+            self._wake()

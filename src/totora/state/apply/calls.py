@@ -1,0 +1,378 @@
+"""`Calls`: commands that wait for their results, and queries that wait for an answer. Each gets one outcome.
+
+The index of a command is known before its result. Results are also kept for a while, because a client that repeats a request, on
+another node or after a restart, must get the first result (thesis 6.3).
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from heapq import heapify, heappop, heappush
+from typing import Any, Final, TypeVar
+
+import msgspec
+
+from ...errors import NodeStopped, NotYet, OutcomeUnknown, QueryFailed, RaftError, Unavailable
+from ...raft.api.backend import Deliver
+from ...raft.session.expiry import next_scan_ns
+from ...raft.wire.results import Results, decode_results, split_results
+from ...types import FAR_NS, LogIndex
+from ..machine.steps import Unfinished
+from ..machine.waiters import topic_of
+from .parked import Caller, Parked, Query
+
+RESULTS_MAX: Final = 65_536
+RESULTS_BYTES_MAX: Final = 16 << 20
+"""The number and size of the latest results that are kept. The oldest batch may exceed the limit."""
+
+OLD_RESULTS_BYTES_MAX: Final = 1 << 20
+"""Without this limit, a node with little work would write all results again with each checkpoint."""
+
+PART_BATCHES: Final = 256
+"""The results of this many batches are one part of a snapshot."""
+
+GRACE_NS: Final = 50_000_000
+"""A query that was never woken is repeated after its timeout, if the state machine is free within this time."""
+
+C = TypeVar("C", Query, "_Range")
+
+
+class _Range(msgspec.Struct, order=True):
+    """A caller that waits for the results of `count` commands of one batch, the first at `index`; 0: of the whole batch.
+
+    number: unique, so no later field is compared.
+    """
+
+    index: LogIndex
+    number: int
+    count: int
+    deadline_ns: int
+    deliver: Deliver
+    held: Sequence[object] | None = None
+
+    def select(self, first_index: LogIndex, outcomes: Sequence[object]) -> Sequence[object]:
+        start = self.index - first_index
+        return outcomes[start : start + self.count] if self.count else outcomes
+
+
+class KeptResults:
+    """The results of the latest commands."""
+
+    def __init__(self) -> None:
+        self._batches: deque[tuple[LogIndex, Results]] = deque()
+        self._count = self._size_bytes = 0
+
+    def add(self, first_index: LogIndex, results: Results) -> None:
+        self._batches.append((first_index, results))
+        self._count += results.count
+        self._size_bytes += results.size_bytes
+        while self._count > RESULTS_MAX or self._size_bytes > RESULTS_BYTES_MAX:
+            _, oldest = self._batches[0]
+            count, size_bytes = self._count - oldest.count, self._size_bytes - oldest.size_bytes
+            if count < RESULTS_MAX and size_bytes < RESULTS_BYTES_MAX:
+                return
+            self._batches.popleft()
+            self._count, self._size_bytes = count, size_bytes
+
+    @property
+    def limit_index(self) -> LogIndex:
+        """The limits allow no results before this index to be kept."""
+        if not self._batches:
+            return 0
+        if self._size_bytes >= RESULTS_BYTES_MAX:
+            return self._batches[0][0]
+        newest_index, _ = self._batches[-1]
+        return max(0, newest_index - RESULTS_MAX)
+
+    def find(self, index: LogIndex, count: int, packages: frozenset[str] | None) -> Sequence[object] | None:
+        """The results of `count` commands from `index` on; 0: of the batch that begins there. None: they are no longer kept.
+
+        packages: see `decode_exception`; None: errors stay encoded.
+        """
+        for first_index, results in reversed(self._batches):
+            if first_index <= index:
+                if index + max(1, count) > first_index + results.count:
+                    return None
+                start = index - first_index
+                if packages is None:
+                    outcomes = split_results(results)
+                else:
+                    outcomes = decode_results(results, first_index, packages)
+                return outcomes[start : start + (count or results.count)]
+        return None
+
+    def parts(self, after: LogIndex = 0) -> Iterator[bytes]:
+        """The results at this call, in parts that are encoded when they are needed.
+
+        after: those up to this entry are left out as far as the total exceeds `OLD_RESULTS_BYTES_MAX`.
+        """
+        batches, start, size_bytes = list(self._batches), 0, self._size_bytes
+        while size_bytes > OLD_RESULTS_BYTES_MAX and batches[start][0] <= after:
+            size_bytes -= batches[start][1].size_bytes
+            start += 1
+        return (
+            _ENCODER.encode(batches[at : at + PART_BATCHES])
+            for at in range(start, len(batches), PART_BATCHES)
+        )
+
+    def restore(self, parts: Iterable[bytes]) -> None:
+        """Add the results from a snapshot."""
+        for part in parts:
+            self._batches += _DECODER.decode(part)
+        self._count = sum([results.count for _, results in self._batches])
+        self._size_bytes = sum([results.size_bytes for _, results in self._batches])
+
+
+_ENCODER: Final = msgspec.msgpack.Encoder()
+_DECODER: Final = msgspec.msgpack.Decoder(list[tuple[LogIndex, Results]])
+
+
+class Calls:
+    """The pending commands and queries of one state machine.
+
+    wake_missed: called with the name of an object that did not wake a query which has an answer. wake: runs a slice soon.
+    count: their number. parked: queries that later commands may answer. ready: queries for `ask_next`.
+    deferred: ready queries that wait for a thread.
+    is_held: no call gets an answer until `release`.
+    """
+
+    def __init__(self, wake_missed: Callable[[str], None], wake: Callable[[], None]) -> None:
+        self._wake_missed, self._wake = wake_missed, wake
+        self.count = 0
+        self._ranges: list[_Range] = []
+        self._queries: list[Query] = []
+        self.parked = Parked(self._make_ready)
+        self.ready: deque[Query] = deque()
+        self.deferred: list[Query] = []
+        self._unreported: dict[Caller, Query] = {}
+        self._number = 0
+        self._earliest_ns = FAR_NS
+        """Of the calls that are not parked."""
+        self.is_held = False
+
+    @property
+    def earliest_ns(self) -> int:
+        """When to call `expire`, if there are calls."""
+        return min(self._earliest_ns, self.parked.deadline_ns())
+
+    def _next(self, deadline_ns: int) -> int:
+        # The deadline of a call that has ended would stay, and cost each later call a timer that is due at once.
+        if deadline_ns < self._earliest_ns or not self.count:
+            self._earliest_ns = deadline_ns
+        self._number += 1
+        return self._number
+
+    # -- commands
+
+    def await_results(self, index: LogIndex, count: int, deadline_ns: int, deliver: Deliver) -> None:
+        """Wait for commands that are not executed yet."""
+        heappush(self._ranges, _Range(index, self._next(deadline_ns), count, deadline_ns, deliver))
+        self.count += count or 1
+
+    def applied(self, first_index: LogIndex, outcomes: Sequence[object]) -> None:
+        """A batch was executed. Return its results to the callers."""
+        ranges = self._ranges
+        end = first_index + len(outcomes)
+        if self.is_held:
+            for call in ranges:
+                if first_index <= call.index < end:
+                    call.held = call.select(first_index, outcomes)
+            return
+        while ranges and ranges[0].index < end:
+            call = heappop(ranges)
+            self.count -= call.count or 1
+            call.deliver(call.select(first_index, outcomes))
+
+    # -- queries
+
+    def ask(self, query: Query) -> None:
+        """Ask the state machine now. If it has no answer yet, park the query."""
+        if query.caller is not None:
+            if self.awaits_report(query, in_group=False):
+                self.count += 1
+                return
+            query.end_attempt()
+            query.caller.started()
+        unwoken = self.parked.unsubscribe(query.number) if query.is_late else None
+        try:
+            answer = query.ask()
+        except Unfinished:
+            self.ask_first(query)
+            return
+        except NotYet as refusal:
+            self._park(query, refusal.with_traceback(None))
+            return
+        except Exception as error:
+            answer = error if isinstance(error, RaftError) else QueryFailed(error)
+        if unwoken is not None and not unwoken.reports_progress:
+            self._wake_missed(unwoken.waiters.name)
+        query.respond(answer)
+
+    def awaits_report(self, query: Query, *, in_group: bool) -> bool:
+        """Whether a query that is about to begin must wait for `Caller.awaits_report`. Then it becomes ready again later."""
+        if query.caller is None or not query.caller.awaits_report(self._reported, in_group=in_group):
+            return False
+        query.begin_attempt()
+        self._next(query.deadline_ns)
+        self._unreported[query.caller] = query
+        return True
+
+    def _reported(self, caller: Caller) -> None:
+        if (query := self._unreported.pop(caller, None)) is not None:
+            self.ready.append(query)
+            self._wake()
+
+    def ask_first(self, query: Query, after: int = 0) -> None:
+        """Put a query back at the front of `ready`, or after so many others."""
+        self._next(query.deadline_ns)
+        self.count += 1
+        self.ready.insert(after, query)
+
+    def ask_again(self, query: Query) -> None:
+        """Let a query that has left this object wait for its index again."""
+        self._next(query.deadline_ns)
+        self.count += 1
+        heappush(self._queries, query)
+
+    def undefer(self) -> None:
+        """A thread may be free."""
+        self.ready += self.deferred
+        self.deferred.clear()
+
+    def _park(self, query: Query, refusal: NotYet) -> None:
+        if query.is_late:
+            query.respond(refusal)
+            return
+        self.count += 1
+        self._number += 1
+        query.number, query.refusal = self._number, refusal
+        self.parked.add(query, topic_of(refusal))
+        if query.caller is not None:
+            query.caller.parked()
+
+    def _make_ready(self, query: Query) -> None:
+        self._earliest_ns = min(self._earliest_ns, query.deadline_ns)
+        self.ready.append(query)
+
+    def ask_next(self) -> None:
+        """Ask the first query of `ready`."""
+        self.count -= 1
+        self.ask(self.ready.popleft())
+
+    def await_index(
+        self,
+        index: LogIndex,
+        deadline_ns: int,
+        ask: Callable[[], Any],
+        respond: Callable[[Any], None],
+        caller: Caller | None = None,
+    ) -> None:
+        """Ask once the entries up to `index` are executed."""
+        heappush(self._queries, Query(index, self._next(deadline_ns), deadline_ns, ask, respond, caller))
+        self.count += 1
+
+    def reached(self, index: LogIndex) -> None:
+        """The entries up to `index` are executed. The queries that waited for that become ready."""
+        queries = self._queries
+        while queries and queries[0].index <= index and not self.is_held:
+            self.ready.append(heappop(queries))
+
+    # -- time, and the end
+
+    def expire(self, now: int, applied_index: LogIndex) -> None:
+        """End all calls whose deadline has passed. Parked queries become ready for a last attempt instead."""
+        if not self.count:
+            return
+        for query in self.parked.take_due(now):
+            query.is_late, query.deadline_ns = True, now + GRACE_NS
+            self._make_ready(query)
+        if now < self._earliest_ns:
+            return
+        behind = f"this node has applied up to {applied_index}"
+        if self.is_held:
+            behind += " but is still verifying its state"
+        for call in self._take_out(lambda deadline_ns: deadline_ns <= now):
+            if isinstance(call, _Range):
+                call.deliver(
+                    OutcomeUnknown(f"committed at {call.index}, {behind}: its result is not known in time")
+                )
+            elif call.refusal is not None:
+                self.parked.unsubscribe(call.number)
+                call.respond(call.refusal)
+            elif call.index <= applied_index and not self.is_held:
+                call.respond(Unavailable("the state machine was busy, and did not finish the query in time"))
+            else:
+                call.respond(Unavailable(f"{behind}, and the query has to see {call.index}"))
+        waiting: list[_Range | Query] = [
+            *self._ranges,
+            *self._queries,
+            *self.ready,
+            *self.deferred,
+            *self._unreported.values(),
+        ]
+        self._earliest_ns = next_scan_ns([call.deadline_ns for call in waiting], now)
+
+    def stop(self, cause: BaseException | None) -> None:
+        """The node stops. Committed commands take effect on the other nodes, and here after a restart."""
+        self.refuse("the node stopped before its result was known", lambda: NodeStopped(cause))
+
+    def refuse(self, why: str, error: Callable[[], RaftError]) -> None:
+        """End all calls. why: commands have no result. error: makes the outcome of a query."""
+        self.parked.wake_all()
+        for call in self._take_out(lambda deadline_ns: True):
+            if isinstance(call, _Range):
+                call.deliver(OutcomeUnknown(f"committed at {call.index}; {why}"))
+            else:
+                call.respond(error())
+
+    def hold(self) -> None:
+        self.is_held = True
+
+    def state_replaced(self, former_index: LogIndex) -> None:
+        """The results that are held do not count any more, and any query may have an answer.
+
+        The new state may be older. So all queries wait until it has reached `former_index`, the index of the old one.
+        """
+        self.parked.wake_all()
+        self.undefer()
+        for caller in list(self._unreported):
+            self._reported(caller)
+        while self.ready:
+            query = self.ready.popleft()
+            query.index = max(query.index, former_index)
+            heappush(self._queries, query)
+        for call in self._ranges:
+            call.held = None
+
+    def release(self, index: LogIndex, kept: Callable[[LogIndex, int], Sequence[object] | RaftError]) -> None:
+        """Answer the calls that wait for the state after entry `index`. kept: the results of earlier commands."""
+        self.is_held = False
+        ranges, self._ranges = self._ranges, []
+        for call in ranges:
+            if call.index > index:
+                heappush(self._ranges, call)
+            else:
+                self.count -= call.count or 1
+                call.deliver(call.held or kept(call.index, call.count))
+        self.reached(index)
+
+    def _take_out(self, is_over: Callable[[int], bool]) -> list[_Range | Query]:
+        taken: list[_Range | Query] = []
+
+        def split(calls: Iterable[C]) -> list[C]:
+            kept: list[C] = []
+            for call in calls:
+                if is_over(call.deadline_ns):
+                    taken.append(call)
+                else:
+                    kept.append(call)
+            return kept
+
+        self._ranges, self._queries = split(self._ranges), split(self._queries)
+        heapify(self._ranges)
+        heapify(self._queries)
+        self.ready, self.deferred = deque(split(self.ready)), split(self.deferred)
+        self._unreported = {caller: query for caller, query in self._unreported.items() if split([query])}
+        self.count -= sum((call.count or 1) if isinstance(call, _Range) else 1 for call in taken)
+        return taken

@@ -1,0 +1,169 @@
+"""Checksum entries: the checksums that a leader writes to the log, so that every replica can compare them with its own.
+
+results            one byte for each command (`raft.wire.results`)
+comparison point   every replica computes the checksums of its state at this entry
+state              the leader's checksums at a comparison point
+
+A leader that has seen no comparison point since its start writes one, because the members may have stopped before the last
+comparison.
+"""
+
+from __future__ import annotations
+
+import struct
+import zlib
+from collections.abc import Callable, Mapping
+from typing import Final, NamedTuple
+
+import msgspec
+
+from ...raft.core.batch import Batch, Kind
+from ...types import LogIndex
+from ..machine.checksums import differing
+
+UNWRITTEN_MAX: Final = 16_384
+"""The leader writes the digests of the results after this many entries, at the latest."""
+
+KEPT_MAX: Final = 8 * UNWRITTEN_MAX
+"""The maximum number of digests that are kept until the leader sends its own."""
+
+_PAIR: Final = struct.Struct("<II")
+
+
+class ChecksumEntry(msgspec.Struct, frozen=True, array_like=True):
+    """An entry with checksums. Earlier releases write and read the first three fields.
+
+    digests: of the results from `first_index` on.
+    states: checksums of snapshot files. Only earlier releases compare them.
+    program: the fingerprint of the leader's program. 0: an earlier release is a member, and differences are only reported.
+    is_replayed: the leader has executed old commands again, and nothing has confirmed its state since.
+    result_types: see `Signature` and `pack`.
+    checksums: of the state at `point_index`, see `pack`.
+    has_loss: that state allows no checkpoints. None: the checksum entry does not say, as those of release 0.3.0.
+    failed_migration: the leader has tried to raise the version, with this error. Such an entry has no checksums.
+    """
+
+    first_index: LogIndex = 0
+    digests: bytes = b""
+    states: dict[LogIndex, int] = {}
+    program: int = 0
+    is_replayed: bool = False
+    result_types: bytes = b""
+    is_point: bool = False
+    point_index: LogIndex = 0
+    checksums: bytes = b""
+    has_loss: bool | None = None
+    failed_migration: str | None = None
+
+    def encode(self, max_bytes: int) -> bytes:
+        """The entry with as many of its digests or checksums as fit into `max_bytes`. Empty: none fits."""
+        replace = msgspec.structs.replace
+        # A length takes up to 3 more bytes.
+        room = max_bytes - len(_ENCODE(replace(self, digests=b"", checksums=b""))) - 3
+        return (
+            _ENCODE(replace(self, digests=self.digests[:room], checksums=self.checksums[:room]))
+            if room > 0
+            else b""
+        )
+
+
+_ENCODE: Final = msgspec.msgpack.Encoder().encode
+_DECODE: Final = msgspec.msgpack.Decoder(ChecksumEntry).decode
+
+
+def checksum_entry_in(batch: Batch) -> ChecksumEntry | None:
+    """The checksum entry in a batch. None: it has none that this release understands."""
+    if batch.kind != Kind.NOOP or batch.count != 1:
+        return None
+    try:
+        return _DECODE(next(batch.each_payload()))
+    except ValueError:
+        return None
+
+
+def pack(checksums: Mapping[str, int]) -> bytes:
+    """Encode named checksums in eight bytes each."""
+    return b"".join(_PAIR.pack(_key(name), checksums[name]) for name in sorted(checksums))
+
+
+def differing_names(mine: Mapping[str, int], packed: bytes) -> list[str]:
+    """The names that have another checksum in `packed`. Names that only one program knows do not count."""
+    return differing(_unpack(packed), mine, _key)
+
+
+def has_name(packed: bytes, name: str) -> bool:
+    """Whether there is a checksum with this name."""
+    return _key(name) in _unpack(packed)
+
+
+def checksum_named(packed: bytes, name: str) -> int | None:
+    """None: there is no checksum with this name."""
+    return _unpack(packed).get(_key(name))
+
+
+def _unpack(packed: bytes) -> dict[int, int]:
+    return dict(_PAIR.iter_unpack(packed[: len(packed) - len(packed) % _PAIR.size]))
+
+
+def _key(name: str) -> int:
+    return zlib.crc32(name.encode())
+
+
+class Comparison(NamedTuple):
+    """wrong_index: the first entry with another result; 0: there is none. digests: those of this node that were compared."""
+
+    wrong_index: LogIndex
+    digests: bytes
+
+
+class Digests:
+    """The digests of this node that were not compared yet, from `first_index` on."""
+
+    def __init__(self) -> None:
+        self._full_count = KEPT_MAX
+        self._on_full: Callable[[], None] = lambda: None
+        self.first_index: LogIndex = 1
+        self._digests = bytearray()
+
+    def __len__(self) -> int:
+        return len(self._digests)
+
+    def __bytes__(self) -> bytes:
+        return bytes(self._digests)
+
+    def watch(self, full_count: int, on_full: Callable[[], None]) -> None:
+        """Call `on_full` after each batch with which there are at least this many digests."""
+        self._full_count = full_count
+        self._on_full = on_full
+
+    def applied(self, first_index: LogIndex, digests: bytes) -> None:
+        """A batch was executed. Between two batches there may be entries of the cluster, which have no results."""
+        gap = first_index - self.first_index - len(self._digests)
+        if not self._digests or gap < 0:
+            self.first_index, self._digests = first_index, bytearray()
+        else:
+            self._digests.extend(bytes(gap))
+        self._digests.extend(digests)
+        if len(self._digests) >= self._full_count:
+            self._on_full()
+        if len(self._digests) > KEPT_MAX:
+            self.forget(self.first_index + len(self._digests) - UNWRITTEN_MAX)
+
+    def restart(self) -> None:
+        """The state was replaced. Digests of earlier entries are not known."""
+        self._digests = bytearray()
+
+    def forget(self, until: LogIndex) -> None:
+        if until > self.first_index:
+            del self._digests[: until - self.first_index]
+            self.first_index = until
+
+    def compare(self, entry: ChecksumEntry) -> Comparison:
+        """Compare the digests that both this node and the checksum entry have, and remove them."""
+        first = max(self.first_index, entry.first_index)
+        theirs = entry.digests[first - entry.first_index :]
+        mine = bytes(self._digests[first - self.first_index :][: len(theirs)])
+        self.forget(entry.first_index + len(entry.digests))
+        if theirs.startswith(mine):
+            return Comparison(0, mine)
+        return Comparison(first + next(at for at, digest in enumerate(mine) if digest != theirs[at]), mine)

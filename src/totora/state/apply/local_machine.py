@@ -1,0 +1,210 @@
+"""The state machine of a node and what is known about it. It needs no log and no event loop.
+
+`state.node.plugin.node_side` chooses between the implementations.
+"""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Callable, Mapping
+from functools import partial
+from typing import Any, Final, TypeAlias
+
+from ...config import Settings
+from ...errors import ConfigurationError
+from ...ports import SnapshotMachine
+from ...raft.core.batch import Batch
+from ...raft.core.summary import LogSummary
+from ...raft.deferred import is_generator_expression, require_finished
+from ...raft.wire.entries import EntryCodec, EntryReader
+from ...rules import Rule
+from ...schema.declarations import Declarations
+from ..fingerprint.program import fingerprint_of
+from ..machine.hooks import run_query
+from ..machine.moment import Run
+from ..machine.signature import Signature
+from ..machine.steps import Steps
+from ..supervision.scope import CallScope, PlainScope
+from .machine_state import MachineState
+from .progress import ignore
+from .query_source import QuerySource
+from .timekeeping import MachineTime
+
+Fail: TypeAlias = Callable[[ConfigurationError], None]
+
+RecordedMigrations: TypeAlias = Callable[[], Steps[None]]
+"""Stores the effects of migrations that the leader alone has run."""
+
+
+class LocalMachine:
+    """A custom state machine with its types, its time and its snapshots. A start restores it before an `Applier` exists.
+
+    is_dry_run: it only tests a program on a copy of the data. It checks all stored values, and it leaves timers
+        pending, because its state would otherwise depend on the time and the duration of the test.
+    program: the fingerprint of its program. state: saves and restores it.
+    replicas, declarations: its replicated objects and their declarations.
+    running: has the execution of the current call. depth_max: the limit for the nesting of a command.
+    query_source: None: no query runs beside commands. new_scope: see `Supervisor`.
+    rules: of the batch that was begun last. commands: the codec of the commands that the version in force knows.
+    """
+
+    is_in_memory = True
+    """Whether its state ends with the process. Otherwise it may be large, so it is seldom read as a whole."""
+    migrates_with_code = True
+    """Whether its migrations can call the program. Otherwise they are scripts, which `declarations` covers."""
+    halt_reason: str | None = None
+    """A sentence about the record of a leader at which this node has stopped applying. None: it goes on."""
+
+    def __init__(
+        self, machine: Any, codec: EntryCodec[Any], signature: Signature, *, is_dry_run: bool = False
+    ) -> None:
+        self.machine, self.codec, self.signature, self.is_dry_run = machine, codec, signature, is_dry_run
+        self.program: Final = fingerprint_of(signature.classes)
+        self.takes_snapshots: Final = isinstance(machine, SnapshotMachine)
+        self.start_command = machine.apply
+        self.start_query: Callable[[Any], object] = partial(run_query, machine)
+        self.rules, self.commands, self.depth_max = 0, codec.of_version(1), sys.maxsize
+        self.replicas: Mapping[str, object] = {}
+        self.declarations: Declarations | None = None
+        self.running: dict[Any, None] = {}
+        self.query_source: QuerySource | None = None
+        self.new_scope: Callable[[], CallScope] = PlainScope
+        self.first_rules = 0
+        """Those of the first entry of the log, if this process has applied it."""
+        self.time, self.state = self._set_up()
+
+    def _set_up(self) -> tuple[MachineTime, MachineState]:
+        time = MachineTime(self.machine)
+        return time, MachineState(self.machine, self.codec, self.signature, time, self.program)
+
+    @property
+    def migration_versions(self) -> tuple[int, ...]:
+        """The versions that have migrations."""
+        versions = {version for each in self.signature.objects.values() for version in each.migrations}
+        return tuple(sorted(versions))
+
+    @property
+    def conversion_versions(self) -> tuple[int, ...]:
+        """The versions with which the state changes its form without a migration."""
+        return ()
+
+    @property
+    def has_catalog(self) -> bool:
+        """Whether the state itself records the types of its values."""
+        return False
+
+    def new_run(
+        self, warn: Callable[..., None] = ignore, latest_version: Callable[[], int] | None = None
+    ) -> Run:
+        """The run for the commands or queries of this thread. warn: logs an event. latest_version: see `Surroundings`."""
+        return Run()
+
+    def new_migration_run(self) -> Run:
+        """The run for the migrations to one version."""
+        return Run()
+
+    def must_prepare(self, batch: Batch) -> bool:
+        """Whether the state needs `prepare` before this node executes these commands."""
+        return False
+
+    def prepare(self) -> Steps[None]:
+        yield from ()
+
+    def begin_log(self, rules: int) -> None:
+        """The first entry of the log has these rules."""
+        self.first_rules = rules
+
+    def name_of_command(self, command: object) -> str:
+        """The name of a decoded command, for messages."""
+        return type(command).__name__
+
+    def depth_refusal(self) -> Exception:
+        """The error for a command beyond `depth_max`."""
+        return ValueError(f"the command has more than {self.depth_max} levels of nesting")
+
+    def reader(self) -> EntryReader[Any]:
+        """Decodes the commands that this node executes now."""
+        return self.commands
+
+    def name_of(self, payload: bytes | memoryview) -> str:
+        """The name of a command, without its arguments."""
+        try:
+            return self.name_of_command(self.codec.decode(payload))
+        except (ValueError, MemoryError):
+            return "unknown command"
+
+    def runs_once(self, settings: Settings) -> bool:
+        """Whether the leader alone is to execute its commands. Raises ConfigurationError."""
+        return False
+
+    def is_transactional(self, query: object) -> bool:
+        return False
+
+    def require_finished(self, command: object, result: object) -> None:
+        """Raises ConfigurationError if this result of a command shows that its body has not run."""
+        if self.rules >= Rule.FINISHED_CALLS and not is_generator_expression(result):
+            require_finished(self._method_of(command), result)
+
+    def _method_of(self, command: object) -> str:
+        return f"{type(self.machine).__name__}.apply"
+
+    def skip(self, command: object) -> None:
+        """This command is not executed, because it is in `Settings.skip_entries`."""
+
+    def refusal_in(self, payload: bytes | memoryview) -> str | None:
+        """The reason, if this entry stands for a call that a node has refused."""
+        return None
+
+    def migrate(
+        self, before: int, now: int, recorded: RecordedMigrations | None, *, is_tentative: bool
+    ) -> Steps[bool]:
+        """Run the migrations between two versions, or apply their effects. Returns whether one has run."""
+        yield from ()
+        return False
+
+    def note_of_trial(self) -> bytes:
+        """What every node needs to repeat the migrations that this one has just tried. The entry of the version gets it."""
+        return b""
+
+    def current_migration(self) -> str | None:
+        return None
+
+    def failed_migration(self) -> str | None:
+        """The last attempt, if it has failed and this program has a version that is not in force."""
+        return None
+
+    def record_migration(self, failure: str | None) -> None:
+        """The log has this outcome of an attempt."""
+
+    def way_back(
+        self, summary: LogSummary, in_force: int, *, runs_once: bool
+    ) -> tuple[str | None, str | None]:
+        """`why_not_back` and `back_unless` of the status."""
+        return None, None
+
+    def storage_digest(self, settings: Settings) -> int:
+        """See `Release.storage_digest`."""
+        return 0
+
+    @property
+    def is_known_usable(self) -> bool:
+        """Whether `review_usability` has found no conflict, and nothing has changed that it depends on."""
+        return True
+
+    def review_usability(self) -> str | None:
+        """Check whether this release can use the applied state, and update `is_known_usable`.
+
+        Returns the reason why it cannot; None: it can.
+        """
+        return None
+
+    def watch_completeness(self) -> Callable[[], bool]:
+        """Returns a test of whether a snapshot is known to restore all data. Call this before any command runs."""
+        return lambda: False
+
+    def may_be_refused(self, settings: Settings) -> bool:
+        """Whether `check_program` can fail on any state."""
+        return False
+
+    def check_program(self, settings: Settings, fail: Fail, *, has_effects: bool = False) -> None:
+        """Call `fail` if this program must not run on its state. has_effects: the log has effects that are not applied yet."""

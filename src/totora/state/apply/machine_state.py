@@ -1,0 +1,220 @@
+"""`MachineState`: saves and restores a state machine, together with its time and its latest results.
+
+    the parts of a snapshot: the time | the kept results | an empty part | the parts of the state machine
+
+The applier decides when: it captures between batches, and is suspended during a restore.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import ExitStack
+from functools import reduce
+from hashlib import blake2b
+from itertools import chain, starmap, takewhile, zip_longest
+from operator import eq
+from pkgutil import resolve_name
+from typing import Any
+from zlib import crc32
+
+from ...errors import ConfigurationError
+from ...ports import SnapshotMachine
+from ...raft.core.versions import known_here, require_known
+from ...raft.deferred import require_finished
+from ...raft.node.directory.value_checks import StoredValues
+from ...raft.wire.entries import EntryCodec
+from ...types import LogIndex
+from ...version_numbers import program_of
+from ..machine.plugin import RESTORE_MARKS
+from ..machine.signature import Signature
+from .calls import KeptResults
+from .parts import (
+    BETWEEN,
+    WHOLE_SNAPSHOT,
+    Captured,
+    CustomCapture,
+    StateParts,
+    parts_of,
+    parts_of_machine,
+    split_time,
+)
+from .timekeeping import MachineTime
+
+
+def _digest(part: bytes) -> bytes:
+    return blake2b(part, digest_size=16).digest()
+
+
+class MachineState:
+    """What a snapshot or a checkpoint contains of a custom state machine.
+
+    program: the fingerprint of the program.
+    kept: the results of the latest commands. A restore replaces this object.
+    size_bytes: the size of the state in the last snapshot. During a restore, it grows with each part that is read.
+    not_restored: the attributes and fields that differed from their saved values after the last restore.
+    values: those that its objects decode later.
+    """
+
+    parts_kind = StateParts
+    is_canonical = False
+    """Whether equal states have equal checksums."""
+
+    def __init__(
+        self, machine: Any, codec: EntryCodec[Any], signature: Signature, time: MachineTime, program: int
+    ) -> None:
+        self._machine, self._codec, self._signature = machine, codec, signature
+        self._time, self._program = time, program
+        self.kept = KeptResults()
+        self.size_bytes = 0
+        self.not_restored: list[str] = []
+        self.values = StoredValues()
+
+    def require_restorable(self, log: Callable[..., None], *, is_new: bool) -> None:
+        """Warn about state that a snapshot may not restore.
+
+        is_new: the directory has no entries. Then this raises ConfigurationError instead.
+        """
+        for problem in self._signature.problems:
+            if is_new:
+                raise ConfigurationError(problem)
+            log("warning", "not_restorable", cause=problem)
+        for conversion in self.unmarked_conversions:
+            log("warning", "unmarked_conversion", cause=conversion)
+
+    @property
+    def unmarked_conversions(self) -> tuple[str, ...]:
+        """A sentence for each class that was plain in the restored state, and is transactional without a new version."""
+        return ()
+
+    def capture(self, results_after: LogIndex = 0, *, is_temporary: bool = False) -> StateParts:
+        """Begin a snapshot of the current state. Raises the errors of the state machine.
+
+        is_temporary: no other program reads it, so a removal that is not in force does not prevent it.
+        """
+        is_early = is_temporary and program_of(self._time.version) < self._signature.saves_since
+        capture = self.capture_machine(is_temporary=is_early)
+        return self._with_head((self._time.part(),), results_after, capture)
+
+    def _with_head(self, time: Iterable[bytes], results_after: LogIndex, capture: Captured) -> StateParts:
+        return self.parts_kind(
+            chain(time, self.kept.parts(results_after), (BETWEEN,)), capture, self._program
+        )
+
+    def capture_machine(self, *, is_temporary: bool) -> Captured:
+        """Like `capture`, without the time and the results."""
+        return CustomCapture(self._machine)
+
+    def restore(self, pieces: Iterator[bytes]) -> None:
+        """Replace the state, for a node that continues with it. Not on the event loop."""
+        self.restore_to_read(pieces)
+
+    def install(self, pieces: Iterator[bytes]) -> None:
+        """Like `restore`, for a node that has no other state to use. It may set `restore_failure` instead of failing."""
+        self.restore(pieces)
+
+    @property
+    def restore_failure(self) -> str | None:
+        """Why the machine lacks the state that was installed last, so that the node only replicates. None: it has it."""
+        return None
+
+    def restore_to_read(self, pieces: Iterator[bytes]) -> None:
+        """Like `restore`, for a state of which no checkpoint is taken."""
+        self.restore_unchecked(pieces)
+
+    def restore_unchecked(self, pieces: Iterator[bytes]) -> None:
+        """Like `restore_to_read`, without a comparison with the checksums in the file."""
+        if not isinstance(machine := self._machine, SnapshotMachine):
+            raise ConfigurationError(
+                "there is a snapshot, and this machine has no restore(): start the node with the one that wrote it"
+            )
+        parts = self.restore_head(pieces)
+        with ExitStack() as marks:
+            for name in RESTORE_MARKS:
+                marks.enter_context(resolve_name(name)())
+            restore: Callable[[Iterator[bytes]], object] = machine.restore
+            # If its body has not run, the node must stop. It would serve the former state, and its next snapshot would save that.
+            require_finished(f"{type(machine).__name__}.restore", restore(self._measured(parts)))
+
+    def begin_replay(self) -> None:
+        """The log is about to be executed on the restored state."""
+
+    def restore_warnings(self) -> list[str]:
+        """What the user should know about the last restore."""
+        return []
+
+    def restore_head(self, pieces: Iterator[bytes]) -> Iterator[bytes]:
+        """Restore the time and the kept results. Returns the parts of the state machine."""
+        parts = parts_of(pieces := iter(pieces))
+        time = next(parts, None)
+        if time is None:
+            raise ConfigurationError(
+                "there is a snapshot of a log without a state machine: start the node without one"
+            )
+        self._restore_time(time)
+        require_known(self._time.version, known_here(program_of(self._signature.version)))
+        self._codec.types.require_executable("the snapshot", self._time.version)
+        kept = KeptResults()
+        kept.restore(takewhile(BETWEEN.__ne__, parts))
+        self.kept = kept
+        return self._parts_after_head(pieces)
+
+    def _restore_time(self, part: bytes) -> None:
+        time, stored_index = split_time(part)
+        if stored_index is not None:
+            raise ConfigurationError(
+                "there is a snapshot of a machine with applied_index(): start the node with the one that wrote it"
+            )
+        self._time.restore(time)
+
+    def parts_in(self, pieces: Iterator[bytes]) -> Iterator[bytes]:
+        """The parts that `restore_head` would return. This changes nothing."""
+        deque(takewhile(BETWEEN.__ne__, parts_of(pieces)), maxlen=0)
+        return self._parts_after_head(pieces)
+
+    def _parts_after_head(self, pieces: Iterator[bytes]) -> Iterator[bytes]:
+        return parts_of(pieces)
+
+    def present_parts(self) -> Iterator[bytes]:
+        """What stands for the parts of the state machine at this call, for the worker.
+
+        A custom `snapshot()` always runs on the event loop. So its parts are read now, and only their digests are kept.
+        """
+        return iter(list(map(_digest, self._machine.snapshot())))
+
+    def are_same(self, present: Iterator[bytes], saved: Iterator[bytes]) -> bool:
+        """Compare `present_parts` with saved ones, so that neither is in memory as a whole."""
+        return all(starmap(eq, zip_longest(present, map(_digest, saved))))
+
+    def _measured(self, parts: Iterator[bytes]) -> Iterator[bytes]:
+        """The same parts. Their size is counted."""
+        self.size_bytes = 0
+        for part in parts:
+            self.size_bytes += len(part)
+            yield part
+
+    def restore_metadata(self, pieces: Iterator[bytes]) -> None:
+        """Take all that a restore would, apart from the state of the state machine."""
+        deque(self._measured(self.restore_head(pieces)), maxlen=0)
+
+    def continue_from(self, pieces: Iterator[bytes]) -> None:
+        """Like `restore`, if the state machine has the state in this checkpoint of its own program already."""
+        self.restore_metadata(pieces)
+
+    def compare_with_file(self) -> None:
+        """Compare the objects with the checksums of the last restore, even if that has run no code of the user."""
+
+    def restores_exactly(self, read: Callable[[], Iterator[bytes]]) -> bool:
+        """Restore a custom state machine before its start, and return whether it saves the same parts again."""
+        self.restore(read())
+        self._time.use_version(self._time.version)
+        return self.are_same(self.present_parts(), parts_of_machine(read()))
+
+    def recorded_checksums(self, pieces: Iterator[bytes]) -> dict[str, int]:
+        """The checksums of a saved state that this program cannot restore, named as in `SaveJob.checksums`."""
+        parts = parts_of_machine(pieces)
+        return {WHOLE_SNAPSHOT: reduce(lambda checksum, part: crc32(part, checksum), parts, 0)}
+
+    def may_refuse(self, pieces: Iterator[bytes]) -> bool:
+        """Whether a snapshot may need code or types that this program lacks."""
+        return False

@@ -1,0 +1,161 @@
+"""`Parked`: the queries that raised `NotYet`, until a change may answer them or their deadline passes."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass, field
+from functools import partial
+from typing import Any, Protocol
+
+from ...errors import CommandInterrupted, RaftError
+from ...raft.session.deadlines import Deadlines
+from ...types import FAR_NS, LogIndex
+from ..machine.waiters import Topic
+
+
+class Caller(Protocol):
+    """A client that must know whether its query is running. ends_ns: its timeout."""
+
+    @property
+    def ends_ns(self) -> int: ...
+
+    @property
+    def awaits_statement(self) -> bool:
+        """Whether its query is the statement of a connection, and it waits for as long as that runs."""
+        ...
+
+    @property
+    def is_gone(self) -> bool:
+        """Whether its connection has ended, so that no answer can reach it."""
+        ...
+
+    def started(self, *, in_group: bool = False) -> None:
+        """Call it on the event loop before the state machine is asked. It may be called again.
+
+        in_group: nothing about this attempt is sent at once until `flush`, so that several queries share one write.
+        """
+        ...
+
+    def awaits_report(self, resume: Callable[[Caller], None], *, in_group: bool) -> bool:
+        """Whether the query must wait, because the report of its start has not left this process. Then `resume` follows."""
+        ...
+
+    def flush(self) -> None: ...
+
+    def queued(self) -> None:
+        """The query has not begun, and waits for a thread."""
+        ...
+
+    def parked(self) -> None:
+        """The state machine has no answer yet."""
+        ...
+
+
+@dataclass(slots=True, order=True)
+class Query:
+    """A query that needs the entries up to `index`. ask: calls the state machine, and raises its errors.
+
+    deadline_ns: until then it may wait for its entries, its turn or a change.
+    refusal: its error at the deadline: that of a state machine which had no answer yet, or that of a slow statement.
+    is_late: its timeout has passed, and it is repeated a last time.
+    waits_until_ns: its former `deadline_ns` during an attempt in a thread; None: there is no such attempt.
+    """
+
+    index: LogIndex
+    number: int
+    deadline_ns: int = field(compare=False)
+    ask: Callable[[], Any] = field(compare=False)
+    respond: Callable[[Any], None] = field(compare=False)
+    caller: Caller | None = field(default=None, compare=False)
+    refusal: RaftError | None = field(default=None, compare=False)
+    is_late: bool = field(default=False, compare=False)
+    waits_until_ns: int | None = field(default=None, compare=False)
+
+    def begin_attempt(self) -> None:
+        """Give it the whole timeout of its caller, because another node would need as long for it."""
+        if self.waits_until_ns is None and self.caller is not None:
+            self.waits_until_ns = self.deadline_ns
+            self.deadline_ns = max(self.deadline_ns, self.caller.ends_ns)
+
+    def begin_statement(self, began_ns: int, limit_ns: int) -> None:
+        """The read of a connection may run as long as a statement in a transaction. Then no other node is asked."""
+        if self.caller is None or self.caller.awaits_statement:
+            self.deadline_ns = max(self.deadline_ns, began_ns + limit_ns)
+            self.refusal = CommandInterrupted(
+                f"the statement is too slow: it did not end within command_timeout_s, which is {limit_ns / 1e9:g} s"
+            )
+
+    def end_attempt(self) -> None:
+        """If it now waits for a change, its client expects an answer at the former deadline."""
+        if self.waits_until_ns is not None:
+            self.deadline_ns, self.waits_until_ns = self.waits_until_ns, None
+
+
+class Parked:
+    """Queries by topic and by deadline. woken: gets each query that must be repeated.
+
+    queries: by their numbers.
+    generation: counts the calls of `wake_all`.
+    """
+
+    def __init__(self, woken: Callable[[Query], None]) -> None:
+        self._woken = woken
+        self.generation = 0
+        self.queries: dict[int, Query] = {}
+        self._deadlines = Deadlines[int]({})
+        self._without_topic: dict[int, None] = {}
+        self._subscriptions: dict[int, tuple[Topic, Callable[[], None]]] = {}
+
+    def __len__(self) -> int:
+        return len(self.queries)
+
+    def __iter__(self) -> Iterator[Query]:
+        return iter(self.queries.values())
+
+    def add(self, query: Query, topic: Topic | None) -> None:
+        """Keep a query, whose number must be unique. Without a topic, every change wakes it."""
+        self.queries[query.number] = query
+        self._deadlines.put(query.number, query.deadline_ns)
+        if topic is None:
+            self._without_topic[query.number] = None
+        else:
+            callback = partial(self._wake, query.number)
+            self._subscriptions[query.number] = topic, callback
+            topic.waiters.add(topic, callback)
+
+    def changed(self) -> None:
+        """Commands were executed, or time has passed. Wake the queries without a topic."""
+        numbers, self._without_topic = self._without_topic, {}
+        for number in numbers:
+            self._wake(number)
+
+    def wake_all(self) -> None:
+        self.generation += 1
+        self.changed()
+        for number in list(self._subscriptions):
+            self.unsubscribe(number)
+            self._wake(number)
+
+    def _wake(self, number: int) -> None:
+        self._subscriptions.pop(number, None)
+        if number in self.queries:
+            self._deadlines.drop(number)
+            self._woken(self.queries.pop(number))
+
+    def deadline_ns(self) -> int:
+        earliest_ns = self._deadlines.earliest() if self.queries else None
+        return FAR_NS if earliest_ns is None else earliest_ns
+
+    def take_due(self, now: int) -> Iterator[Query]:
+        """Remove the queries whose deadline has passed. They keep their topics until `unsubscribe`."""
+        for number in self._deadlines.take_due(now):
+            self._without_topic.pop(number, None)
+            yield self.queries.pop(number)
+
+    def unsubscribe(self, number: int) -> Topic | None:
+        """Remove and return the topic of a query; None: it has none, or was woken."""
+        if number not in self._subscriptions:
+            return None
+        topic, callback = self._subscriptions.pop(number)
+        topic.waiters.remove(topic, callback)
+        return topic

@@ -1,0 +1,233 @@
+"""A snapshot consists of parts, which the state machine returns. They are written in small pieces."""
+
+from __future__ import annotations
+
+import zlib
+from collections import deque
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from functools import partial
+from itertools import chain, dropwhile, islice
+from typing import Any, Final, NamedTuple, Protocol
+
+import msgspec
+
+from ...ports import SnapshotMachine
+from ...types import LogIndex
+from ..machine.buckets import FROZEN_COUNT
+from ..machine.fragment import Fragment
+from ..machine.hooks import checked_parts, run_snapshot
+
+PIECE_BYTES: Final = (1 << 20) - 1
+BETWEEN: Final = b""
+"""The part of a snapshot between the kept results and the parts of the state machine."""
+
+_CONTINUES: Final = b"\1"
+_ENDS: Final = b"\0"
+_TIME_NUMBERS: Final = 4
+"""See `MachineTime.part`."""
+
+WHOLE_SNAPSHOT: Final = "its snapshot"
+"""The name of the only checksum of a custom state machine."""
+
+AHEAD_NS: Final = 50_000_000
+AHEAD_BYTES: Final = 16 << 20
+"""The limits for reading the parts of a custom state machine while commands wait."""
+
+_LISTS: Final = (list, tuple, type(iter([b""])), type(iter(())))
+"""The results of `snapshot` whose parts exist already."""
+
+
+class Piece(NamedTuple):
+    """data: empty for a step of other work. It is not written.
+
+    verify: decodes the fragment that begins here as a restore would, and raises its errors; None: nothing to verify.
+    """
+
+    data: bytes
+    verify: Callable[[], None] | None = None
+
+
+class Captured(Protocol):
+    """A state at one moment, while it is being saved. Its properties are complete after the last fragment.
+
+    losses: a sentence for each kind of value that a restart would change.
+    changes: the same for small changes, which do not prevent checkpoints.
+    needs_new_release: earlier releases of totora refuse this state.
+    wide_label: an attribute whose values need the wide encoding; None: there is none.
+    compared_checksums: what the members compare, by name.
+    """
+
+    @property
+    def losses(self) -> Sequence[str]: ...
+    @property
+    def changes(self) -> Sequence[str]: ...
+    @property
+    def needs_new_release(self) -> bool: ...
+    @property
+    def wide_label(self) -> str | None: ...
+    @property
+    def compared_checksums(self) -> dict[str, int]: ...
+
+    def step(self) -> bool:
+        """Do a short piece of the work during which the state must not change. False: it is done."""
+        ...
+
+    def fragments(self) -> Iterator[Fragment]: ...
+
+
+class PlainCapture:
+    """Parts whose content totora does not know, as a `Captured` state."""
+
+    losses: Sequence[str] = ()
+    changes: Sequence[str] = ()
+    needs_new_release = False
+    wide_label: str | None = None
+
+    def __init__(self, parts: Iterator[bytes], checksums: dict[str, int]) -> None:
+        self._parts = parts
+        self.checksums = self.compared_checksums = checksums
+
+    def step(self) -> bool:
+        return False
+
+    def parts(self) -> Iterator[bytes]:
+        return self._parts
+
+    def fragments(self) -> Iterator[Fragment]:
+        return (Fragment(part, ends_part=True) for part in self._parts)
+
+
+class CustomCapture(PlainCapture):
+    """The snapshot of a custom state machine in memory, with a checksum of all its parts.
+
+    Lazy parts must come from a copy, but that is easy to forget. So those of a small state are read before the next command.
+
+    may_change: some parts are still to be computed, and nothing shows that they come from a copy.
+    """
+
+    def __init__(self, machine: SnapshotMachine[Any, Any, Any, Any]) -> None:
+        frozen_count = FROZEN_COUNT.get()
+        parts = run_snapshot(machine)
+        self._is_frozen = FROZEN_COUNT.get() != frozen_count
+        is_list = type(parts) in _LISTS
+        self.may_change = not (is_list or self._is_frozen)
+        # A list may be the state itself.
+        self._unread = checked_parts(machine, list(parts) if is_list else parts)
+        self._ahead: deque[bytes] = deque()
+        self._ahead_bytes = 0
+        self._left_ns = AHEAD_NS
+        super().__init__(chain(_drained(self._ahead), self._unread), {WHOLE_SNAPSHOT: 0})
+
+    def read_ahead(self, now_ns: Callable[[], int], step_ns: int) -> bool:
+        """Like `step`, for about this long. Only the time of these calls counts, so a busy node reads no less."""
+        if self._is_frozen:
+            return False
+        began_ns = now_ns()
+        until_ns = began_ns + min(step_ns, self._left_ns)
+        for part in map(bytes, self._unread):  # A command or the next part may change a buffer.
+            self._ahead.append(part)
+            self._ahead_bytes += len(part)
+            if self._ahead_bytes > AHEAD_BYTES:
+                return False
+            if now_ns() >= until_ns:
+                self._left_ns -= now_ns() - began_ns
+                return self._left_ns > 0
+        self.may_change = False
+        return False
+
+    def fragments(self) -> Iterator[Fragment]:
+        return (Fragment(part, partial(self.verify, part), ends_part=True) for part in self._parts)
+
+    def verify(self, part: bytes) -> None:
+        self.checksums[WHOLE_SNAPSHOT] = zlib.crc32(part, self.checksums[WHOLE_SNAPSHOT])
+
+
+def _drained(parts: deque[bytes]) -> Iterator[bytes]:
+    while parts:
+        yield parts.popleft()
+
+
+class StateParts:
+    """The state after one entry: the parts of the applier in `head`, then those of the state machine.
+
+    size_bytes: the size of the latter so far.
+    """
+
+    def __init__(self, head: Iterable[bytes], capture: Captured, program: int) -> None:
+        self._program = program
+        self._head = head
+        self.capture = capture
+        self.size_bytes = 0
+
+    def pieces(self) -> Iterator[Piece]:
+        return chain(pieces_of(self._head), _pieces(map(self._count, self.capture.fragments())))
+
+    def footer(self) -> Iterator[Piece]:
+        """The last pieces, after all others were verified."""
+        return iter(())
+
+    def _count(self, fragment: Fragment) -> Fragment:
+        self.size_bytes += len(fragment.data)
+        return fragment
+
+
+def with_stored_index(time: bytes, stored_index: LogIndex, replayed_index: LogIndex) -> bytes:
+    """The first part of the snapshot of a stored machine. It is longer, so earlier releases refuse it.
+
+    replayed_index: see `HistoryRecord`. It is left out for original data, and release 0.7.0 ignores it.
+    """
+    mark = [replayed_index] if replayed_index else []
+    return msgspec.msgpack.encode([*msgspec.msgpack.decode(time), stored_index, *mark])
+
+
+def replayed_index_in(part: bytes) -> LogIndex:
+    """See `with_stored_index`."""
+    mark = msgspec.msgpack.decode(part, type=list[int])[_TIME_NUMBERS + 1 :]
+    return mark[0] if mark else 0
+
+
+def split_time(part: bytes) -> tuple[bytes, LogIndex | None]:
+    """The time in the first part of a snapshot, and the index that its machine had stored. None: it stores none."""
+    numbers = msgspec.msgpack.decode(part, type=list[int])
+    stored_index = numbers[_TIME_NUMBERS] if len(numbers) > _TIME_NUMBERS else None
+    return msgspec.msgpack.encode(numbers[:_TIME_NUMBERS]), stored_index
+
+
+def pieces_of(parts: Iterable[bytes]) -> Iterator[Piece]:
+    """Split parts into pieces. The first byte of each tells whether the part continues."""
+    return _pieces(Fragment(part, ends_part=True) for part in parts)
+
+
+def _pieces(fragments: Iterable[Fragment]) -> Iterator[Piece]:
+    for data, verify, ends_part in fragments:
+        if not data and not ends_part:
+            yield Piece(b"", verify)
+            continue
+        for start in range(0, len(data) or 1, PIECE_BYTES):
+            end = start + PIECE_BYTES
+            prefix = _ENDS if ends_part and end >= len(data) else _CONTINUES
+            yield Piece(prefix + data[start:end], None if start else verify)
+
+
+def is_continued(piece: bytes) -> bool:
+    """Whether the part continues in the next piece."""
+    return piece[:1] != _ENDS
+
+
+def fragments_of(pieces: Iterable[bytes]) -> Iterator[Fragment]:
+    return (Fragment(piece[1:], ends_part=not is_continued(piece)) for piece in pieces)
+
+
+def parts_of(pieces: Iterable[bytes]) -> Iterator[bytes]:
+    """Join pieces into parts."""
+    begun: list[memoryview] = []
+    for piece in pieces:
+        begun.append(memoryview(piece)[1:])
+        if not is_continued(piece):
+            part, begun = b"".join(begun), []
+            yield part
+
+
+def parts_of_machine(pieces: Iterator[bytes]) -> Iterator[bytes]:
+    """The parts of the state machine in a snapshot, whatever its version."""
+    return islice(dropwhile(BETWEEN.__ne__, parts_of(pieces)), 1, None)

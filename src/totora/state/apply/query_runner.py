@@ -1,0 +1,75 @@
+"""`QueryRunner`: runs the queries of a state machine, one at a time and step by step. The applier decides when."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import Final
+
+from ...ports import Clock
+from ...types import LogIndex
+from ..machine.steps import Steps, Unfinished, advance
+from .local_machine import LocalMachine
+from .long_calls import LongCalls
+
+__totora_calls_user__ = True  # `place_in` looks for the user's line only inside the calls of this module.
+
+
+@dataclass(frozen=True, slots=True)
+class Host:
+    """What the queries need from their applier.
+
+    readable_index: the entry after which the state is; 0: another thread uses the state machine.
+    wake: runs a slice soon. on_end: gets the name of each slow query, and when it began.
+    read_time: see `Surroundings`. command_timeout_ns: that of the settings; 0: there is no node.
+    """
+
+    clock: Clock
+    log: Callable[..., None]
+    readable_index: Callable[[], LogIndex]
+    wake: Callable[[], None]
+    on_end: Callable[[str, int], None]
+    read_time: Callable[[], int] | None
+    command_timeout_ns: int
+
+
+class QueryRunner:
+    """Runs queries in the thread that creates it.
+
+    host: its `on_end` gets the name of each query that has ended or was dropped, and when it began.
+    unfinished: a query, its remaining steps, and when it began. It must be dropped before the state changes.
+    """
+
+    def __init__(self, local: LocalMachine, host: Host, long_calls: LongCalls) -> None:
+        self._start, self._running = local.start_query, local.running
+        self._clock, self._on_end, self._long_calls = host.clock, host.on_end, long_calls
+        self._run: Final = local.new_run()
+        self._run.read_time = host.read_time
+        self.unfinished: tuple[object, Steps[object], int] | None = None
+
+    def ask(self, query: object) -> object:
+        """Run the next step of a query. Raises Unfinished if there are more, and the errors of the query."""
+        if self.unfinished and self.unfinished[0] is not query:
+            self.drop()
+        _, steps, began_ns = self.unfinished or (query, None, self._clock.now_ns())
+        self.unfinished = self._run.query_ns = None
+        self._running[self._run] = None
+        long_calls = self._long_calls
+        long_calls.turns += 1
+        long_calls.query = query
+        try:
+            return self._start(query) if steps is None else advance(steps)
+        except Unfinished as unfinished:
+            self.unfinished = query, unfinished.steps, began_ns
+            raise
+        finally:
+            long_calls.query = None
+            self._running.pop(self._run, None)
+            if self.unfinished is None:
+                self._on_end(type(query).__name__, began_ns)
+
+    def drop(self) -> None:
+        """An unfinished query has timed out, or will begin again."""
+        if self.unfinished:
+            (query, _, began_ns), self.unfinished = self.unfinished, None
+            self._on_end(type(query).__name__, began_ns)

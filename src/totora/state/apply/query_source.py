@@ -1,0 +1,94 @@
+"""`QuerySource`: what `ThreadedQueries` needs from a state that other threads can read while commands change it."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from dataclasses import dataclass
+from typing import Protocol
+
+from ...errors import RaftError
+from ..machine.view import View
+from ..machine.waiters import Waiters
+
+
+@dataclass(slots=True)
+class Method:
+    """What is known about a query method.
+
+    is_own: it is code of totora. is_short: it is proven to be short. may_get_thread: it gets a thread unless it is short.
+    is_pinned: see `View`. running: its slow calls.
+    """
+
+    name: str
+    is_own: bool
+    is_short: bool
+    may_get_thread: bool
+    is_pinned: bool
+    running: int = 0
+
+
+class Reading(Protocol):
+    """The state as one group of queries sees it. It is created on the event loop, between two commands."""
+
+    def new_view(self, method: Method) -> View:
+        """Called on the event loop for each query, before the thread begins."""
+        ...
+
+    def run(self, job: Callable[[], None]) -> None:
+        """In the thread: call `job`, which executes the queries."""
+        ...
+
+    def ask(self, view: View, decode: Callable[[], object], *, is_for_client: bool) -> object:
+        """Within that job: decode and execute one query. Raises its errors.
+
+        is_for_client: the answer is only sent, so it may stay encoded.
+        """
+        ...
+
+    def keep(self, view: View) -> None:
+        """On the event loop: this query is still running, and must not see the commands that follow."""
+        ...
+
+
+class QuerySource(Protocol):
+    """The queries of one state machine. All methods but `is_passive` are called on the event loop.
+
+    threads_max, threads_per_method_max: see `THREADS_MAX`.
+    survives_restore: whether a running query can keep its version while a snapshot replaces the state.
+    """
+
+    threads_max: int
+    threads_per_method_max: int
+    survives_restore: bool
+
+    def analyze(self, message: type) -> Method:
+        """Called once for each type of query."""
+        ...
+
+    def message_to_decode_later(self, query: bytes) -> type | None:
+        """The type of an encoded query, if only its thread may decode it. Raises ValueError, RecursionError."""
+        ...
+
+    def ask_for_client(self, ask: Callable[[object], object], query: object) -> object:
+        """Call `ask` with a short query, whose answer is only sent."""
+        ...
+
+    def begin_reading(self, read_time: Callable[[], int] | None) -> Reading:
+        """read_time: see `Surroundings`."""
+        ...
+
+    def pins_all(self) -> bool:
+        """Whether the state can keep no earlier version at present, so that commands would wait for any query."""
+        ...
+
+    def waiters(self) -> Iterable[Waiters]:
+        """Where commands wake waiting queries. A query that waits elsewhere runs again after any change."""
+        ...
+
+    def interrupt_abandoned(self) -> None:
+        """Stop what abandoned queries do outside of Python, without waiting. It is repeated until they end."""
+        ...
+
+    def is_passive(self, error: RaftError) -> bool:
+        """Whether this error can be described and encoded without running code of the user."""
+        ...

@@ -1,0 +1,88 @@
+"""The stages of an applier. A field that is valid only in one stage belongs to that stage.
+
+    BetweenBatches -> InSteps (version and time) -> InBatch <-> InSteps (a long command)
+          ^                                            |
+          '--------------------------------------------'
+
+A stored machine has `InThread` in place of `InBatch`. `Lent` begins between two batches, and `Restoring` in any stage. Both
+end between two batches.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator
+from typing import Any, Final, Protocol, TypeAlias
+
+from msgspec import Struct
+
+from ...raft.core.batch import Batch
+from ...types import LogIndex
+from ..machine.moment import Moment
+from ..machine.steps import Steps
+
+
+class Batches(Protocol):
+    """A way to apply a batch of calls, see `batches`.
+
+    entries: the rest of the current batch or group.
+    last_index: where it ends. 0: its length is checked when its entries run out.
+    """
+
+    entries: Iterator[Any]
+    last_index: LogIndex
+
+    def begin(self, batch: Batch) -> None: ...
+
+    def apply(self, entries: Iterable[Any], /) -> Steps[None] | None:
+        """Apply entries until the time of the slice is over. Returns the rest of a command that needs more steps."""
+        ...
+
+    def end(self, first_index: LogIndex, outcomes: list[object], moment: Moment | None) -> None: ...
+
+
+class BetweenBatches(Struct):
+    """The last batch has ended, and the next one has not begun."""
+
+
+class InBatch(Struct):
+    """Between two commands of a batch, or of a group of batches with effects."""
+
+    batches: Batches
+
+
+class InThread(Struct):
+    """The thread of a stored machine works on the next batches. Queries take their turn in that thread, or run beside it."""
+
+
+class InSteps(Struct):
+    """A command, or the preparation of a batch, has begun. The state is not consistent until its steps end.
+
+    awaits_task: the last step was a `Task`, which still runs in a thread.
+    """
+
+    steps: Steps[None]
+    then: BetweenBatches | InBatch
+    awaits_task: bool = False
+
+
+class Lent(Struct):
+    """The leader tries migrations on the state machine in another thread. on_replaced: see `Applier.lend`."""
+
+    on_replaced: Callable[[], None]
+
+
+class Restoring(Struct):
+    """Another thread replaces the state. count: the snapshots that it has yet to restore."""
+
+    count: int
+
+
+Stage: TypeAlias = BetweenBatches | InBatch | InThread | InSteps | Lent | Restoring
+
+BETWEEN_BATCHES: Final = BetweenBatches()
+
+READABLE: Final = BetweenBatches, InBatch, InThread
+"""The stages in which the state is that after an entry, so a query may read it."""
+
+SUSPENDED: Final = Lent, Restoring
+"""The stages in which the event loop must not use the state machine at all."""

@@ -1,0 +1,263 @@
+"""The time of a state machine is the age of the log. It passes with each batch, and is the same on every node.
+
+    batch -> `MachineTime` -> machine.pass_time
+    machine.next_deadline -> `Timekeeper` of the leader -> an empty entry, if nobody appends
+
+State machines without these two methods do not need any of this.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any, Final, TypeVar
+
+import msgspec
+
+from ...ports import Clock, NumberingMachine, TimedMachine, Timer, VersionedMachine
+from ...raft.core.batch import Batch, LogClock
+from ...raft.core.roles import Leader
+from ...raft.deferred import DEFERRED, require_finished
+from ...raft.session.engine import Engine
+from ...raft.system.local_failures import is_local
+from ...raft.system.rate_limit import RateLimiter
+from ...rules import Rule
+from ...types import LogIndex
+from ...version_numbers import program_of
+from ..machine.moment import Run
+from ..machine.steps import Steps, finish
+from ..observers import Observer
+
+INTERVAL_MIN_NS: Final = 10_000_000
+"""The minimum time between two empty entries, which limits them to 100 per second for any state machine."""
+
+STEP_NS: Final = 1_000_000_000
+STEPS: Final = 16
+"""While something is to end, the log is made older each second, or if that is later with each sixteenth of what remains.
+So when a leader is lost, no more than this is lost of the time."""
+
+FIRST_STEP_NS: Final = 100_000_000
+"""After an election, the steps begin with this time and double. Otherwise no time would pass in short terms."""
+
+
+WARN_EVERY_NS: Final = 60_000_000_000
+
+T = TypeVar("T")
+
+
+def wait_ns(remaining_ns: int) -> int:
+    """How long the leader may wait before it appends an entry, if something expires in `remaining_ns`."""
+    return max(INTERVAL_MIN_NS, min(remaining_ns, max(STEP_NS, remaining_ns // STEPS)))
+
+
+class MachineTime:
+    """The time and the version of a custom state machine. Both are part of its snapshots.
+
+    version: the current one. passes: whether the state machine has methods for time.
+    Errors of the state machine are logged, and the node continues. They happen on every node, so all would stop.
+    """
+
+    def __init__(self, machine: object) -> None:
+        self._machine = machine if isinstance(machine, TimedMachine) else None
+        self.passes = self._machine is not None
+        self._versioned = machine if isinstance(machine, VersionedMachine) else None
+        self._numbering = machine if isinstance(machine, NumberingMachine) else None
+        self._reported: Callable[[int], int] = program_of
+        self._begin_term: Callable[[], None] | None = None
+        self._in_steps: Callable[[int], Steps[None]] | None = None
+        self._election_ns: int | None = None
+        """The age of the log at the last change of the term; None: none was applied."""
+        self.version = 1
+        self._rules = 0
+        self._log_clock = LogClock()
+        self._warning_limit = RateLimiter(WARN_EVERY_NS)
+        self._run: Run | None = None
+        self._running: dict[Any, None] = {}
+        self._clock: Clock
+        self._log: Callable[..., None]
+
+    def start(self, clock: Clock, log: Callable[..., None], run: Run | None = None) -> None:
+        """Use this clock and log. run: marks the calls of replicated objects in this state machine."""
+        self._clock, self._log = clock, log
+        self.begin()
+
+    def begin(self) -> None:
+        """The state machine is new, or has the state of a snapshot."""
+        self.use_version(self.version)
+        self.report_age()
+
+    def use_version(self, version: int) -> None:
+        """The next command is the first one of this version."""
+        self.version = version
+        if self._versioned is not None:
+            self._call("use_version", self._versioned.use_version, self._reported(version))
+
+    def skip_numbers(self, next_number: int) -> None:
+        """The cluster was restored from a backup, and the log continues at this index."""
+        if self._numbering is not None:
+            self._call("skip_numbers", self._numbering.skip_numbers, next_number)
+
+    @property
+    def age_ns(self) -> int:
+        """The age of the log at the last batch."""
+        return self._log_clock.age_ns
+
+    def age_at(self, batch: Batch) -> int:
+        """The age of the log at the next batch, before `follow`."""
+        return self._log_clock.copy().advance(batch.term, batch.leader_time_ns)
+
+    @property
+    def term(self) -> int:
+        """The term of the last batch."""
+        return self._log_clock.term
+
+    def is_at(self, batch: Batch) -> bool:
+        """Whether this batch has the term, the time and the rules of the last one. Then `follow` would do nothing."""
+        clock = self._log_clock
+        return (
+            batch.leader_time_ns == clock.time_ns and batch.term == clock.term and batch.rules == self._rules
+        )
+
+    def follow(self, batch: Batch) -> bool:
+        """The state machine has reached this batch. Returns whether time has passed since the last one."""
+        return finish(self.follow_in_steps(batch))
+
+    def follow_in_steps(self, batch: Batch) -> Steps[bool]:
+        """The steps of `follow`."""
+        before_ns, self._rules = self._log_clock.age_ns, batch.rules
+        if batch.term != self._log_clock.term and self._log_clock.term:
+            self._election_ns = before_ns
+            if self._begin_term is not None and batch.rules >= Rule.TERM_BEGINS:
+                self._call("begin_term", self._begin_term)
+        if self._log_clock.advance(batch.term, batch.leader_time_ns) == before_ns:
+            return False
+        if self._in_steps is None or self._run is None:
+            self.report_age()
+            return self.passes
+        try:
+            yield from self._run.marking(self._in_steps(self.age_ns))
+        except Exception as error:
+            self.failed("pass_time", error)
+        return True
+
+    def report_age(self) -> None:
+        """Pass the age of the log to the state machine. It may get the same age twice."""
+        age_ns = self._log_clock.age_ns
+        if self._machine is not None and age_ns:
+            self._call("pass_time", self._machine.pass_time, age_ns)
+
+    @property
+    def may_have_deadlines(self) -> bool:
+        """False: `next_deadline` returns None, whichever commands follow, until the function of `watch` is called."""
+        return self.passes
+
+    def watch(self, on_deadlines: Callable[[], None]) -> None:
+        """Call this function, in any thread, when `may_have_deadlines` may have become true."""
+
+    def next_deadline(self) -> int | None:
+        """The age at which something expires next."""
+        return None if self._machine is None else self._call("next_deadline", self._machine.next_deadline)
+
+    def step_ns(self, deadline_ns: int) -> int:
+        """How long after the last batch the leader must append another one, if something expires at this age."""
+        step_ns = wait_ns(deadline_ns - self.age_ns)
+        if self._election_ns is None:
+            return step_ns
+        return min(step_ns, max(FIRST_STEP_NS, self.age_ns - self._election_ns))
+
+    def _call(self, name: str, method: Callable[..., T], *arguments: int) -> T | None:
+        if self._run is not None:
+            self._running[self._run] = None
+        try:
+            result = method(*arguments)
+            if type(result) in DEFERRED:
+                require_finished(name, result)
+        except Exception as error:
+            self.failed(name, error)
+            return None
+        else:
+            return result
+        finally:
+            if self._run is not None:
+                del self._running[self._run]
+
+    def failed(self, method: str, error: Exception) -> None:
+        if is_local(error, self._rules):
+            raise error
+        if self._warning_limit.allows(method, self._clock.now_ns()):
+            cause = f"{type(error).__name__}: {error}"
+            self._log("error", "machine_failed", method=method, age_ns=self.age_ns, cause=cause)
+
+    def part(self) -> bytes:
+        """The part of a snapshot with time and version."""
+        clock = self._log_clock
+        return msgspec.msgpack.encode((clock.term, clock.time_ns, clock.age_ns, self.version))
+
+    def restore(self, part: bytes) -> None:
+        """The state machine has the state that this part belongs to, or will get it. `begin` follows."""
+        *clock, self.version = msgspec.msgpack.decode(part, type=tuple[int, int, int, int])
+        self._log_clock = LogClock(*clock)
+
+
+class Timekeeper(Observer):
+    """Appends an empty entry if this node leads, something is about to expire, and there are no other entries.
+
+    guard: calls a function, unless the node has stopped.
+    """
+
+    def __init__(self, engine: Engine, time: MachineTime, clock: Clock, guard: Callable[..., None]) -> None:
+        self._engine, self._time, self._clock, self._guard = engine, time, clock, guard
+        self._timer: Timer | None = None
+        self._timer_ns = 0
+        self._applied_index: LogIndex = 0
+        time.watch(self.register)
+
+    @property
+    def has_work(self) -> bool:
+        return isinstance(self._engine.raft.role, Leader) and self._time.may_have_deadlines
+
+    def applied(self, applied_index: LogIndex) -> None:
+        """More entries are executed, so the next deadline may have changed.
+
+        A new leader does this as soon as its first entry is committed.
+        """
+        self._applied_index = applied_index
+        self._check_deadline()
+
+    def _check_deadline(self) -> None:
+        state = self._engine.raft.state
+        if not isinstance(state.role, Leader) or self._applied_index < state.log.last_index:
+            return  # Another node leads, or an entry is in flight, and `applied` follows.
+        # During an upgrade, the state may be that of a tentative migration. `applied` follows then too.
+        deadline_ns = None if state.role.upgrade else self._time.next_deadline()
+        if deadline_ns is None:
+            return
+        now = self._clock.now_ns()
+        age_ns = self._engine.log_age_ns(now)
+        assert age_ns is not None, "this node leads"
+        due_ns = now + self._time.age_ns + self._time.step_ns(deadline_ns) - age_ns
+        if due_ns <= now:
+            self._engine.keep_time()
+            # A leader appends nothing during a leadership transfer. If the transfer fails, it must try again.
+            due_ns = now + STEP_NS
+        self._arm(due_ns)
+
+    def _arm(self, when_ns: int) -> None:
+        """Keep one timer, which is never late. If it is early, it is set again."""
+        if self._timer is None or when_ns < self._timer_ns:
+            self._cancel_timer()
+            self._timer_ns = when_ns
+            self._timer = self._clock.call_at(when_ns, self._due)
+
+    def _due(self) -> None:
+        self._timer = None
+        self._guard(self._check_deadline)
+
+    def stop(self) -> None:
+        """The node stops. Its objects may outlive it."""
+        self._time.watch(lambda: None)
+        self._cancel_timer()
+
+    def _cancel_timer(self) -> None:
+        if self._timer is not None:
+            self._timer.cancel()
+            self._timer = None

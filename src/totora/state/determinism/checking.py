@@ -1,0 +1,66 @@
+"""What the simulator and `totora run --dev` need of a `Plugin` to find mistakes in replicated objects."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from functools import cache
+from pkgutil import resolve_name
+from typing import Protocol, cast
+
+from ...types import NodeId
+from ..machine.listing import Listed
+from ..machine.plugin import Plugin
+from ..machine.signature import Described, Signature
+
+
+class InspectedObjects(Protocol):
+    """The replicated objects of one state machine."""
+
+    by_name: Mapping[str, object]
+
+    def require_runnable(self) -> None:
+        """Raises ConfigurationError if a call would not run the body of a method."""
+
+    def first_loss(self) -> str | None:
+        """The first value of the user's objects that a snapshot does not restore."""
+        ...
+
+    def verified_parts(self) -> list[bytes]:
+        """A snapshot whose parts can be decoded. Raises SnapshotFailed."""
+        ...
+
+
+class CheckingSide(Protocol):
+    def inspected(self, machine: object) -> InspectedObjects | None:
+        """None: this state machine only wraps one that consists of objects."""
+        ...
+
+    def compared_state(self, replica: object) -> dict[str, object]:
+        """The attributes of an object that must be equal on all nodes."""
+        ...
+
+    def is_run_once(self) -> bool:
+        """Whether the leader alone executes the current code, so that replicas cannot differ by it."""
+        ...
+
+    def with_checks(self, node: NodeId, objects: Iterable[Listed], execute_on: str | None) -> Described:
+        """The state machine for a node without peers that logs the mistakes of commands."""
+        ...
+
+
+@cache
+def checking_side(plugin: Plugin) -> CheckingSide:
+    return cast(CheckingSide, resolve_name(plugin.checking))
+
+
+def side_of(machine: object) -> CheckingSide | None:
+    """None: this state machine has no replicated objects."""
+    signature = getattr(machine, "signature", None)
+    plugin = signature.plugin if isinstance(signature, Signature) else None
+    return None if plugin is None else checking_side(plugin)
+
+
+def inspected(machine: object) -> InspectedObjects | None:
+    """None: this is a custom state machine, or none at all."""
+    side = side_of(machine)
+    return None if side is None else side.inspected(machine)

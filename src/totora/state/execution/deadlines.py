@@ -1,0 +1,68 @@
+"""`Deadlines`: decides whether a call that has waited at the leader can still be answered in time.
+
+In an overload, the oldest call that has not expired is about to. If the leader executed such calls, it would answer none in time.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from msgspec import Struct
+
+from ...raft.core.events import Proposed
+
+ANSWER_NS: Final = 250_000_000
+"""The time that is kept for the commit and the answer, but at most half of the time that the call has waited."""
+
+VALID_NS: Final = 2_000_000_000
+"""A measured duration counts for this time. So a command that is refused because of it is soon measured again."""
+
+
+class _Durations(Struct):
+    """The durations of the last two executions of a command, and the end of the last one."""
+
+    former_ns: int = 0
+    last_ns: int = 0
+    ended_ns: int = 0
+
+
+_UNMEASURED: Final = _Durations()
+
+
+def late_after_ns(timeout_ns: int) -> int:
+    """A call with this timeout is late once it has waited so long, whatever was measured."""
+    return max(timeout_ns - ANSWER_NS, timeout_ns * 2 // 3 + 2)
+
+
+class Deadlines:
+    """No call is late in the first half of its time, whatever was measured.
+
+    latest: the session and the number of the call that was queued last. Refusing it on an estimate would help no other one.
+    late_calls: counts the calls that must not begin.
+    """
+
+    def __init__(self) -> None:
+        self.latest: tuple[int, int] = 0, 0
+        self.late_calls = 0
+        self._durations: Final[dict[str, _Durations]] = {}
+
+    def took(self, name: str, duration_ns: int, now: int) -> None:
+        self._durations[name] = _Durations(self.last_ns(name), duration_ns, now)
+
+    def last_ns(self, name: str) -> int:
+        """The duration of the last execution of this command; 0: there was none."""
+        return self._durations.get(name, _UNMEASURED).last_ns
+
+    def is_late(self, proposal: Proposed, position: int, name: str, now: int) -> bool:
+        """Whether the call at this position must not begin now."""
+        sequence = proposal.sequence + position
+        timeout_ns = next(
+            (each for stop, each in proposal.timeouts if sequence < stop), proposal.remaining_ns
+        )
+        waited_ns = now - proposal.arrived_ns
+        needed_ns = min(ANSWER_NS, waited_ns // 2)
+        measured = self._durations.get(name, _UNMEASURED)
+        if now - measured.ended_ns < VALID_NS and (proposal.session, sequence) != self.latest:
+            # One slow execution says little about the next.
+            needed_ns += min(measured.former_ns, measured.last_ns)
+        return timeout_ns - waited_ns <= min(needed_ns, waited_ns)

@@ -1,0 +1,71 @@
+"""`EarlyRefusals`: tells the sender of a waiting call that it is late, while there is still time to tell it.
+
+A late call gets its refusal from its entry, but that entry must wait for the commands before it. So the leader also reports
+the refusal outside the log. The report is a promise about this leader alone: it has never begun these calls, and never will.
+They stay in the queue, so their session has no gap. Only their sender knows whether another copy exists (`Proposals`).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from typing import Final
+
+from ...ports import Clock
+from ...raft.session.expiry import next_scan_ns
+from ...raft.wire.object_entries import KEYS
+from ...types import FAR_NS
+from .deadlines import late_after_ns
+from .wakeups import Wakeups
+from .work import Work
+
+_IN_DOUBT: Final = frozenset((f"{KEYS}.once", ""))
+"""A call with an idempotency key may repeat one that has taken effect, or is running. An empty name may hide such a call."""
+
+
+class EarlyRefusals:
+    """guard: see `NodeContext`. works: returns all that are not appended.
+
+    report: gets a proposal, and the sequence numbers of its refused calls.
+    """
+
+    def __init__(
+        self,
+        clock: Clock,
+        guard: Callable[..., None],
+        works: Callable[[], Iterable[Work]],
+        report: Callable[[Work, range], None],
+    ) -> None:
+        self._clock: Final = clock
+        self._works: Final = works
+        self._report: Final = report
+        self._wakeups: Final = Wakeups(clock, guard, self._scan)
+
+    def add(self, work: Work) -> None:
+        """This proposal has begun to wait."""
+        if work.proposal.is_divisible and _IN_DOUBT.isdisjoint(work.names):
+            work.look_ns = work.safe_ns
+            self._wakeups.within(max(0, work.look_ns - self._clock.now_ns()))
+
+    def stop(self) -> None:
+        self._wakeups.cancel_timer()
+
+    def _scan(self) -> None:
+        now = self._clock.now_ns()  # Before `Work.begun` is read.
+        works = list(self._works())
+        for work in works:
+            if work.look_ns <= now:
+                self._refuse_late_calls(work, now)
+        if (next_ns := next_scan_ns([work.look_ns for work in works], now)) < FAR_NS:
+            self._wakeups.within(next_ns - now)
+
+    def _refuse_late_calls(self, work: Work, now: int) -> None:
+        proposal = work.proposal
+        since_ns, work.look_ns = work.look_ns, FAR_NS
+        for calls, timeout_ns in work.timeouts(proposal.sequence + work.begun):
+            if now >= proposal.arrived_ns + timeout_ns:
+                continue  # Nobody waits for them.
+            late_ns = proposal.arrived_ns + late_after_ns(timeout_ns)
+            if late_ns > now:
+                work.look_ns = min(work.look_ns, late_ns)
+            elif late_ns >= since_ns:
+                self._report(work, calls)

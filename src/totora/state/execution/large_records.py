@@ -1,0 +1,112 @@
+"""A record that exceeds a batch has its steps in pieces before its entry (docs/design/sqlite-connections.md#large-records)."""
+
+from __future__ import annotations
+
+import struct
+import zlib
+from collections.abc import Iterable, Iterator
+from typing import Final, Self
+
+import msgspec
+
+from ...raft.core.batch import Batch, Kind
+from ...raft.wire.recorded import LargeRecorded, Recorded, Step, StepWithResults, decode_recorded
+from ...types import LogIndex
+from .pieces import OF_RECORD, is_first_piece
+
+RECORD_BYTES_MAX: Final = 128 << 20
+"""Of the steps of a transaction. Each node holds them in memory until their entry is committed."""
+
+INCOMPLETE: Final = "the pieces with its statements are incomplete"
+
+_LENGTH: Final = struct.Struct("<I")
+_ENCODE: Final = msgspec.msgpack.Encoder().encode
+_DECODE: Final = msgspec.msgpack.Decoder(StepWithResults).decode
+
+
+class EncodedSteps:
+    """data: each step after its length.
+
+    As objects, small steps would need ten times the memory, and decoding all at once would stop the event loop for seconds.
+    """
+
+    def __init__(self, steps: Iterable[Step] = ()) -> None:
+        self.data: Final = bytearray()
+        for step in steps:
+            self.append(step)
+
+    def append(self, step: Step) -> None:
+        encoded = _ENCODE(step)
+        self.data.extend(_LENGTH.pack(len(encoded)) + encoded)
+
+    def __iter__(self) -> Iterator[StepWithResults]:
+        end = 0
+        while end < len(self.data):
+            start = end + _LENGTH.size
+            end = start + _LENGTH.unpack_from(self.data, end)[0]
+            yield _DECODE(self.data[start:end])
+
+    def entry_for(self, outcome: Recorded) -> LargeRecorded:
+        """The entry that follows the pieces of these steps."""
+        return LargeRecorded(**msgspec.structs.asdict(outcome), steps_checksum=zlib.crc32(self.data))
+
+
+class AfterPieces(bytes):
+    """An encoded entry, with the steps in the pieces before it."""
+
+    steps: EncodedSteps
+
+    def __new__(cls, payload: bytes, steps: EncodedSteps) -> Self:
+        entry = super().__new__(cls, payload)
+        entry.steps = steps
+        return entry
+
+
+def decode_with_steps(payload: bytes) -> tuple[Recorded, Iterable[Step]]:
+    """An entry and its steps, wherever these are. Raises ValueError."""
+    entry = decode_recorded(payload)
+    if entry.steps_checksum is None:  # Any pieces before it are those of an interrupted leader.
+        return entry, entry.steps
+    if not isinstance(payload, AfterPieces) or zlib.crc32(payload.steps.data) != entry.steps_checksum:
+        raise ValueError(INCOMPLETE)
+    return entry, payload.steps
+
+
+def is_piece_of_record(batch: Batch) -> bool:
+    """An empty piece counts too. It only says that the earlier ones are void."""
+    if batch.kind != Kind.EFFECTS:
+        return False
+    piece = next(batch.each_payload())
+    return not piece or bool(piece[0] & OF_RECORD)
+
+
+class RecordPieces:
+    """Collects the pieces of a record for a reader of the log. Any other batch ends them.
+
+    first_index: that of the first piece that it holds; 0: it holds none.
+    """
+
+    def __init__(self) -> None:
+        self.clear()
+
+    def clear(self) -> None:
+        self.first_index: LogIndex = 0
+        self._steps = EncodedSteps()
+        self._is_complete = False
+
+    def add(self, batch: Batch, whole: EncodedSteps | None = None) -> None:
+        """whole: all steps of its record, if the caller has them. They then need no second copy."""
+        piece = batch.only_payload()
+        if is_first_piece(piece):  # The leader begins again, or has given up.
+            self.clear()
+        if not piece:
+            return
+        self.first_index = self.first_index or batch.first_index
+        if whole is not None:
+            self._steps, self._is_complete = whole, True
+        if not self._is_complete:
+            self._steps.data.extend(memoryview(piece)[1:])
+
+    def join(self, payload: bytes) -> bytes:
+        """The next entry, for `decode_with_steps`."""
+        return AfterPieces(payload, self._steps) if self.first_index else payload

@@ -1,0 +1,333 @@
+"""`CallOrder`: chooses the proposals that the leader executes next. No other module decides that.
+
+Clients take turns (docs/design/execution.md). Each client that has waiting proposals is in one of three places:
+
+    in line -> take_group -> chosen -> end_group -> in line, paused, or forgotten
+    paused -> resume -> in line;  paused -> take_absent -> forgotten
+
+A client confirms a part of a divided proposal by proposing the rest again, once that is its oldest proposal. It is paused
+after two unconfirmed parts, because it has reserved only two batches in the session table. Clients of 0.5.0 do not know
+parts, so their turns end only between proposals.
+
+A proposal is divided at the end of a turn, or when its finished calls have waited for the others for 50 to 600 ms,
+depending on the number of calls. The finished calls become a batch, and the client proposes the rest again.
+
+A client may be gone if its calls have run for a second since it last sent a proposal. The leader refuses its waiting
+calls, and a live client sends them again with the same numbers. Unlike a check for closed connections, this works
+through followers.
+
+The leader reports that it executes, four times per second to each client that waits. The client then does not leave its
+node. A leader that is stuck reports nothing, and neither does a follower that owes the client the result of a committed
+call.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from heapq import heappop, heappush
+from itertools import count
+from typing import Final
+
+from ...raft.core.proposals import is_new
+from ...raft.core.state import State
+from .work import Work
+
+TURN_NS: Final = 10_000_000
+"""A client begins no further call after it has used this much time, if another one waits."""
+
+SHORT_TURN_NS: Final = 50_000_000
+"""The same for short commands. Their proposals are large, and each turn costs their sender another message."""
+
+RESEND_CALL_NS: Final = 2_000
+"""A turn is this much longer for each call that its end would make the sender propose again."""
+
+QUICK_TIMER_NS: Final = 100_000
+"""A turn is this much longer for each timer that it has run. So quick timers keep up with the many clients that set them."""
+
+SILENT_NS: Final = 1_000_000_000
+"""A client that has used this much time since its last proposal may be gone."""
+
+UNCONFIRMED_PARTS_MAX: Final = 2
+"""A client leaves room in the session table for so many batches of one proposal."""
+
+CONFIRMATION_NS: Final = 250_000_000
+"""A live client confirms a part within this time, which covers the commit and a round trip to it."""
+
+PAUSE_NS: Final = 1_000_000_000
+"""A client that stays paused for this time may be gone."""
+
+
+class _Client:
+    """It exists only while it has proposals, so nothing is remembered about the others.
+
+    works: its proposals that are not in the group, in the order of their arrival.
+    due_ns: its turn comes when `CallOrder._share_ns` reaches this.
+    turn_ns: the time that it has used since it was chosen.
+    heard_ns: when its last proposal arrived. silent_ns: the time that it has used since.
+    served_ns: when its last job ended.
+    """
+
+    __slots__ = ("due_ns", "heard_ns", "id", "served_ns", "silent_ns", "turn_ns", "works")
+
+    def __init__(self, id: int, due_ns: int, heard_ns: int) -> None:
+        self.id: Final = id
+        self.works: Final[deque[Work]] = deque()
+        self.due_ns = due_ns
+        self.turn_ns = 0
+        self.heard_ns = heard_ns
+        self.silent_ns = 0
+        self.served_ns = 0
+
+    @property
+    def must_pause(self) -> bool:
+        """Whether the rest of its first proposal must wait until it proposes that again."""
+        first = self.works[0]
+        if self.works[-1].rest.session != first.rest.session:
+            return False  # It has given up that session, and will ask for nothing in it.
+        if self.silent_ns >= SILENT_NS:
+            return first.unconfirmed_parts > 0  # The response to the last part makes a live client do so.
+        return first.unconfirmed_parts >= UNCONFIRMED_PARTS_MAX
+
+    def awaits_confirmation(self, work: Work) -> bool:
+        """Whether the end of its turn would pause it, although the confirmation of its last part may be on its way.
+
+        The leader would then be idle for two round trips as soon as it has served the others.
+        """
+        would_pause = work.can_divide(len(work.items)) and work.unconfirmed_parts + 1 == UNCONFIRMED_PARTS_MAX
+        return would_pause and self.served_ns - work.divided_ns < CONFIRMATION_NS
+
+
+class CallOrder:
+    """The proposals that no job has.
+
+    The order of each client is kept, also across its sessions, because an entry of a later session ends the earlier ones.
+    That would discard a command whose caller has timed out, and whose retry waits for its result.
+
+    group_max: the largest number of proposals in a group.
+    line: a heap of the clients that wait for a turn, by `due_ns` and then by the arrival of their first proposals.
+        Other modules only ask if it is empty.
+    size: the number of proposals.
+    """
+
+    def __init__(self, raft: State, group_max: int) -> None:
+        self._raft: Final = raft
+        self._group_max: Final = group_max
+        self._clients: Final[dict[int, _Client]] = {}
+        self.line: Final[list[tuple[int, int, int, _Client]]] = []
+        self._chosen: Final[list[_Client]] = []
+        self._paused: Final[dict[int, _Client]] = {}
+        self._numbers: Final = count()
+        self._share_ns = 0
+        """The time that a client would have got so far if it had always waited, and all had got equal shares."""
+        self.size = 0
+
+    def queued(self) -> Iterator[Work]:
+        """All proposals. Those of each client are in their order."""
+        for client in self._clients.values():
+            yield from client.works
+
+    def add(self, work: Work) -> None:
+        client = self._clients.get(work.client)
+        if client is None:
+            client = self._clients[work.client] = _Client(
+                work.client, self._share_ns, work.proposal.arrived_ns
+            )
+            client.works.append(work)
+            self._line_up(client)
+        else:
+            client.works.append(work)
+        self.size += 1
+        if self._paused:
+            self.resume(client.id)
+
+    def _line_up(self, client: _Client) -> None:
+        heappush(self.line, (client.due_ns, client.works[0].proposal.arrived_ns, next(self._numbers), client))
+
+    # -- groups
+
+    def take_group(self) -> deque[Work]:
+        """Take the proposals to execute next, client by client. Call `end_group` before the next group.
+
+        Empty: there is no group, because the core would not append the next proposal, or there is none. Call `take_next`.
+        """
+        group = deque[Work]()
+        self._take_in_turn(group, {})
+        self.size -= len(group)
+        return group
+
+    def extend_group(self, group: deque[Work]) -> bool:
+        """Add the proposals that have arrived since `take_group`. Returns whether there are any that may follow it."""
+        size_before = len(group)
+        next_sequences = {work.rest.session: work.rest.sequence + work.rest.count for work in group}
+        earlier_clients = self._chosen.copy()
+        self._take_in_turn(group, next_sequences)
+        for client in earlier_clients:
+            self._take_from(client, group, next_sequences)
+        self.size -= len(group) - size_before
+        return len(group) > size_before
+
+    def _take_in_turn(self, group: deque[Work], next_sequences: dict[int, int]) -> None:
+        while self.line:
+            client = self.line[0][-1]
+            if group and client.due_ns > self._share_ns + TURN_NS:
+                break  # It has had more than its share, so clients that arrive meanwhile go before it.
+            size_before = len(group)
+            self._take_from(client, group, next_sequences)
+            if len(group) == size_before:
+                break
+            heappop(self.line)
+            self._chosen.append(client)
+            # A client saves up no time while it waits. If it is early, no other one wants the time before its turn.
+            if client.due_ns > self._share_ns + TURN_NS:
+                self._share_ns = client.due_ns
+            elif client.due_ns < self._share_ns:
+                client.due_ns = self._share_ns
+
+    def _take_from(self, client: _Client, group: deque[Work], next_sequences: dict[int, int]) -> None:
+        works = client.works
+        while works and len(group) < self._group_max:
+            proposal = works[0].rest
+            if group and proposal.condition is not None:
+                return  # Its condition is about the end of the log, which the group will move.
+            if not is_new(self._raft, proposal, next_sequences):
+                return  # The core's response to it may depend on the group.
+            group.append(works.popleft())
+            next_sequences[proposal.session] = proposal.sequence + proposal.count
+
+    def take_next(self) -> Work | None:
+        """Take the proposal before which `take_group` has stopped. None: those of the next client have left early."""
+        client = self.line[0][-1]
+        if client.works:
+            self.size -= 1
+            return client.works.popleft()
+        heappop(self.line)
+        del self._clients[client.id]
+        return None
+
+    def put_back(self, works: Sequence[Work]) -> None:
+        """These proposals of the group wait for another one. They stay before the later ones of their clients."""
+        for work in reversed(works):
+            work.end_turn()
+            self._clients[work.client].works.appendleft(work)
+        self.size += len(works)
+
+    def end_group(self) -> list[Work]:
+        """All proposals of the group are finished, or put back.
+
+        Returns those of clients that may be gone. They must be refused, so that a live client proposes them again.
+        """
+        returned: list[Work] = []
+        for client in self._chosen:
+            if not client.works:
+                del self._clients[client.id]
+            elif any(work.awaits_failure for work in client.works):
+                # Its turn goes on until the error is appended. If the call were proposed again, it would hang again.
+                self._line_up(client)
+            elif client.must_pause:
+                self._end_turn(client)
+                self._paused[client.id] = client
+            elif client.silent_ns >= SILENT_NS:
+                returned += self._forget(client)
+            else:
+                self._end_turn(client)
+                self._line_up(client)
+        self._chosen.clear()
+        return returned
+
+    def _end_turn(self, client: _Client) -> None:
+        client.due_ns += client.turn_ns
+        client.turn_ns = 0
+
+    def _forget(self, client: _Client) -> deque[Work]:
+        del self._clients[client.id]
+        self.size -= len(client.works)
+        return client.works
+
+    # -- turns
+
+    def charge(self, id: int, duration_ns: int, now: int) -> None:
+        """The leader has spent this time on calls of a client."""
+        client = self._clients.get(id)
+        if client is None:
+            return  # Its last call was appended before the event loop learned of the end of the job.
+        client.turn_ns += duration_ns
+        client.served_ns = now
+        # A proposal that has arrived during a call shows that the client has outlived that part of the call.
+        client.silent_ns = min(client.silent_ns + duration_ns, now - client.heard_ns)
+        self._share_ns += duration_ns // len(self._clients)
+
+    def charge_all(self, id: int, duration_ns: int, now: int) -> None:
+        """The leader has kept a transaction of this client open. That changes nobody's place, so writers keep their order."""
+        self.charge(id, 0, now)
+        self._share_ns += duration_ns
+
+    def is_turn_over(self, group: Sequence[Work], *, is_short: bool) -> bool:
+        """Whether the client of the first proposal should begin no further call in this group."""
+        work = group[0]
+        client = self._clients[work.client]
+        if client.silent_ns >= SILENT_NS:
+            return not work.awaits_failure
+        if client.turn_ns < TURN_NS or work.awaits_failure or client.awaits_confirmation(work):
+            return False
+        turn_ns = SHORT_TURN_NS if is_short else TURN_NS
+        if work.proposal.is_divisible:
+            turn_ns += RESEND_CALL_NS * work.rest.count
+        else:
+            turn_ns += QUICK_TIMER_NS * len(work.items)
+        return client.turn_ns >= turn_ns and self._do_others_wait(client, group)
+
+    def _do_others_wait(self, client: _Client, group: Sequence[Work]) -> bool:
+        if self.line or group[-1].client != client.id:
+            return True
+        # Those whose turn in this group is over get in line only at its end.
+        return any(other.works for other in self._chosen if other is not client)
+
+    # -- clients that may be gone
+
+    def heard(self, id: int, now: int) -> None:
+        """A proposal of this client has arrived, perhaps a retry."""
+        client = self._clients.get(id)
+        if client is not None:
+            client.heard_ns = now
+            client.silent_ns = 0
+
+    def resume(self, id: int) -> None:
+        """Let a paused client go on, if the reason for its pause has ended."""
+        client = self._paused.get(id)
+        if client is not None and not client.must_pause:
+            del self._paused[id]
+            self._line_up(client)
+
+    def take_absent(self, now: int) -> list[Work]:
+        """Take all proposals of the clients that have been paused for too long. They must be refused."""
+        taken: list[Work] = []
+        for client in list(self._paused.values()):
+            if now - client.served_ns >= PAUSE_NS:
+                del self._paused[client.id]
+                taken += self._forget(client)
+        return taken
+
+    # -- proposals that leave without a turn
+
+    def take_early(self, may_go: Callable[[Work], bool], group: Iterable[Work]) -> list[Work]:
+        """Take the proposals that need not wait for their turn, unless their client has an earlier one here or in `group`."""
+        blocked = {work.client for work in group}
+        taken: list[Work] = []
+        for client in self._clients.values():
+            if client.id in blocked or client.id in self._paused:
+                continue
+            works = client.works
+            while works and may_go(works[0]):
+                taken.append(works.popleft())
+        self.size -= len(taken)
+        return taken
+
+    def take_all(self) -> list[Work]:
+        """There must be no group."""
+        works = list(self.queued())
+        self._clients.clear()
+        self.line.clear()
+        self._paused.clear()
+        self.size = 0
+        return works

@@ -1,0 +1,61 @@
+"""`Pieces`: lets a leader append much data in small steps, so that heartbeats and reads continue."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from typing import Final
+
+from ...config import Settings
+from ...raft.core.batch import HEADER_BYTES
+from ...raft.core.proposals import can_continue
+from ...raft.core.roles import Leader
+from ...raft.session.engine import Engine
+from ...raft.session.groups import LENGTH_BYTES
+from ...types import LogIndex
+from .pieces import is_last_piece
+
+PIECE_BYTES: Final = 256 << 10
+STEP_BYTES: Final = 1 << 20
+"""So much is appended in one turn of the event loop."""
+
+UNCOMMITTED_BYTES: Final = 8 << 20
+"""Further pieces wait while this much is not committed, so that heartbeats and other writes wait for little."""
+
+
+def piece_bytes_for(settings: Settings) -> int:
+    return min(settings.threshold(PIECE_BYTES), settings.join_limit_bytes - HEADER_BYTES - LENGTH_BYTES)
+
+
+class Pieces:
+    """The pieces of one set of effects, on their way into the log. all_pieces: gives them from the first one.
+
+    after: the last one in the log, which the caller sets; 0: there is none.
+    """
+
+    def __init__(self, engine: Engine, settings: Settings, all_pieces: Callable[[], Iterator[bytes]]) -> None:
+        self._state: Final = engine.raft.state
+        self._settings: Final = settings
+        self._all: Final = all_pieces
+        self._rest: Iterator[bytes] | None = None
+        self.after: LogIndex = 0
+
+    @property
+    def must_wait(self) -> bool:
+        """Whether further pieces wait for a commit. The first ones never do."""
+        leader = self._state.role
+        if not self.after or not isinstance(leader, Leader):
+            return False
+        return leader.uncommitted_bytes > self._settings.threshold(UNCOMMITTED_BYTES)
+
+    def take(self) -> list[bytes]:
+        """Those for this turn. They begin again if another entry has come in between, such as a change of the members."""
+        if self._rest is None or not self.after or not can_continue(self._state, self.after):
+            self._rest = self._all()
+            self.after = 0
+        pieces = [next(self._rest)]
+        while not is_last_piece(pieces[-1]):
+            if len(pieces) * len(pieces[0]) >= self._settings.threshold(STEP_BYTES):
+                return pieces
+            pieces.append(next(self._rest))
+        self._rest = None
+        return pieces

@@ -1,0 +1,166 @@
+"""`Waiting`: counts the proposals that the leader has not appended yet, and keeps their retries."""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Iterable
+from typing import Final
+
+from ...ports import Clock
+from ...raft.core.events import Proposed
+from ...raft.core.summary import HOLDER_MASK
+from .order import CallOrder
+from .work import Part, Work
+
+WAITING_MAX: Final = 65_536
+WAITING_BYTES_MAX: Final = 64 << 20
+"""Further proposals are refused as overloaded. A client that has none gets twice the room, so that others cannot keep it out."""
+
+REPORT_NS: Final = 250_000_000
+"""At this interval, clients whose calls wait learn that the leader is executing. Otherwise they would leave their node."""
+
+RETRIES_MAX: Final = 4
+"""So many retries of a proposal get a response. Its sender only waits for the latest one."""
+
+PART_NS: Final = 50_000_000
+PART_CALL_NS: Final = 100_000
+"""Finished calls wait this long for the others of their proposal, plus the second time for each of those. Their sender
+must propose the rest again, which is not worth it for short commands."""
+
+PART_NS_MAX: Final = 600_000_000
+"""The sender then proposes the rest before it counts as silent (`order.SILENT_NS`), which would make the leader wait for it."""
+
+ABSENT_NS: Final = 1_000_000_000
+"""They wait this much longer if the sender has not asked for them, because the session table keeps few batches for it."""
+
+
+class Waiting:
+    """A proposal is in the `CallOrder`, then in a group, and then in `parts`. It counts until `forget`.
+
+    A retry is a proposal that its sender has sent again, with the same session and sequence number.
+
+    calls: the number of calls in all proposals, without the retries.
+    parts: the finished calls that are being appended.
+    """
+
+    def __init__(self, order: CallOrder, clock: Clock) -> None:
+        self._order: Final = order
+        self._clock: Final = clock
+        self.calls = 0
+        self.parts: list[Part] = []
+        self._size_bytes = 0
+        self._calls_by_client: Final[dict[int, int]] = {}
+        self._retries: Final[dict[tuple[int, int], tuple[Proposed, ...]]] = {}
+        """Of each proposal, by its session and its first sequence number."""
+        self._unasked: Final[dict[tuple[int, int], Work]] = {}
+        """The divided proposals whose sender has not proposed the rest again, by the numbers of that rest."""
+
+    def has_client(self, work: Work) -> bool:
+        """Whether a proposal of the same client waits, perhaps in an earlier session."""
+        return work.client in self._calls_by_client
+
+    def has_original(self, proposal: Proposed) -> bool:
+        """Whether this is a retry of a proposal that waits."""
+        return (proposal.session, proposal.sequence) in self._retries
+
+    def unappended(self, group: Iterable[Work]) -> list[Proposed]:
+        """All proposals. Those of each client are in the order in which they will be appended."""
+        finished = [part.proposal for part in self.parts]
+        return finished + [work.rest for work in (*group, *self._order.queued())]
+
+    def last_attempts(self, group: Iterable[Work]) -> list[Proposed]:
+        """For each client that understands reports, the attempt that will get the last response."""
+        attempts = map(self.last_attempt, self.unappended(group))
+        by_client = {each.session & HOLDER_MASK: each for each in attempts if each.is_divisible}
+        return list(by_client.values())
+
+    def last_attempt(self, proposal: Proposed) -> Proposed:
+        retries = self._retries.get((proposal.session, proposal.sequence))
+        return retries[-1] if retries else proposal
+
+    def add(self, work: Work) -> bool:
+        """Queue a proposal. Returns False if there is no room."""
+        factor = 1 if work.client in self._calls_by_client else 2
+        if self._order.size >= factor * WAITING_MAX or self._size_bytes > factor * WAITING_BYTES_MAX:
+            return False
+        proposal = work.proposal
+        self._order.add(work)
+        self._retries[proposal.session, proposal.sequence] = ()
+        self._calls_by_client[work.client] = self._calls_by_client.get(work.client, 0) + proposal.count
+        self.calls += proposal.count
+        self._size_bytes += len(proposal.body)
+        return True
+
+    def add_retry(self, retry: Proposed) -> None:
+        """Keep a retry with its original, so that its response waits for no later command."""
+        key = retry.session, retry.sequence
+        retries = (*self._retries[key], retry)
+        self._size_bytes += len(retry.body)
+        if len(retries) > RETRIES_MAX:
+            self._size_bytes -= len(retries[0].body)
+            retries = retries[1:]
+        self._retries[key] = retries
+        if (work := self._unasked.pop(key, None)) is not None:
+            work.unconfirmed_parts = 0
+            self._order.resume(work.client)
+
+    def forget(self, proposal: Proposed) -> tuple[Proposed, ...]:
+        """The proposal is appended or refused. Returns its retries, which still need a response."""
+        key = proposal.session, proposal.sequence
+        retries = self._retries.pop(key, ())
+        if key in self._unasked:
+            del self._unasked[key]
+        client = proposal.session & HOLDER_MASK
+        if other_calls := self._calls_by_client.pop(client) - proposal.count:
+            self._calls_by_client[client] = other_calls
+        self.calls -= proposal.count
+        for each in proposal, *retries:
+            self._size_bytes -= len(each.body)
+        return retries
+
+    def collect_parts(self, group: deque[Work]) -> None:
+        """Move the proposals whose calls all have their effects from the start of the group to `parts`."""
+        while group and len(group[0].items) == len(group[0].calls):
+            work = group.popleft()
+            self.parts.append(Part(work.rest, work.items[work.appended :]))
+
+    def divide(self, work: Work, running_ns: int, *, at_once: bool) -> None:
+        """Move the finished calls of a proposal to `parts`, if they have waited long enough. A job may finish more meanwhile.
+
+        running_ns: the age of that job; 0: none runs.
+        """
+        executed = len(work.items)
+        if not work.can_divide(executed):
+            return
+        if at_once or self._has_waited(work):
+            self._unasked.pop((work.rest.session, work.rest.sequence), None)
+            self.parts.append(work.divide(executed, self._clock.now_ns() - running_ns))
+            key = work.rest.session, work.rest.sequence
+            self._retries.setdefault(key, ())
+            self._unasked[key] = work
+
+    def _has_waited(self, work: Work) -> bool:
+        now = self._clock.now_ns()
+        if not work.divide_ns:
+            work.divide_ns = now + min(PART_NS + PART_CALL_NS * work.rest.count, PART_NS_MAX)
+        return now >= work.divide_ns + (ABSENT_NS if work.unconfirmed_parts else 0)
+
+    def forget_parts(self) -> list[Proposed]:
+        """The parts are appended or refused. Returns their retries."""
+        retries: list[Proposed] = []
+        for part in self.parts:
+            retries += self.forget(part.proposal)
+        self.parts = []
+        return retries
+
+    def take_all(self, *, with_parts: bool) -> list[Proposed]:
+        """Forget the queued proposals. Returns each of them, followed by its retries."""
+        proposals = [work.rest for work in self._order.take_all()]
+        if with_parts:
+            proposals[:0] = [part.proposal for part in self.parts]
+            self.parts = []
+        return self.forget_all(proposals)
+
+    def forget_all(self, proposals: Iterable[Proposed]) -> list[Proposed]:
+        """Returns each of them, followed by its retries."""
+        return [each for proposal in proposals for each in (proposal, *self.forget(proposal))]

@@ -1,0 +1,127 @@
+"""The methods of a user's state machine that a node calls, and the check that each call runs their bodies."""
+
+from __future__ import annotations
+
+import inspect
+import warnings
+from collections.abc import Iterator
+from functools import partial
+from types import GeneratorType
+from typing import Any, Final, cast
+
+from ...errors import ConfigurationError
+from ...ports import MACHINE_PROTOCOLS, StateMachine
+from ...raft.deferred import (
+    DEFERRED,
+    may_be_generator,
+    require_finished,
+    require_immediate,
+    require_synchronous,
+)
+
+_ITERATED: Final = ("query", "snapshot")
+"""The methods of a custom state machine that may be generators. A node iterates over those at once."""
+
+
+def require_runnable_hooks(machine: object) -> None:
+    """Raises ConfigurationError if a node would call a method of this state machine, and its body would certainly not run.
+
+    It only warns about a method that the program may use in another way. A stored machine has other hooks, which
+    `state.stored.hooks` lists.
+    """
+    for protocol in MACHINE_PROTOCOLS:
+        names = _methods_of(protocol)
+        if all(callable(getattr(machine, name, None)) for name in names):
+            for name in names:
+                require_runnable(machine, name, is_iterated=name in _ITERATED)
+        else:
+            _warn_if_partial(machine, names)
+
+
+def require_runnable(machine: object, name: str, *, is_iterated: bool = False) -> None:
+    """The same for one method. is_iterated: it may be a generator."""
+    require = require_synchronous if is_iterated else require_immediate
+    require(f"{type(machine).__name__}.{name}", getattr(machine, name))
+
+
+def _methods_of(protocol: type) -> list[str]:
+    methods = inspect.getmembers(protocol, inspect.isfunction)
+    return [name for name, _ in methods if not name.startswith("_")]
+
+
+def _warn_if_partial(machine: object, names: list[str]) -> None:
+    """A node calls the methods of a protocol only if all exist. One that is set to None was left out on purpose."""
+    optional = [name for name in names if name not in _methods_of(StateMachine)]
+    present = [name for name in optional if callable(getattr(machine, name, None))]
+    missing = [name for name in optional if not hasattr(machine, name)]
+    if present and missing:
+        kind = type(machine).__name__
+        warn_of_hook(
+            f"a node never calls {kind}.{present[0]}, because {kind} has no {missing[0]}(): add that method, or "
+            f"`{missing[0]} = None` if {present[0]}() has another purpose"
+        )
+
+
+def warn_of_hook(text: str) -> None:
+    warnings.warn(text, RuntimeWarning, stacklevel=1)
+
+
+def run_query(machine: Any, query: object) -> object:
+    """Call `query` of a custom state machine. Raises ConfigurationError if it returns a coroutine, and its own errors."""
+    answer: object = machine.query(query)
+    return _finished(machine, "query", answer) if type(answer) in DEFERRED else answer
+
+
+def run_snapshot(machine: Any) -> Any:
+    """Call `snapshot` of a state machine. Raises the same errors."""
+    return _finished(machine, "snapshot", machine.snapshot())
+
+
+def begin_snapshot(machine: Any) -> Iterator[bytes]:
+    """Like `run_snapshot`, with `checked_parts`."""
+    return checked_parts(machine, run_snapshot(machine))
+
+
+def checked_parts(machine: object, parts: Any) -> Iterator[bytes]:
+    """The result of `snapshot`. Raises ConfigurationError, now or at a part, unless it consists of bytes."""
+    try:
+        iterator = iter(parts)
+    except TypeError:
+        raise _no_parts(machine, type(parts).__name__) from None
+    return map(partial(_checked_part, machine), iterator)
+
+
+def _checked_part(machine: object, part: Any) -> bytes:
+    try:
+        memoryview(part).release()
+    except TypeError:
+        found = (
+            "a single bytes object, or numbers"
+            if type(part) is int
+            else f"a part of type {type(part).__name__}"
+        )
+        raise _no_parts(machine, found) from None
+    return cast(bytes, part)
+
+
+def _no_parts(machine: object, found: str) -> ConfigurationError:
+    return ConfigurationError(
+        f"{type(machine).__name__}.snapshot() must return parts of bytes, as in `return iter([data])`, but returned {found}"
+    )
+
+
+def _without_buffer(part: object) -> object:
+    """A command, or the next part, may change a buffer."""
+    return bytes(part) if isinstance(part, bytearray | memoryview) else part
+
+
+def _finished(machine: object, name: str, result: object) -> object:
+    """The result of one of the methods that may be generators."""
+    if not isinstance(result, GeneratorType):
+        require_finished(f"{type(machine).__name__}.{name}", result)
+        return result
+    items = cast("Iterator[object]", result)
+    if may_be_generator(getattr(machine, name)):
+        # Its body has not even begun, so each of its items would belong to a later state.
+        return iter(list(map(_without_buffer, items) if name == "snapshot" else items))
+    return items  # The method has run, and has returned the generator of another function.

@@ -1,0 +1,153 @@
+"""Reads the annotations of `apply` and `query`, and reports those that cannot be used."""
+
+from __future__ import annotations
+
+import inspect
+import sys
+from collections.abc import Iterator
+from contextlib import suppress
+from types import SimpleNamespace
+from typing import (
+    Annotated,
+    Any,
+    Final,
+    NamedTuple,
+    Never,
+    NoReturn,
+    TypeVar,
+    get_args,
+    get_origin,
+    get_type_hints,
+)
+
+from ...errors import ConfigurationError
+from ...raft.api.lines import warn_at_users_line
+from ...schema.copies import CONSTANT
+from ...schema.decoding import reader_of
+from ...schema.hints import custom_types, refused, unsupported
+from ...schema.schema_reader import schema_of, with_remedy
+
+_AS_MESSAGEPACK: Final[dict[type, Any]] = {str: Annotated[str, "packed"], bytes: Annotated[bytes, "packed"]}
+"""The codec sends only the bare types without MessagePack."""
+
+
+class Annotation(NamedTuple):
+    """hint: Any if there is none, or it cannot be resolved. problem: why it cannot be resolved."""
+
+    hint: Any = Any
+    problem: str | None = None
+
+
+class MachineAnnotations(NamedTuple):
+    """name: that of the class."""
+
+    name: str
+    command: Annotation
+    result: Annotation
+    query: Annotation
+    answer: Annotation
+
+    @property
+    def query_type(self) -> Any:
+        """Up to 0.7.0, an unresolved result made it Any. The nodes and clients of such programs must keep working."""
+        hint = self.query.hint
+        if self.answer.problem is None:
+            return hint
+        if hint is str or hint is bytes:
+            return _AS_MESSAGEPACK[hint]
+        return hint if _encoding_problem(hint) is None else Any  # A client refuses an unusable type.
+
+    def warn_of_unusable(self, *, has_entry_type: bool) -> None:
+        """They are no errors, because a node needs none of these types for its own callers.
+
+        The type of the commands is required, unless `entry_type` replaces it, so the codec refuses its other problems.
+        """
+        if not has_entry_type and (variable := _variable_problem(self.command.hint)):
+            warn_at_users_line(
+                f"the annotation of the argument of {self.name}.apply cannot be used, so a command may "
+                f"lose its class. Correct it, or pass entry_type=: {variable}"
+            )
+        places = (
+            ("result", "apply", self.result.problem or _result_problem(self.result.hint)),
+            ("result", "query", self.answer.problem or _result_problem(self.answer.hint)),
+            ("argument", "query", self.query.problem or _query_problem(self.query.hint)),
+        )
+        for part, method, problem in places:
+            if problem is not None:
+                warn_at_users_line(
+                    f"the annotation of the {part} of {self.name}.{method} cannot be used, so such a value may "
+                    f"lose its class or be refused if the caller is a client. Correct it, or write `Any`: {problem}"
+                )
+
+
+def annotations_of(method: Any) -> dict[str, Annotation]:
+    """Those of the parameters and of "return". One that cannot be resolved does not affect the others."""
+    with suppress(AttributeError, NameError, SyntaxError, TypeError):
+        return {name: Annotation(hint) for name, hint in get_type_hints(method, include_extras=True).items()}
+    scope = getattr(inspect.unwrap(method), "__globals__", {})
+    return {name: _resolved(written, scope) for name, written in _as_written(method).items()}
+
+
+def _as_written(method: Any) -> dict[str, Any]:
+    if sys.version_info >= (3, 14) and callable(method):  # Reading the attribute would resolve all of them.
+        import annotationlib
+
+        return annotationlib.get_annotations(method, format=annotationlib.Format.FORWARDREF)
+    return getattr(method, "__annotations__", {})
+
+
+def _resolved(written: Any, scope: dict[str, Any]) -> Annotation:
+    holder = SimpleNamespace(__annotations__={"value": written})
+    try:
+        return Annotation(get_type_hints(holder, scope, include_extras=True)["value"])
+    except NameError as error:
+        return Annotation(Any, f"{error}; import it at run time, and define it in the module")
+    except (AttributeError, SyntaxError, TypeError) as error:
+        return Annotation(Any, str(error))
+
+
+def _query_problem(hint: Any) -> str | None:
+    if hint in (object, Never, NoReturn):  # They name no class that a value could lose.
+        return None
+    return _encoding_problem(hint) or _variable_problem(hint)
+
+
+def _encoding_problem(hint: Any) -> str | None:
+    try:
+        schema_of(hint)
+    except ConfigurationError as error:
+        return str(error)
+    return None
+
+
+def _result_problem(hint: Any) -> str | None:
+    if hint in (Never, NoReturn):
+        return None
+    try:
+        reader_of(hint)
+        lost = unsupported(hint) or _protocols_with_items(hint)
+    except (NameError, NotImplementedError, TypeError, ValueError) as error:
+        return with_remedy(error)
+    return f"it {refused(lost, 'which cannot be decoded')}" if lost else _variable_problem(hint)
+
+
+def _protocols_with_items(hint: Any) -> list[Any]:
+    """msgspec does not look at the item type of a protocol such as `Iterable`, so only scalars keep theirs."""
+    protocols = [get_origin(kind) or kind for kind in custom_types(hint)]
+    return [
+        part
+        for part in _parts(hint)
+        if get_origin(part) in protocols and any(item not in (*CONSTANT, Any) for item in get_args(part))
+    ]
+
+
+def _variable_problem(hint: Any) -> str | None:
+    unbound = (part for part in _parts(hint) if isinstance(part, TypeVar) and part.__bound__ is None)
+    return next((f"{each.__name__} is a type variable" for each in unbound), None)
+
+
+def _parts(hint: Any) -> Iterator[Any]:
+    """An annotation and its type arguments as they are written, which `type_info` does not keep."""
+    yield hint
+    for inner in get_args(hint):
+        yield from _parts(inner)

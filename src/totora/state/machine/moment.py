@@ -1,0 +1,49 @@
+"""`Moment`: the batch whose commands are being executed."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from ...raft.core.batch import Batch
+from ...rules import RULES
+from .steps import Steps, T
+
+
+class Moment:
+    """The batch whose commands are being executed, from which they get their time and random numbers.
+
+    age_ns: the age of the log.
+    draws: counts the random numbers so far. renewals: counts the commands that have only renewed leases.
+    own_timers: counts the timers that totora's own objects have set.
+    """
+
+    __slots__ = ("age_ns", "batch", "draws", "own_timers", "renewals")
+
+    def __init__(self, batch: Batch, age_ns: int, draws: int = 0) -> None:
+        self.batch = batch
+        self.age_ns = age_ns
+        self.draws = draws
+        self.renewals = 0
+        self.own_timers = 0
+
+    @property
+    def is_unit_test(self) -> bool:
+        """Whether the command is executed without a log."""
+        return self.batch.term == 0
+
+
+class Run:
+    """What the applier tells the call that it executes. A custom state machine cannot read it."""
+
+    __slots__ = ("has_omitted_result", "moment", "query_ns", "read_time", "rules")
+
+    def __init__(self) -> None:
+        self.rules = RULES
+        self.has_omitted_result = False
+        self.moment: Moment | None = None
+        self.read_time: Callable[[], int] | None = None
+        self.query_ns: int | None = None
+
+    def marking(self, steps: Steps[T]) -> Steps[T]:
+        """The same steps, as a part of this run."""
+        return steps

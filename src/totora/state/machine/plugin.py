@@ -1,0 +1,36 @@
+"""`Plugin`: the private interface by which replicated objects extend the library, which names none of their modules.
+
+Each object brings the plug-in with it (`listing`), and so does the `Signature` of their state machine. A layer of the library
+describes what it needs as a protocol in its own module `plugin`.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import Final
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Plugin:
+    """Where each protocol is implemented, as `module:name`. A side is imported when it is used, so a client loads no node."""
+
+    service: str
+    """A `facade.service.plugin.ServiceSide`."""
+    testing: str
+    """A `facade.service.plugin.TestingSide`."""
+    caller: str
+    """A `facade.plugin.CallerSide`."""
+    checking: str
+    """A `determinism.checking.CheckingSide`."""
+    offline: str
+    """A `offline.plugin.OfflineSide`."""
+    node: str
+    """A `state.node.plugin.NodeSide`."""
+
+
+RESTORE_MARKS: Final[list[str]] = []
+"""The context managers within which `restore` of every state machine in memory runs, as `module:name`.
+
+A custom machine has no plug-in, but it may use replicated objects. They must know that a node calls them, because a request
+would otherwise be sent by each replica. So their package adds its mark when it is imported.
+"""

@@ -1,0 +1,179 @@
+"""The types of a state machine: its commands, queries and results. Clients and nodes use them to encode and decode messages."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping, Sequence
+from inspect import Parameter, getattr_static, isfunction, signature
+from typing import Any, Protocol, get_args, runtime_checkable
+
+import msgspec
+
+from ...errors import ConfigurationError
+from ...raft.deferred import require_synchronous
+from ...schema.catalog import ObjectTypes
+from ...schema.interface import Interface
+from ...schema.schema_reader import schema_of
+from ...schema.type_info import classes_in
+from ...schema.value_forms import Form
+from .checksums import fingerprint
+from .method_types import Annotation, MachineAnnotations, annotations_of
+from .plugin import Plugin
+
+
+class Signature(msgspec.Struct, frozen=True):
+    """The types of a state machine. Any: the type is unknown.
+
+    command: the type of its commands.
+    query: the type of its queries.
+    result_of, answer_of: return the result type of a command or query.
+    packages: the packages whose errors a process may create again when it receives them from a node.
+    plugin: that of the replicated objects of which it consists; None: it is a custom state machine.
+    version: the latest version that it knows.
+    since: the version that added a command, by type, if it is later than 1.
+    sent_since: the version from which callers send a command, by type, if its promises depend on rules of totora.
+    problems: reasons why a snapshot may not restore some of the state, as far as they are known before the start.
+    values: the encoded form of the values, by object, for objects that store values as bytes.
+    classes: the classes whose code executes the commands.
+    result_types: a fingerprint of the result type, by command. Results are comparable while none differs.
+    removed: the version that removed a command, by type.
+    builtin: the names of the commands that belong to totora.
+    objects: the types of the replicated objects, by name.
+    baseline: the earliest version that it can execute.
+    needs_marks: see `Catalog`.
+    saves_since: the last version that removed an attribute or a field. Before it, there are no snapshots.
+    with_key: makes the command for a call with an idempotency key, from the key, the call, and its encoding.
+    interface: the calls of the replicated objects, or the queries of a machine with methods.
+    is_stored: it keeps its own data on disk (`stored.StoredMachine`).
+    declared: the annotations from which the types were read; None: the machine provides its own signature.
+    methods_side: the `NodeSide` of a `SqliteMachine` with methods, as `module:name`.
+    """
+
+    command: Any
+    query: Any
+    result_of: Callable[[Any], Any]
+    answer_of: Callable[[Any], Any]
+    packages: frozenset[str]
+    plugin: Plugin | None = None
+    version: int = 1
+    since: Mapping[type, int] = {}
+    sent_since: Mapping[type, int] = {}
+    problems: Sequence[str] = ()
+    values: Mapping[str, Form] = {}
+    result_types: Mapping[str, int] = {}
+    classes: Sequence[type] = ()
+    removed: Mapping[type, int] = {}
+    builtin: frozenset[str] = frozenset()
+    objects: Mapping[str, ObjectTypes] = {}
+    baseline: int = 1
+    saves_since: int = 1
+    with_key: Callable[[str, Any, bytes], Any] | None = None
+    needs_marks: bool = True
+    interface: Interface | None = None
+    is_stored: bool = False
+    declared: MachineAnnotations | None = None
+    methods_side: str | None = None
+
+    @property
+    def has_methods(self) -> bool:
+        """Whether it is one machine with methods, whose log has records in place of its calls."""
+        return self.methods_side is not None
+
+    @property
+    def has_calls(self) -> bool:
+        """Whether its commands and queries are calls of methods, whose errors reach the callers unchanged."""
+        return self.has_objects or self.has_methods
+
+    @property
+    def has_objects(self) -> bool:
+        """If so, callers get errors unchanged, not within `CommandFailed` or `QueryFailed`, and states have checksums."""
+        return self.plugin is not None
+
+
+@runtime_checkable
+class Described(Protocol):
+    """A state machine that provides its own signature, because its result types depend on the command."""
+
+    @property
+    def signature(self) -> Signature: ...
+
+
+def signature_of(machine: object) -> Signature:
+    """The signature of a state machine or its class, from the annotations of `apply` and `query`."""
+    kind = machine if isinstance(machine, type) else type(machine)
+    methods: Described | None = getattr(kind, "__totora_methods__", None)
+    if methods is not None:
+        return methods.signature
+    if isinstance(machine, Described) and not isinstance(machine, type):
+        return machine.signature
+    index = index_parameter(machine) if callable(getattr(kind, "applied_index", None)) else None
+    declared = MachineAnnotations(
+        kind.__name__, *_annotated(kind, "apply", without=index), *_annotated(kind, "query")
+    )
+    command, result = declared.command.hint, declared.result.hint
+    query, answer = declared.query_type, declared.answer.hint
+    since, changed = versions_of(command, "since"), versions_of(command, "changed")
+    # The migrations of a `SqliteMachine` can add a version without a command.
+    own_version: int = getattr(kind, "__totora_version__", 1)
+    return Signature(
+        command,
+        query,
+        lambda command: result,
+        lambda query: answer,
+        frozenset((kind.__module__.partition(".")[0],)),
+        version=max([own_version, _declared_version(command), *since.values(), *changed.values()]),
+        since=since,
+        classes=(kind, *classes_in(command)),
+        result_types={"apply": fingerprint(result)},
+        is_stored=index is not None,
+        declared=declared,
+    )
+
+
+def index_parameter(machine: Any, *, follow_wrapped: bool = True) -> Parameter | None:
+    """The parameter of `apply` that takes the index of a command, in a state machine or its class. None: there is none.
+
+    An optional parameter may serve another purpose, so its name must say that it is an index.
+    follow_wrapped: see `inspect.signature`.
+    """
+    try:
+        parameters = signature(machine.apply, follow_wrapped=follow_wrapped).parameters.values()
+    except (AttributeError, TypeError, ValueError):  # It is missing, or it is not written in Python.
+        return None
+    has_self = isinstance(machine, type) and isfunction(getattr_static(machine, "apply"))
+    position = 2 if has_self else 1
+    positional = [each for each in parameters if each.kind <= Parameter.POSITIONAL_OR_KEYWORD]
+    if len(positional) <= position:
+        return None
+    second = positional[position]
+    return second if second.default is Parameter.empty or "index" in second.name else None
+
+
+def _declared_version(command: Any) -> int:
+    """The latest version that `evolved` names in the type of the commands."""
+    try:
+        return max(schema_of(command).versions)
+    except ConfigurationError:  # The codec reports it, unless `entry_type` replaces the annotation.
+        return 1
+
+
+def versions_of(command: Any, name: str) -> dict[type, int]:
+    """The command types that declare a later version than 1, for example with `since: ClassVar[int] = 2`, and these versions.
+
+    name: the name of the class variable.
+    """
+    declared = {kind: getattr(kind, name, 1) for kind in get_args(command) or (command,)}
+    return {kind: version for kind, version in declared.items() if isinstance(version, int) and version > 1}
+
+
+def _annotated(kind: type, name: str, without: Parameter | None = None) -> tuple[Annotation, Annotation]:
+    """The types of the argument and the result of a method. without: a parameter that is not that argument."""
+    method = getattr(kind, name, None)
+    if method is None:
+        raise ConfigurationError(f"{kind.__name__} is not a state machine: it has no {name}()")
+    require_synchronous(f"{kind.__name__}.{name}", method)
+    hints = annotations_of(method)
+    returned = hints.pop("return", Annotation())
+    hints.pop("self", None)
+    if without is not None:
+        hints.pop(without.name, None)
+    return next(iter(hints.values()), Annotation()), returned

@@ -1,0 +1,69 @@
+"""Checks the parameters of commands and queries, and the arguments of their calls."""
+
+from __future__ import annotations
+
+import inspect
+import sys
+import warnings
+from collections.abc import Callable
+from typing import Any
+
+from ...errors import ConfigurationError
+from ...raft.deferred import require_synchronous
+
+# Since Python 3.14, an annotation may name a class that is not defined yet.
+if sys.version_info >= (3, 14):
+    from functools import partial
+
+    from annotationlib import Format
+
+    function_signature = partial(inspect.signature, annotation_format=Format.FORWARDREF)
+    own_annotations = partial(inspect.get_annotations, format=Format.FORWARDREF)
+else:
+    function_signature = inspect.signature
+    own_annotations = inspect.get_annotations
+
+
+def require_arguments(name: str, function: Callable[..., Any], *args: Any, **kwargs: Any) -> None:
+    """Raises TypeError, with the name of the method, if an argument is missing or unknown."""
+    try:
+        function_signature(function).bind(*args, **kwargs)
+    except TypeError as error:
+        raise TypeError(f"{name}(): {error}") from None
+
+
+def _is_cached(function: object) -> bool:
+    return hasattr(function, "cache_clear")  # As those of functools and cachetools.
+
+
+def require_runnable(name: str, function: Any, *, changes: bool, is_own: bool) -> None:
+    """Raises ConfigurationError if a call of this method might not run its body.
+
+    The cache of a query only gives a warning, because it is correct if the result does not depend on the state.
+    So does an inherited `async def`: each call of it fails with an error, and the rest of the class works.
+    """
+    try:
+        require_synchronous(name, function)
+    except ConfigurationError as error:
+        if is_own or hasattr(function, "__wrapped__"):
+            raise
+        warnings.warn(str(error), RuntimeWarning, stacklevel=1)
+    if isinstance(function, classmethod) or not function_signature(function).parameters:
+        raise ConfigurationError(f"{name} must be a method that takes self")
+    if _is_cached(inspect.unwrap(function, stop=_is_cached)):
+        if changes:
+            raise ConfigurationError(f"{name} has a cache, so a second call would have no effect: remove it")
+        text = f"{name} has a cache, which keeps its result when the state changes: cache a function without self instead"
+        warnings.warn(text, RuntimeWarning, stacklevel=1)
+
+
+def require_parameters(name: str, function: Callable[..., Any]) -> None:
+    """Raises ConfigurationError if the calls of this method cannot be encoded."""
+    _, *parameters = function_signature(function).parameters.values()
+    for parameter in parameters:
+        if parameter.kind in (parameter.VAR_POSITIONAL, parameter.VAR_KEYWORD):
+            raise ConfigurationError(
+                f"{name} takes any number of arguments: name each, so that it can be encoded"
+            )
+        if parameter.annotation is parameter.empty:
+            raise ConfigurationError(f"{name} does not say what {parameter.name!r} is: annotate it")

@@ -1,0 +1,67 @@
+"""The types of the results of methods, and the limits of those that are kept for idempotency keys."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any, Final
+
+from ...errors import ConfigurationError
+from ...raft.wire.results import listed
+from ...schema.decoding import decoder_of
+from ...schema.hints import custom_types, refused
+from ...schema.matching import Mismatch, Purpose, matching_of
+from ...schema.models import is_model
+from ...schema.schema import Schema
+from ...schema.schema_reader import schema_of, unsupported
+from ...schema.translation import ToStored
+from ...schema.type_info import types_in
+
+KEYS_MAX: Final = 250_000
+RETENTION_NS: Final = 24 * 3_600 * 1_000_000_000
+OUTCOMES_BYTES_MAX: Final = 64 << 20
+"""The limits of idempotency keys. They decide the effect of entries, so other values need new rules."""
+
+EXPIRED_MAX: Final = 8
+"""The number of expired keys that a new key removes."""
+
+
+def result_schema(returns: Any) -> Schema:
+    """The schema of a result. Its annotation need not be one that msgspec supports."""
+    try:
+        is_supported = bool(types_in(returns))
+    except NameError:
+        is_supported = False
+    return schema_of(returns, allows_custom=True) if is_supported else Schema("any")
+
+
+def query_schema(message: type) -> Schema:
+    """The schema of the arguments of a query."""
+    try:
+        return result_schema(message)
+    except ConfigurationError:  # A query that only nodes call may have any type.
+        return Schema("any")
+
+
+def result_decoder(returns: Any, name: str) -> Callable[[bytes], Any]:
+    """Raises ConfigurationError for an invalid annotation, or one with a model that is not supported."""
+    if models := list(filter(is_model, custom_types(returns))):
+        raise ConfigurationError(f"the result of {name} {refused(models, 'which cannot be sent')}")
+    try:
+        return decoder_of(returns)
+    except TypeError as error:
+        raise unsupported(f"the result of {name}:", returns, error) from error
+
+
+def result_translation(schema: Schema) -> ToStored:
+    """Gives a result the form that clients of earlier versions read. They ignore added fields, except in closed records."""
+    return ToStored(schema, 1) if any(record.is_closed for record in schema.records) else ToStored(schema)
+
+
+def read_result(values: bytes, written: bytes, read: bytes) -> bytes:
+    """Convert the `Results.values` of one call between two encoded schemas. An empty one is unknown. Raises Mismatch."""
+    if not written or not read or written == read:
+        return values
+    matching = matching_of(written, read, Purpose.RESULT)
+    if matching.missing and matching.extra:  # It may be a rename, so the default would be a wrong value.
+        raise Mismatch(matching.missing[0])
+    return listed([matching(values[1:])])

@@ -1,0 +1,47 @@
+"""Chooses the parts of a node for its kind of state machine. Each kind has a `NodeSide`, which is loaded at its first use."""
+
+from __future__ import annotations
+
+from pkgutil import resolve_name
+from typing import TYPE_CHECKING, Final, Protocol
+
+from ...config import Settings
+from ..machine.signature import Signature
+
+if TYPE_CHECKING:
+    from ..apply.local_machine import LocalMachine
+    from .machine_runtime import MachineRuntime
+
+_IN_MEMORY: Final = "totora.state.node.machine_runtime:SIDE"
+_ON_DISK: Final = "totora.state.node.stored_runtime:SIDE"
+
+
+class NodeSide(Protocol):
+    """What a node needs to run a kind of state machine."""
+
+    def check(self, machine: object, objects: object | None, settings: Settings) -> None:
+        """Refuse a program before anything is opened. Raises ConfigurationError.
+
+        objects: those that the node will bind; None: it binds none.
+        """
+        ...
+
+    @property
+    def local_kind(self) -> type[LocalMachine]:
+        """Calls, saves and restores the state machine. It is created with the `Node`."""
+        ...
+
+    @property
+    def runtime_kind(self) -> type[MachineRuntime]:
+        """Has the applier and the `optional_parts`. It is created at the start, and gets an object of `local_kind`."""
+        ...
+
+
+def node_side(signature: Signature) -> NodeSide:
+    """Load that of a state machine. A client never needs it, nor does a node with a plain log."""
+    if signature.plugin is not None:
+        name = signature.plugin.node
+    else:
+        name = signature.methods_side or (_ON_DISK if signature.is_stored else _IN_MEMORY)
+    side: NodeSide = resolve_name(name)
+    return side

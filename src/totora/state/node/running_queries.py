@@ -1,0 +1,220 @@
+"""`RunningQueries`: tells clients which of their queries this node is executing.
+
+A client waits for such a query until its timeout, and repeats it after the loss of this node only if it is routine.
+The statement of a connection has the node's time limit instead, and is repeated once.
+
+Invariant: a query of the user is reported before it begins, unless its code is provably short. Afterwards would be too late
+for one that ends or blocks the process. A connection of the program cannot send at once, so the query waits until it has.
+A statement is repeated with or without a report. So its first attempt is reported only when its client misses the answer,
+or after it was queued.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Final, Literal, NamedTuple, TypeAlias
+
+from ...errors import Unavailable
+from ...ports import Clock
+from ...raft.links.interface import Client
+from ...raft.wire.client import AskMachine, QueryState
+from ...rules import Rule
+from ..supervision.naming import is_statement
+
+if TYPE_CHECKING:
+    from ..apply.parked import Caller
+    from ..apply.query_scheduler import QueryScheduler
+
+EARLIER_ATTEMPT_NS: Final = 1_000_000_000
+EARLIER_TIMEOUT_NS: Final = 30_000_000_000
+"""A client of an earlier release sends its timeout only if that is less than the first time. Otherwise the second is assumed."""
+
+LOST_TURNS_MAX: Final = 2
+"""Another query may take the free thread while one waits for its report. After so many such turns in a row, the report stays
+valid, so that the query needs no new one. Once is usual, and clients do not repeat a reported query after the loss of a node."""
+
+_State: TypeAlias = Literal["waiting", "queued", "running"]
+
+
+class RunningQueries:
+    """The queries of all clients of a node.
+
+    running: those that have begun, and are neither parked nor answered.
+    """
+
+    def __init__(self, clock: Clock) -> None:
+        self.clock: Final = clock
+        self.running: Final[dict[ClientQuery, None]] = {}
+
+    def caller(
+        self, client: Client, message: AskMachine, query: object, scheduler: QueryScheduler
+    ) -> ClientQuery | EarlierQuery:
+        if not message.timeout_ns:
+            is_whole = message.remaining_ns < EARLIER_ATTEMPT_NS
+            timeout_ns = message.remaining_ns if is_whole else EARLIER_TIMEOUT_NS
+            return EarlierQuery(client, self.clock.now_ns() + timeout_ns)
+        return ClientQuery(self, client, message, query, scheduler)
+
+    def report(self, client: Client) -> None:
+        """A client asks for the status, because it misses an answer."""
+        for query in self.running:
+            if query.client is client:
+                query.explain()
+
+
+class EarlierQuery(NamedTuple):
+    """The `parked.Caller` for a client of an earlier release, which understands no reports."""
+
+    client: Client
+    ends_ns: int
+    awaits_statement: bool = False
+
+    @property
+    def is_gone(self) -> bool:
+        return self.client.closed
+
+    def started(self, *, in_group: bool = False) -> None:
+        pass
+
+    def awaits_report(self, resume: Callable[[Caller], None], *, in_group: bool) -> bool:
+        return False
+
+    def queued(self) -> None:
+        pass
+
+    def parked(self) -> None:
+        pass
+
+    def flush(self) -> None:
+        pass
+
+    def finish(self, respond: Callable[[object], None], answer: object) -> None:
+        respond(answer)
+
+
+class ClientQuery:
+    """The `parked.Caller` of one query. It does not keep the encoding of the query in memory."""
+
+    __slots__ = (
+        "_all",
+        "_id",
+        "_in_group",
+        "_is_quiet",
+        "_is_safe",
+        "_lost_turns",
+        "_needs_report",
+        "_report_sent",
+        "_reported",
+        "_scheduler",
+        "awaits_statement",
+        "client",
+        "ends_ns",
+    )
+
+    def __init__(
+        self,
+        queries: RunningQueries,
+        client: Client,
+        message: AskMachine,
+        query: object,
+        scheduler: QueryScheduler,
+    ) -> None:
+        self.client = client
+        self.ends_ns = queries.clock.now_ns() + message.timeout_ns
+        knows_statements = client.hello is not None and client.hello.rules >= Rule.LOST_STATEMENTS
+        self.awaits_statement = knows_statements and is_statement(query)
+        self._all = queries
+        self._id = message.request_id
+        self._scheduler = scheduler
+        self._is_safe, is_short = scheduler.judge(query)
+        self._is_quiet = self.awaits_statement and not message.is_repeated
+        # Even short code may ask for more memory than there is.
+        self._needs_report = not (self._is_safe or self._is_quiet) and (message.is_repeated or not is_short)
+        self._reported: _State = "waiting"
+        self._report_sent: asyncio.Future[None] | None = None
+        """From a report that the query waits for, until the query gets its turn."""
+        self._lost_turns = 0
+        self._in_group = False
+
+    @property
+    def is_gone(self) -> bool:
+        return self.client.closed
+
+    def started(self, *, in_group: bool = False) -> None:
+        if self in self._all.running:
+            return
+        self._all.running[self] = None
+        self._in_group = in_group
+        if self._needs_report or (in_group and not self._is_quiet):
+            self._report("running", blocks_node=not in_group)
+            if not in_group:
+                self.client.flush()
+
+    def awaits_report(self, resume: Callable[[Caller], None], *, in_group: bool) -> bool:
+        if self.client.sends_later and self._needs_report and self not in self._all.running:
+            self.started(in_group=in_group)
+            self._report_sent = self.client.sent()
+            self._report_sent.add_done_callback(lambda _: resume(self))
+        if self._report_sent is not None and self._report_sent.done():
+            self._report_sent = None
+            if self._lost_turns < LOST_TURNS_MAX:
+                self._lost_turns = 0
+        return self._report_sent is not None
+
+    def queued(self) -> None:
+        self._is_quiet = False  # Its client no longer misses the answer, so it would not ask.
+        if self._report_sent is not None:
+            self._lost_turns += 1
+        if self._lost_turns < LOST_TURNS_MAX:
+            self._report_sent = None
+            self._all.running.pop(self, None)
+            self._report("queued")
+
+    def parked(self) -> None:
+        self._lost_turns = 0
+        self._all.running.pop(self, None)
+        if self._reported != "waiting":
+            self._report("waiting")
+            if not self._in_group:
+                self.client.flush()
+
+    def flush(self) -> None:
+        self.client.flush()
+
+    def explain(self) -> None:
+        """Tell the client why it has no answer to this query, and perhaps to later requests."""
+        if self._scheduler.do_commands_wait:
+            self._reported = "running"
+            self._send_state(is_running=True, do_commands_wait=True)
+        else:
+            self._report("running")
+
+    def _report(self, state: _State, *, blocks_node: bool = False) -> None:
+        if state != self._reported:
+            self._reported = state
+            self._send_state(
+                is_running=state == "running", is_queued=state == "queued", blocks_node=blocks_node
+            )
+
+    def _send_state(self, **fields: bool) -> None:
+        self.client.send(
+            QueryState(self._id, is_safe=self._is_safe, is_statement=self.awaits_statement, **fields)
+        )
+
+    def finish(self, respond: Callable[[object], None], answer: object) -> None:
+        """Send the answer."""
+        if self in self._all.running:
+            del self._all.running[self]
+            if isinstance(answer, Unavailable):
+                # Otherwise the client would conclude that this node cannot begin queries.
+                self._report("running")
+        elif isinstance(answer, Unavailable) and self._scheduler.do_commands_wait:
+            # A client must not leave because of its own query. One report tells it that.
+            own = next((each for each in self._all.running if each.client is self.client), None)
+            if own is not None:
+                own.explain()
+        respond(answer)
+        # Until the answer is sent, a loss of this node would count against the query.
+        if self._reported == "running" and not self._in_group:
+            self.client.flush()

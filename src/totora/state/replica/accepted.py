@@ -1,0 +1,60 @@
+"""`AcceptedReplay`: remembers which other results an operator has accepted, because each start may execute them again."""
+
+from __future__ import annotations
+
+import zlib
+from typing import Literal
+
+from msgspec.structs import replace
+
+from ...raft.storage.audit import Accepted
+from ...types import LogIndex
+from .audit_keeper import AuditKeeper
+from .comparing import Finding
+from .context import Context
+
+
+class AcceptedReplay:
+    """start_index: the replay begins after this entry. option_index: all differences up to this entry are accepted now."""
+
+    def __init__(self, context: Context, audit: AuditKeeper, start_index: LogIndex) -> None:
+        self._audit, self._program = audit, context.program
+        self._is_repeated = context.local.is_in_memory
+        option, stored = context.settings.accept_replay, audit.accepted
+        if stored is not None and stored.start_index != start_index:
+            stored = None
+        # An option that is left from an earlier edit accepts nothing new. A refusal would name a later entry.
+        is_left = stored is not None and stored.option == option < context.raft.log.last_index
+        self.option_index: LogIndex = 0 if is_left else option
+        self._stored = stored if stored is not None and stored.last_index > self.option_index else None
+        self._seen = Accepted(option, context.program, start_index)
+
+    def judge(self, finding: Finding) -> Literal["accepted", "edited", "changed"] | None:
+        """Whether a stored acceptance covers this finding. None: it says nothing about it.
+
+        edited, changed: the replay no longer has the accepted outcome, with another program or with the same one.
+        """
+        view, stored = finding.view, self._stored
+        differs = finding.difference is not None or finding.lost_difference is not None
+        if differs and finding.entry.point_index:
+            self._seen = replace(self._seen, state_index=view.index, state=view.checksum)
+        elif differs:
+            results = zlib.crc32(f"{view.index} {view.checksum}".encode(), self._seen.results)
+            self._seen = replace(self._seen, results_index=view.index, results=results)
+        if stored is None or view.index > stored.last_index:
+            if differs and view.is_replayed and self._is_repeated and view.index <= self.option_index:
+                self._audit.accepted = self._seen
+                self._audit.write()
+            return None
+        is_edited = self._program != stored.program
+        has_other_results = view.index == stored.results_index and self._seen.results != stored.results
+        # Only the last accepted state is known, and nothing is known about one that only strict checksums cover.
+        has_other_state = view.index == stored.state_index and (
+            view.checksum != stored.state or not view.checksum
+        )
+        is_new = differs and view.index > (
+            stored.state_index if finding.entry.point_index else stored.results_index
+        )
+        if has_other_results or is_new or (has_other_state and is_edited):
+            return "edited" if is_edited else "changed"
+        return "accepted" if differs else None

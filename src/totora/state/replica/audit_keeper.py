@@ -1,0 +1,204 @@
+"""`AuditKeeper`: makes a quarantine, a reported difference and the rejection of snapshots durable (`raft.storage.audit`)."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+from typing import Final
+
+from ...errors import RaftError, Unavailable
+from ...raft.core.summary import Snapshot
+from ...raft.node.directory.opening import Opened
+from ...raft.node.directory.restoring import index_of
+from ...raft.storage.audit import Download, Found, MismatchCause
+from ...raft.system.rate_limit import RateLimiter
+from ...types import LogIndex, NodeId
+from .checkpoints import Checkpoints
+from .context import Context
+
+WARN_EVERY_NS: Final = 60_000_000_000
+
+FOUND_MAX: Final = 4
+"""A node remembers this many differences: the first ones, and the last."""
+
+
+class AuditKeeper:
+    """Keeps the audit file of one node equal to what its `Checkpoints` say about the state.
+
+    on_written: called after each write, also after one that has failed.
+    rejected: the snapshots that must reach no member and no backup.
+    found: the differences that no operator has seen. Neither a restart nor an automatic repair removes one.
+    history: what the file is to say about the data of a stored machine.
+    mismatch_cause, copied_from, is_unexplained, accepted, failed_check, snapshot_engine: see `Audit`.
+    """
+
+    def __init__(
+        self, context: Context, checkpoints: Checkpoints, opened: Opened, on_written: Callable[[], None]
+    ) -> None:
+        self._context, self._checkpoints, self._on_written = context, checkpoints, on_written
+        self._file, self._snapshots = opened.audit, opened.snapshots
+        self.rejected = opened.origin.rejected
+        self.found = opened.audit.stored.found
+        self.history = opened.audit.stored.history
+        self.copied_from = opened.audit.stored.copied_from
+        self.is_unexplained = opened.audit.stored.is_unexplained
+        self.accepted = opened.audit.stored.accepted
+        self.failed_check = opened.audit.stored.failed_check
+        self.snapshot_engine = opened.audit.stored.snapshot_engine
+        self.mismatch_cause: MismatchCause = opened.audit.stored.cause_of(checkpoints.mismatch or "")
+        self._durable = checkpoints.quarantine, checkpoints.mismatch
+        self._is_writing = False
+        self._warning_limit = RateLimiter(WARN_EVERY_NS)
+
+    @property
+    def _is_kept(self) -> bool:
+        """Whether a mismatch or a dispute outlasts a restart. Without checkpoints, that executes the log again.
+
+        A quarantine always does, because the restart may begin with a snapshot of the wrong state.
+        """
+        return self._context.saver.loss is None
+
+    @property
+    def is_durable(self) -> bool:
+        """Whether a restart would know the present quarantine and mismatch."""
+        checkpoints, (quarantine, mismatch) = self._checkpoints, self._durable
+        has_mismatch = checkpoints.mismatch in (None, mismatch) or not self._is_kept
+        return not checkpoints.is_state_kept or (
+            checkpoints.quarantine in (None, quarantine) and has_mismatch
+        )
+
+    @property
+    def has_history(self) -> bool:
+        """Whether a restart would find the present `history`."""
+        return self.history == self._file.stored.history and not (self._is_writing or self._file.has_failed)
+
+    def write(self) -> None:
+        """Update the file if it is outdated. Call this regularly, because a write may fail."""
+        context, checkpoints, stored = self._context, self._checkpoints, self._file.stored
+        # A repair writes the file during its restore, and these values would undo that.
+        if self._is_writing or context.progress.is_restoring:
+            return
+        quarantine, mismatch = checkpoints.quarantine, checkpoints.mismatch if self._is_kept else None
+        wanted = quarantine, mismatch, checkpoints.is_disputed and self._is_kept, self.rejected
+        current = stored.quarantine, stored.mismatch, stored.is_disputed, stored.rejected
+        if not checkpoints.is_state_kept:  # A restart executes the whole log, and judges the state again.
+            wanted = current
+        notes = {
+            "found": self.found,
+            "copied_from": self.copied_from,
+            "is_unexplained": self.is_unexplained,
+            "accepted": self.accepted,
+            "failed_check": self.failed_check,
+            "snapshot_engine": self.snapshot_engine,
+            "mismatch_cause": None if mismatch is None else self.mismatch_cause,
+        }
+        has_notes = all(getattr(stored, name) == value for name, value in notes.items())
+        if wanted == current and has_notes and self.is_durable and self.has_history:
+            return
+
+        def written(error: BaseException | None) -> None:
+            self._is_writing = False
+            if error is None:
+                self._durable = quarantine, mismatch
+            elif self._warning_limit.allows("failed", context.clock.now_ns()):
+                context.log(
+                    "warning", "checkpoint_failed", index=context.progress.applied_index, cause=str(error)
+                )
+            if error is None and not (
+                self.is_durable and self.has_history
+            ):  # More was found during the write.
+                self.write()
+            else:
+                self._on_written()
+
+        self._is_writing = True
+        update = partial(
+            self._file.update,
+            program=context.program,
+            quarantine=wanted[0],
+            mismatch=wanted[1],
+            is_disputed=wanted[2],
+            rejected=wanted[3],
+            history=self.history,
+            **notes,
+        )
+        context.keeper.submit(update, lambda _, error: context.guard(written, error))
+
+    # -- differences
+
+    def remember(self, found: Found) -> None:
+        """Keep this until an operator has seen it."""
+        is_own = any(each.difference == found.difference and not each.is_dispute for each in self.found)
+        # The record of a dispute ends with the repair of another member, so it must not replace one that does not.
+        if found not in self.found and not (found.is_dispute and is_own):
+            others = [each for each in self.found if each.difference != found.difference]
+            self.found = (*others[: FOUND_MAX - 1], found)
+            self.write()
+
+    def forget(self, *, only_disputes: bool) -> None:
+        """An operator has repaired this node, or another member."""
+        self.found = tuple(each for each in self.found if only_disputes and not each.is_dispute)
+        self.write()
+
+    def acknowledge(self, resolve: Callable[[tuple[str, ...] | RaftError], None]) -> None:
+        """Forget all differences. resolve: gets them when that is durable."""
+        seen, self.found = self.found, ()
+
+        def written(error: BaseException | None) -> None:
+            if error is None:
+                resolve(tuple(each.difference for each in seen))
+            else:
+                self.found = (*seen[: FOUND_MAX - len(self.found)], *self.found)
+                resolve(Unavailable(f"the acknowledgement cannot be saved: {error}"))
+
+        update = partial(self._file.update, found=())
+        self._context.keeper.submit(update, lambda _, error: self._context.guard(written, error))
+
+    def record_check(self, failure: str | None, done: Callable[[], None]) -> None:
+        """done: follows an attempt to make that durable. `write` repeats one that has failed."""
+        self.failed_check = failure
+        update = partial(self._file.update, failed_check=failure)
+        self._context.keeper.submit(update, lambda *_: self._context.guard(done))
+
+    # -- repairs
+
+    def record_download(self, download: Download, source: NodeId) -> None:
+        """Call this on the keeper before the checkpoint gets its name. Raises StorageError."""
+        # That checkpoint ends all other evidence.
+        self._file.update(download=download, found=self.found, copied_from=source)
+
+    def record_repair(self, download: Download) -> None:
+        """Call this on the keeper when the checkpoint is restored, and `repaired` afterwards. Raises StorageError."""
+        found, earlier = self._snapshots.found(), self._file.stored.rejected
+        rejected = tuple(each for each in found if each in earlier or download.rejects([each]))
+        self._file.update(
+            quarantine=None, mismatch=None, is_disputed=False, rejected=rejected, download=None, history=None
+        )
+
+    @property
+    def continued_index(self) -> LogIndex:
+        """See `Audit`."""
+        return self._file.stored.continued_index
+
+    def record_continued(self, index: LogIndex, done: Callable[[BaseException | None], None]) -> None:
+        update = partial(self._file.update, continued_index=max(index, self.continued_index))
+        self._context.keeper.submit(update, lambda _, error: self._context.guard(done, error))
+
+    def repaired(self) -> None:
+        self.rejected, self._durable = self._file.stored.rejected, (None, None)
+        self.discard_rejected()
+
+    def discard_rejected(self) -> None:
+        """The core offers them no more, and takes a new snapshot."""
+        for snapshot in list(self._context.raft.state.snapshots):
+            if snapshot in self.rejected:
+                self._context.engine.snapshot_lost(snapshot)
+
+    @property
+    def lacks_snapshot(self) -> bool:
+        """Whether the newest snapshot is a rejected one."""
+        return self._context.snapshot_index < max(map(index_of, self.rejected), default=0)
+
+    def snapshotted(self, snapshot: Snapshot) -> None:
+        """A new snapshot may be equal to a rejected one, which was right then."""
+        self.rejected = tuple(each for each in self.rejected if each != snapshot)

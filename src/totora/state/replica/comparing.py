@@ -1,0 +1,295 @@
+"""`Comparer`: compares the results and the state of this node with the checksum entries in the log."""
+
+from __future__ import annotations
+
+import zlib
+from collections.abc import Callable, Iterable, Sequence
+from typing import Final, NamedTuple
+
+from ...raft.core.batch import Kind
+from ...raft.core.messages import StateView
+from ...types import LogIndex
+from ..apply.checksum_entries import ChecksumEntry, checksum_entry_in, differing_names, has_name, pack
+from ..machine.checksums import STRICT, shown
+from .checkpoints import Checkpoints
+from .context import Context
+from .saver import SaveJob
+
+NAMES_MAX: Final = 5
+NAMED_ENTRIES_MAX: Final = 1_000
+"""A description has at most this many names of commands, from this many entries."""
+
+
+class Finding(NamedTuple):
+    """The outcome of a comparison with a checksum entry.
+
+    difference: a description; None: there is no difference.
+    may_differ: after the replay of a changed program, checksums differ that may also do so between correct replicas.
+    lost_difference: a description of that, if the state allows no checkpoints, here or where the checksum entry was written.
+    is_identical: the states were compared, and all checksums agree, also the strict ones.
+    is_partial: the node has only some of the results of the entry, so the difference is reported without a vote.
+    """
+
+    entry: ChecksumEntry
+    view: StateView
+    difference: str | None
+    may_differ: bool = False
+    lost_difference: str | None = None
+    is_identical: bool = False
+    is_partial: bool = False
+
+
+class Comparer:
+    """The comparisons of one node.
+
+    found: called with the outcome of each one. is_repairing: whether the state is about to be replaced.
+    is_changed: the node has started with a state of another program, or has replayed its commands.
+    point_index: the last comparison point. checksums: of the state there, until the leader's have arrived.
+    has_loss: that state allows no checkpoints.
+    failed_point_index: the last comparison point at which the state could not be encoded, or not in the leader's way.
+    confirmed_index: the last entry at which the state was equal to the leader's.
+    duration_ns: the time that the last checksums of the state have taken.
+    warning: a sentence about a replay whose results cannot be compared, if no state can be either. None: there is none.
+    """
+
+    can_compare_beside_commands = False
+    """Whether it compares data on disk, and no command waits for that."""
+
+    def __init__(
+        self,
+        context: Context,
+        checkpoints: Checkpoints,
+        found: Callable[[Finding], None],
+        is_repairing: Callable[[], bool],
+        *,
+        is_changed: bool,
+    ) -> None:
+        self._context, self._applier = context, context.applier
+        self._local, self._progress = context.local, context.progress
+        self._checkpoints = checkpoints
+        self._found, self._is_repairing = found, is_repairing
+        self.is_changed = is_changed
+        self._has_seen_program = False
+        self._is_change_assumed = False
+        """Whether `is_changed` is set only because the program of a backup is unknown."""
+        self.on_changed: Callable[[], None] = lambda: None
+        """Called when there are new `checksums`, or `point_index` is reset."""
+        self.point_index: LogIndex = 0
+        self.confirmed_index: LogIndex = 0
+        self.checksums: dict[str, int] = {}
+        self.has_loss = False
+        self.last_checksum = 0
+        """One number for all `checksums` that were compared last."""
+        self.duration_ns = 0
+        self.warning: str | None = None
+        self._start_index: Final = context.raft.log.last_index
+        self._is_computing = False
+        self.failed_point_index: LogIndex = 0
+        self._has_failed = False
+        """Whether the last comparison point got no checksums because of an error. The next one needs no checkpoint then."""
+        self._recorded: tuple[LogIndex, ChecksumEntry] | None = None
+
+    @property
+    def is_replayed(self) -> bool:
+        """Whether the state depends on commands that were executed again, and was not confirmed since."""
+        return self._progress.replayed_index > self.confirmed_index
+
+    @property
+    def _waits_at_points(self) -> bool:
+        """Whether commands wait while the checksums of the state are computed."""
+        return self.is_replayed
+
+    @property
+    def compares_regularly(self) -> bool:
+        return True
+
+    @property
+    def is_interval_known(self) -> bool:
+        return True
+
+    @property
+    def interval_ns(self) -> int:
+        """The time from a command to the next regular comparison."""
+        return self._checkpoints.interval_ns
+
+    def is_foreign(self, entry: ChecksumEntry) -> bool:
+        """Whether another program has written this checksum entry."""
+        return entry.program not in (0, self._context.program)
+
+    def reset(self) -> None:
+        """The state was replaced."""
+        self.point_index, self.checksums, self._recorded = 0, {}, None
+        self.on_changed()
+
+    def passed_restore(self) -> None:
+        """The entries so far are those of a backup. If none of them names their program, it may be another one."""
+        if self.is_replayed and not (self._has_seen_program or self.is_changed):
+            self.is_changed = self._is_change_assumed = True
+
+    def compare(self, index: LogIndex, entry: ChecksumEntry) -> None:
+        """The applier has reached this checksum entry."""
+        self._has_seen_program = True
+        if self.is_replayed and self.is_foreign(entry):
+            self.is_changed, self._is_change_assumed = True, False
+        if entry.is_point:
+            self._reach_point(index)
+        elif entry.digests:
+            self._compare_results(index, entry)
+        elif entry.point_index == self.point_index:
+            self._recorded = index, entry
+            self._compare_states()
+
+    def _compare_results(self, index: LogIndex, entry: ChecksumEntry) -> None:
+        wrong, mine = self._progress.digests.compare(entry)
+        if not differing_names(self._local.signature.result_types, entry.result_types):
+            if (
+                index <= self._start_index
+            ):  # A release with these types has served before, and has reported it then.
+                self.warning = None
+            self._judge_results(index, entry, wrong, mine)
+        elif 0 < wrong <= self._progress.replayed_index and not self._local.takes_snapshots:
+            self._report_unconfirmed(index, wrong)
+
+    def _report_unconfirmed(self, index: LogIndex, wrong: LogIndex) -> None:
+        """The new type may explain another result, so that is no difference. But it shows no agreement either."""
+        if self.warning is None and index > self._context.settings.accept_replay:
+            self.warning = (
+                f"the type of its results has changed, so the commands from entry {wrong:,} on were executed again "
+                "without a comparison: check the state, and restart the node after it has executed a new command"
+            )
+            self._context.log("warning", "replay_unverified", index=wrong, why=self.warning)
+
+    def _judge_results(self, index: LogIndex, entry: ChecksumEntry, wrong: LogIndex, mine: bytes) -> None:
+        is_complete = len(mine) == len(entry.digests)
+        # The checksum of only some results equals that of no other node, so a majority would outvote this one even if it is
+        # right. The view of a replay has no vote.
+        if wrong and (is_complete or self.is_replayed):
+            self._differs(
+                index, entry, mine, f"entry {wrong:,}{self._commands(wrong, wrong)} has another result"
+            )
+        elif wrong and self._local.is_in_memory and not self._local.state.is_canonical:
+            # No comparison of the states would find this later.
+            difference = (
+                f"entry {wrong:,}{self._commands(wrong, wrong)} has another result than at the leader"
+            )
+            self._found(Finding(entry, self._agreeing(index, entry), difference, is_partial=True))
+        elif is_complete:
+            if not self._local.takes_snapshots:
+                self.confirmed_index = entry.first_index + len(mine) - 1
+            self._found(Finding(entry, self._agreeing(index, entry), None))
+
+    def _reach_point(self, index: LogIndex) -> None:
+        applier, local, must_wait = self._applier, self._local, self._waits_at_points
+        self.point_index, self.checksums, self._recorded = index, {}, None
+        is_outdated = any(
+            entry.point_index > index
+            for entry in filter(None, map(checksum_entry_in, applier.source.upcoming))
+        )
+        is_urgent = must_wait and self.is_changed and not self._checkpoints.may_save()
+        # An urgent job cancels the current one, which must not be the copy that a repair may return to.
+        is_occupied = self._context.saver.is_busy and (self._is_repairing() or not is_urgent)
+        if is_outdated or is_occupied or not local.takes_snapshots:
+            return
+
+        takes_checkpoint = not (must_wait or self._has_failed or self._checkpoints.awaits_removal)
+        began_ns = self._context.clock.now_ns()
+        self._is_computing = True
+
+        def taken(job: SaveJob) -> None:
+            self.duration_ns = self._context.clock.now_ns() - began_ns
+            self._is_computing = False
+            if must_wait:
+                applier.resume()
+            self._has_failed = job.failure is not None and not job.checksums
+            if self._has_failed and not takes_checkpoint:
+                self.failed_point_index = index
+            if self.point_index == index:
+                self.checksums, self.has_loss = job.checksums, self._context.saver.loss is not None
+                self.on_changed()
+                self._context.guard(self._compare_states)
+                applier.wake()  # A leader writes its checksum entries when the applier rests.
+
+        if must_wait:  # The result of a replay is neither read nor saved before this comparison.
+            applier.pause()
+        if takes_checkpoint:
+            self._checkpoints.take(taken)
+        else:
+            self._context.saver.start(SaveJob(None, taken))
+
+    def _compare_states(self) -> None:
+        if self._recorded is None or not self.checksums:
+            return
+        (index, entry), mine = self._recorded, self.checksums
+        self._recorded, self.checksums = None, {}
+        self.last_checksum = zlib.crc32(pack(mine)) or 1
+        # Equal states of a custom state machine may have different snapshots. That must not stop an unchanged program.
+        is_comparable = self._local.state.is_canonical or (self.is_replayed and self.is_changed)
+        differing = differing_names(mine, entry.checksums) if is_comparable else []
+        names = [name for name in differing if not name.startswith(STRICT)]
+        # A program that may be unchanged gets no alarm. It takes the state of a member, which is right in both cases.
+        if names and not self._is_change_assumed:
+            self._differs(
+                index, entry, pack({name: mine.get(name, 0) for name in names}), self._described(entry, names)
+            )
+            return
+        may_differ = bool(differing) and self.is_replayed and self.is_changed
+        names = [name.removeprefix(STRICT) for name in differing]
+        is_lost = may_differ and (self.has_loss or _had_loss(entry, mine.keys() & names))
+        lost_difference = self._described(entry, names) if is_lost else None
+        self.confirmed_index = entry.point_index
+        is_identical = is_comparable and not differing
+        self._found(
+            Finding(entry, self._agreeing(index, entry), None, may_differ, lost_difference, is_identical)
+        )
+
+    def _described(self, entry: ChecksumEntry, names: Sequence[str]) -> str:
+        first, last = max(self.confirmed_index, self._progress.restored_index) + 1, entry.point_index
+        names = list(map(shown, names))
+        entries = f"entries {first:,} to {last:,}{self._commands(first, last, names)}"
+        return f"{entries} leave other values in {_listed(names)}"
+
+    def _agreeing(self, index: LogIndex, entry: ChecksumEntry) -> StateView:
+        return StateView(index, 0, entry.is_replayed and self._progress.replayed_index > 0)
+
+    def _differs(self, index: LogIndex, entry: ChecksumEntry, mine: bytes, difference: str) -> None:
+        self._found(Finding(entry, StateView(index, zlib.crc32(mine) or 1, self.is_replayed), difference))
+
+    def _commands(self, first: LogIndex, last: LogIndex, attributes: Sequence[str] = ()) -> str:
+        """The names of the commands in these entries in parentheses, as far as the entries are in memory.
+
+        attributes: those that differ. The commands of their objects come first.
+        """
+
+        def is_unrelated(command: str) -> bool:
+            owner = command.rpartition(".")[0]
+            return not any(each.startswith(f"{owner}.") or each == owner for each in attributes)
+
+        applier, local, progress, log = self._applier, self._local, self._progress, self._context.raft.log
+        start = max(first, last - NAMED_ENTRIES_MAX, log.first_index)
+        batches = log.batches_from(start, log.tail_bytes, last) or applier.source.chunk
+        commands = dict.fromkeys(
+            local.name_of(payload)
+            for batch in batches
+            if batch.kind == Kind.ENTRIES
+            for payload in batch.payloads_between(start, last)
+        )
+        names = sorted(commands, key=is_unrelated)
+        if first <= progress.migrated_index <= last:
+            names.insert(0, "a migration")
+        is_complete = start == first and bool(batches) and batches[0].first_index <= first
+        return f" ({'' if is_complete else 'among them '}{_listed(names)})" if names else ""
+
+
+def _had_loss(entry: ChecksumEntry, ordinary: Iterable[str]) -> bool:
+    """Whether the state of the writer allowed no checkpoints. An edit may have removed the cause.
+
+    ordinary: names of ordinary checksums of this node. Release 0.3.0 shows a loss only by leaving them out.
+    """
+    if entry.has_loss is not None:
+        return entry.has_loss
+    return not all(has_name(entry.checksums, name) for name in ordinary)
+
+
+def _listed(names: Sequence[str]) -> str:
+    more = f" and {len(names) - NAMES_MAX:,} more" if len(names) > NAMES_MAX else ""
+    return ", ".join(names[:NAMES_MAX]) + more

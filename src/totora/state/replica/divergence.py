@@ -1,0 +1,531 @@
+"""`Auditor`: turns comparisons and reports into what this node may do, and whether it needs another state.
+
+Two questions are judged independently, each by a class with its own stages: whether a replay has the acknowledged outcome
+(`replay_judge`), and how the node stands among the running members (`majority_judge`). The auditor passes each event to the one
+that it concerns, and combines their answers. It replaces nothing; `repair` does that (docs/design/divergence.md).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Final
+
+from msgspec.structs import replace
+
+from ...errors import ConfigurationError, RaftError, RepairFailed
+from ...raft.core.messages import Halt, Message, Provenance, StateReport
+from ...raft.node.directory.opening import Opened
+from ...raft.session.differences import CHOOSE_A_STATE, describe_unacknowledged
+from ...raft.storage.audit import Found, MismatchCause
+from ...types import LogIndex, NodeId, RepairStatus
+from ..apply.checksum_entries import ChecksumEntry
+from .accepted import AcceptedReplay
+from .audit_keeper import AuditKeeper
+from .checkpoints import Checkpoints
+from .comparing import Comparer, Finding
+from .context import Context
+from .majority_judge import MajorityJudge
+from .provenance import ProvenanceKeeper
+from .repair import Need, Repair, Rounds
+from .replaced import ReplacedStates
+from .replay_judge import Contradicted, Mismatch, OnTrial, ReplayJudge, Start, Stuck
+from .reports import Reports
+from .rights import Right, may
+from .snapshot_trial import SnapshotTrial
+from .verdict import Claim, confirms_copy, decide
+
+_DISPUTED: Final = "the members have differed, and no comparison has shown since that they agree"
+
+
+class Auditor:
+    """The judgement of one node about its state.
+
+    A state that is known to be wrong reaches nobody (`rights`), or it would spread to callers, backups and new members.
+
+    audit: makes its judgement durable.
+    last_comparison: the last comparison point at which the states were compared, and the entry with the leader's checksums.
+    before_catalog_index: the last checksum entry from before this start that the copy for the first catalog may follow.
+    """
+
+    _remedy = ""
+    _is_mismatch_expected = False
+    """See `ReplayJudge`."""
+
+    def __init__(
+        self,
+        context: Context,
+        checkpoints: Checkpoints,
+        opened: Opened,
+        send: Callable[[NodeId, Message], object],
+    ) -> None:
+        self._context = context
+        self._gate, self._local, self._progress = context.gate, context.local, context.progress
+        self._checkpoints = checkpoints
+        start = Start.of(context.program, opened.origin)
+        self.audit = audit = AuditKeeper(context, checkpoints, opened, self._audit_written)
+        self.comparer = comparer = self._new_comparer(is_changed=start.is_changed)
+        self.reports = reports = Reports(context, checkpoints, send, lambda: self.may("send"))
+        replaced = ReplacedStates(context, checkpoints.files, opened.audit.names)
+        self.repair: Repair = Repair(context, checkpoints, audit, reports, self, replaced)
+        self.replay = ReplayJudge(
+            context,
+            start,
+            checkpoints,
+            audit,
+            comparer,
+            reports,
+            self.repair,
+            self._gate_calls,
+            remedy=self._remedy,
+            is_mismatch_expected=self._is_mismatch_expected,
+        )
+        self.majority = MajorityJudge(context, checkpoints, audit, comparer, reports, self._gate_calls)
+        self._provenance = ProvenanceKeeper(
+            context,
+            audit,
+            comparer,
+            is_inherited=start.has_gone_back or self.replay.has_mismatch or self._first_index > 0,
+            may_be_edited=self._local.is_in_memory and not start.is_unchanged,
+        )
+        self._acceptance = AcceptedReplay(context, audit, opened.start_index)
+        self._accepted_index = self._acceptance.option_index
+        """Differences up to this entry are accepted. It is older than this start, whatever the setting says."""
+        self.last_comparison: tuple[LogIndex, LogIndex] = 0, 0
+        self.before_catalog_index: LogIndex = 0
+        self._gate_calls()
+
+    def _new_comparer(self, *, is_changed: bool) -> Comparer:
+        return Comparer(
+            self._context,
+            self._checkpoints,
+            self._found,
+            lambda: self.repair.is_running,
+            is_changed=is_changed,
+        )
+
+    # -- for data that outlasts a start (`stored.auditor`)
+
+    def resume_refusal(self) -> bool:
+        """Returns whether the state still has a replay for which the last start was refused."""
+        return False
+
+    def restored(self) -> None:
+        """The node has started, or its state was replaced."""
+
+    @property
+    def awaits_members(self) -> bool:
+        """Whether the replay does not begin before other members run."""
+        return False
+
+    @property
+    def _first_index(self) -> LogIndex:
+        """The first command whose original effect the data lacks. 0: there is none."""
+        return 0
+
+    @property
+    def _halt(self) -> Halt | None:
+        """The record of a leader that this node cannot repeat."""
+        return None
+
+    def prepare_backup(self) -> bool:
+        """Returns whether a backup may have the present state. Otherwise call it again, because a comparison comes first."""
+        return True
+
+    # -- what the node may do
+
+    def may(self, right: Right) -> bool:
+        return may(right, self._conditions())
+
+    def _conditions(self) -> dict[str, object]:
+        replay, is_outvoted, is_durable = self.replay, self.majority.is_outvoted, self.audit.is_durable
+        return {
+            "unchecked": replay.is_unchecked or replay.awaits_trial,
+            "unchecked edit": (replay.is_unchecked and self.comparer.is_changed) or replay.awaits_trial,
+            "gone back": replay.awaits_skipped,
+            "contradicted": replay.is_contradicted,
+            "reported": replay.is_reported,
+            "outvoted": is_outvoted,
+            "quarantined": is_outvoted and is_durable,
+            "recording": not is_durable,
+            "unusable": self._gate.unusable,
+            "halted": self._local.halt_reason and not (self._halt and self._halt.outcome),
+            "repairing": self.repair.is_running,
+            "without checkpoints": not self._context.allows_checkpoints or self._checkpoints.awaits_removal,
+        }
+
+    def _gate_calls(self) -> None:
+        self._gate.restrict(refusal=self.quarantine, is_held=self.is_verifying)
+
+    def _audit_written(self) -> None:
+        self.majority.recorded()
+        self._gate_calls()
+
+    @property
+    def is_verifying(self) -> bool:
+        """Whether calls wait."""
+        return not self.may("answer")
+
+    @property
+    def is_busy(self) -> bool:
+        """Whether somebody waits for `tick`."""
+        return self.is_verifying or self.repair.is_pending
+
+    # -- what it knows
+
+    @property
+    def quarantine(self) -> str | None:
+        """Why the node answers no calls. None: it does, or they wait because a restart would still forget the quarantine."""
+        return self.majority.difference if self.majority.is_outvoted and self.audit.is_durable else None
+
+    @property
+    def difference(self) -> str | None:
+        """A sentence about the known difference. None: there is none."""
+        if self.majority.is_outvoted:
+            return self.majority.difference
+        return self.replay.difference or self.majority.difference
+
+    @property
+    def announced_difference(self) -> str | None:
+        """`difference`, for the status. A quarantine appears there only after an attempt to record it."""
+        return None if self.majority.is_recording else self.difference
+
+    @property
+    def may_differ(self) -> bool:
+        """Whether this state may differ from that of a majority, as far as the node knows."""
+        return self._has_open_difference or self.is_verifying
+
+    @property
+    def _has_open_difference(self) -> bool:
+        return bool(self.difference or self.majority.pending_difference or self._checkpoints.is_disputed)
+
+    @property
+    def code_disagrees(self) -> bool:
+        """Whether this program is the likely cause of a present difference, or of one that no operator has seen."""
+        is_recorded = any(each.program == self._context.program for each in self.audit.found)
+        return is_recorded or (bool(self.majority.dispute) and self.majority.has_newest_program)
+
+    def acknowledge(self, resolve: Callable[[tuple[str, ...] | RaftError], None]) -> None:
+        """Forget the recorded differences, unless that would make the node ready while its program still causes one."""
+        is_present = self.majority.dispute or self.replay.has_mismatch or self._checkpoints.is_disputed
+        if is_present and self.code_disagrees and not self.majority.is_outvoted:
+            found = self.difference or _DISPUTED
+            resolve(ConfigurationError(f"the difference still exists ({found}): {CHOOSE_A_STATE}"))
+        else:
+            self.audit.acknowledge(resolve)
+
+    @property
+    def unconfirmed_index(self) -> LogIndex:
+        """The entry after which this node needs a comparison point. 0: it needs none."""
+        recheck_index = self.majority.recheck_index
+        is_due = self._local.takes_snapshots and recheck_index > self.comparer.point_index
+        return self.replay.awaited_index or (recheck_index if is_due else 0)
+
+    # -- replays
+
+    def reached_new_entry(self, index: LogIndex) -> None:
+        """This entry is younger than this start, so no replay includes it."""
+        self._accepted_index = min(self._accepted_index, index - 1)
+
+    def review_check(self) -> None:
+        """Begin a repair that is due, and let the calls continue if the replay needs no more evidence."""
+        self.repair.review()
+        self.replay.review_check()
+
+    def contradicted(
+        self, index: LogIndex, difference: str, *, is_fatal: bool, cause: MismatchCause = "replay"
+    ) -> None:
+        """The state up to `index` is not the one that the original execution has left."""
+        mismatch = Contradicted(difference, is_fatal, self._deadline(is_fatal=is_fatal), cause=cause)
+        if isinstance(self.replay.stage, OnTrial):
+            self.replay.end_trial(self.replay.stage, index, mismatch)
+        self._contradict(index, mismatch)
+
+    def _deadline(self, *, is_fatal: bool) -> int:
+        """Until when calls wait for the state of a member."""
+        timeouts = 2 if is_fatal else 1
+        return self._context.after_timeouts(timeouts if self._has_members else 0)
+
+    @property
+    def _has_members(self) -> bool:
+        """Whether there are members whose state this node could take."""
+        return self._local.takes_snapshots and bool(self._context.raft.link_peers)
+
+    def _contradict(self, index: LogIndex, mismatch: Contradicted) -> None:
+        if self.replay.has_mismatch or self.majority.is_outvoted:
+            return
+        if index <= self._accepted_index:
+            self.replay.trust()
+            self.compare_after(index)
+            self._context.log("warning", "replay_accepted", index=index, why=mismatch.difference)
+            self._gate_calls()
+        else:
+            self._await_state(index, mismatch)
+
+    def compared_skipped(self, index: LogIndex, difference: str | None) -> None:
+        """The replay was compared with the checkpoint of a later program. difference: None: they agree."""
+        replay = self.replay
+        replay.awaits_skipped = False
+        if difference is not None:
+            if replay.has_mismatch and not replay.is_fatal and index > self._accepted_index:
+                replay.trust()  # That mismatch would only be reported.
+            self.contradicted(index, difference, is_fatal=True)
+        self._gate_calls()
+
+    def cannot_execute(self, index: LogIndex, error: ConfigurationError) -> None:
+        """A replay cannot pass this entry. Raises the error if there is no member that may have passed it."""
+        if not self._has_members:
+            raise error
+        if not isinstance(self.replay.stage, Stuck):
+            self._await_state(index, Stuck(str(error), True, self._deadline(is_fatal=True), error))
+
+    def _await_state(self, index: LogIndex, mismatch: Contradicted) -> None:
+        self.replay.stage = mismatch
+        if not isinstance(mismatch, Stuck):
+            self._provenance.contradicted(is_changed=self.is_changed)
+            self.audit.write()
+        self.reports.disputed_index = index
+        self.reports.forget()
+        self.repair.rounds = Rounds()
+        if not isinstance(mismatch, OnTrial):
+            self._context.log("error", "diverged", index=index, why=self.announced_difference)
+        self._review_mismatch(mismatch)
+        self._gate_calls()
+
+    def _review_mismatch(self, mismatch: Contradicted) -> None:
+        """A subclass may move the deadline first."""
+        self.replay.review_mismatch()
+
+    # -- comparisons
+
+    def compare(self, index: LogIndex, entry: ChecksumEntry) -> None:
+        """The applier has reached this checksum entry."""
+        self._provenance.comparing(entry)
+        self.comparer.compare(index, entry)
+
+    def compare_after(self, index: LogIndex) -> None:
+        self.majority.compare_after(index)
+
+    def _found(self, finding: Finding) -> None:
+        entry, view, difference = finding.entry, finding.view, finding.difference
+        if finding.is_partial and difference is not None:
+            self.audit.remember(Found(difference, is_dispute=True))
+        elif not entry.program:
+            if difference is not None:
+                self.majority.differs_from_legacy_leader(view.index, difference)
+        elif difference is not None and self._precedes_catalog(finding):
+            self.compare_after(view.index)
+            self.ask_members()
+        elif (judged := self._acceptance.judge(finding)) is None:
+            self._note_view(finding)
+            self._judge(finding)
+            if self.reports.latest:
+                self._decide()
+        elif judged != "accepted":
+            why = f"the entries up to {view.index:,} no longer have the effect that `--accept-replay` has accepted"
+            self.contradicted(view.index, why, is_fatal=judged == "edited")
+
+    def _precedes_catalog(self, finding: Finding) -> bool:
+        """Then this program may have other initial values, which the copy for the catalog replaces."""
+        is_before = 0 < finding.entry.point_index <= self.before_catalog_index
+        return is_before and self.comparer.is_foreign(finding.entry) and not finding.view.is_replayed
+
+    def _note_view(self, finding: Finding) -> None:
+        """Keep what the other members need to know about a comparison."""
+        view, point_index = finding.view, finding.entry.point_index
+        if point_index:
+            self._compared_states(finding)
+            if self._local.state.is_canonical:
+                view = replace(view, point_index=point_index)
+            elif self._local.is_in_memory:  # Otherwise nothing was compared.
+                view = replace(view, point_index=point_index, snapshot_checksum=self.comparer.last_checksum)
+        if self._accepted_index < view.index <= self._context.raft.commit_index:
+            self.reports.add_view(view if self.may("count") else replace(view, is_replayed=True))
+
+    def _compared_states(self, finding: Finding) -> None:
+        if self.majority.end_quarantine_after_restart(finding):
+            self._reset()
+        if finding.difference is None and self.difference is None:
+            self._provenance.agreed(finding)
+        self.majority.state_view = finding.view
+        self.last_comparison = finding.entry.point_index, finding.view.index
+
+    def _judge(self, finding: Finding) -> None:
+        """The log judges a replay. The members judge the difference of a node that has executed new commands."""
+        entry, view, difference, local = finding.entry, finding.view, finding.difference, self._local
+        is_fatal = self.replay.is_refusable(entry)
+        self.replay.note_writer(entry)
+        if finding.lost_difference is not None and is_fatal and not self.replay.has_replayed_before:
+            self.contradicted(view.index, finding.lost_difference, is_fatal=True)
+        elif difference is None:
+            self._agreed(finding)
+        elif view.is_replayed and entry.point_index and local.is_in_memory and not local.state.is_canonical:
+            deadline_ns = self._deadline(is_fatal=is_fatal)
+            self._contradict(
+                view.index, OnTrial(difference, is_fatal, deadline_ns, SnapshotTrial(self._context))
+            )
+        elif view.is_replayed:
+            self.contradicted(view.index, difference, is_fatal=is_fatal)
+        elif not self.majority.pending_difference and self.announced_difference is None:
+            self.majority.pending_difference, self.reports.disputed_index = difference, view.index
+            self.ask_members()
+
+    def _agreed(self, finding: Finding) -> None:
+        self.replay.agreed(finding)
+
+    # -- reports
+
+    def report(self) -> StateReport:
+        views = self.reports.views
+        id, found = self._context.raft.id, self.audit.found
+        return StateReport(
+            views=tuple(views[index] for index in sorted(views)),
+            difference=self.majority.pending_difference,
+            is_quarantined=self.majority.is_outvoted,
+            is_trusted=self.may("vouch"),
+            can_supply=self.may("supply"),
+            unconfirmed_index=self.unconfirmed_index,
+            diverged=self.difference or (_DISPUTED if self._checkpoints.is_disputed else ""),
+            unacknowledged=describe_unacknowledged(id, found[0].difference) if found else "",
+            applied_index=self._progress.applied_index,
+            failed_mark_index=self.comparer.failed_point_index,
+            program=self._context.program,
+            changed_index=self._checkpoints.changed_index,
+            provenance=None if self._local.has_catalog else self._describe_provenance(),
+        )
+
+    def _describe_provenance(self) -> Provenance:
+        point_index = self.comparer.point_index
+        is_comparing = self._context.saver.is_busy and point_index > self.last_comparison[0]
+        judged_index = point_index if is_comparing else self._progress.applied_index
+        return Provenance(self.is_changed, self.audit.copied_from, judged_index, self._halt)
+
+    @property
+    def is_changed(self) -> bool:
+        if isinstance(self.replay.stage, OnTrial):
+            return True  # Only a changed program has a trial, and its bytes may differ in each process.
+        return self._provenance.is_changed(is_replay=self.comparer.is_replayed or self.replay.has_mismatch)
+
+    def ask_members(self, *, was_repaired: bool = False) -> None:
+        report = replace(self.report(), wanted_index=self.repair.wanted_index, was_repaired=was_repaired)
+        self.reports.ask_all(report, self.repair.source)
+
+    def received(self, peer: NodeId, report: StateReport) -> None:
+        if report.was_repaired:
+            self.audit.forget(only_disputes=True)
+        self.reports.received(peer, report, self.report())
+        if report.checkpoint is not None and self.replay.may_fetch(report.checkpoint.last_included_index):
+            self.repair.offered(peer, report.checkpoint)
+        self._decide()
+        self.review_check()
+
+    def _decide(self) -> None:
+        raft, replay, majority = self._context.raft, self.replay, self.majority
+        if majority.is_outvoted or replay.is_contradicted:
+            return
+        reports = {raft.id: self.report(), **self.reports.latest}
+        if (index := self._copy_view_index) and confirms_copy(raft.id, index, reports, raft.configuration):
+            self._provenance.confirmed()
+        if (verdict := decide(raft.id, reports, raft.configuration)) is None:
+            self._found_no_verdict(reports)
+            return
+        differences = (report.difference for report in reports.values() if report.difference)
+        difference = next(differences, f"see entry {verdict.index:,}")
+        if isinstance(replay.stage, Mismatch):
+            difference = replay.stage.difference
+        if verdict.kind == "disputed":
+            majority.disputed(verdict.index, difference)
+        elif self.reports.views[verdict.index].is_replayed and not replay.has_mismatch:
+            self.contradicted(verdict.index, difference, is_fatal=False)
+        elif verdict.kind == "outvoted" and not (replay.has_mismatch and self._is_mismatch_expected):
+            if replay.is_unchecked:  # Calls are refused from now on, so they need not wait.
+                replay.trust()
+            majority.outvoted(verdict.index, difference)
+
+    def _found_no_verdict(self, reports: dict[NodeId, StateReport]) -> None:
+        self.majority.cleared()
+
+    @property
+    def _copy_view_index(self) -> LogIndex:
+        """The entry from which comparisons can confirm that the state, which is a copy, is right. 0: there is none yet."""
+        if self.audit.copied_from is None or self._local.has_catalog:
+            return 0
+        views = [view for view in self.reports.views.values() if view.index > self._provenance.copied_index]
+        if self.comparer.compares_regularly:  # Otherwise the results must do.
+            views = [view for view in views if view.point_index]
+        return max((view.index for view in views), default=0)
+
+    def tick(self) -> None:
+        self.audit.write()
+        self.repair.replaced.tick()
+        self.review_check()
+        is_outvoted = self.majority.is_outvoted
+        self.majority.others_differ = is_outvoted and self.repair.choice(Claim("outvoted")).is_disputed
+        if isinstance(self.replay.stage, Contradicted):
+            self._review_mismatch(self.replay.stage)
+        differs = self._has_open_difference or self._halt
+        if self.is_busy or differs or self.unconfirmed_index or self._copy_view_index:
+            self.ask_members()
+
+    # -- repairs
+
+    @property
+    def awaits_skipped(self) -> bool:
+        return self.replay.awaits_skipped
+
+    def need(self) -> Need | None:
+        """Why the node should take the state of a member by itself. None: it should not."""
+        return self.replay.need(self._first_index)
+
+    def request_repair(
+        self, source: NodeId | None, resolve: Callable[[RepairStatus | RaftError], None]
+    ) -> None:
+        """Replace the state with that of `source`; None: of a member of the majority. Raises RepairFailed."""
+        if not (self._local.is_in_memory or self._local.takes_snapshots):
+            raise RepairFailed(
+                "its machine has no snapshots: restart the node without the data of its machine"
+            )
+        if not self._context.allows_checkpoints:
+            raise RepairFailed(
+                "its state allows no checkpoints: restart the node, which executes the log again"
+            )
+        claim = Claim("outvoted", self._context.raft.commit_index)
+        self.repair.request(
+            source, claim if source is not None or self.majority.is_outvoted else self._own_claim(), resolve
+        )
+
+    def _own_claim(self) -> Claim:
+        """Why a node that is not quarantined may be repaired without a named source. Raises RepairFailed."""
+        raise RepairFailed("it does not differ from a majority: name the member whose state it should take")
+
+    def installing(self, index: LogIndex) -> None:
+        """A snapshot of the leader replaces the state."""
+        if not self._local.has_catalog:
+            self._provenance.copied(self._context.raft.leader_id, index)
+            self.audit.write()
+
+    def repairing(self, *, has_witness: bool) -> None:
+        self.replay.repairing(has_witness=has_witness)
+
+    def repaired(self, outcome: RepairStatus | RaftError, *, is_requested: bool) -> None:
+        """A repair has ended."""
+        if isinstance(outcome, RaftError):
+            self._context.log("warning", "repair_failed", cause=str(outcome))
+            self.replay.repair_failed(outcome)
+            return
+        if not is_requested:
+            self.replay.conclude_trial(outcome.copy)
+        has_witness = isinstance(self.replay.stage, Mismatch) and self.replay.stage.has_witness
+        self._provenance.copied(outcome.source, outcome.index, is_unexplained=has_witness)
+        self._reset()
+        if is_requested:
+            self.audit.forget(only_disputes=False)
+            self.ask_members(was_repaired=True)
+
+    def _reset(self) -> None:
+        self.replay.trust()
+        self.majority.reset()
+        self.reports.views.clear()
+        self.comparer.reset()
+        self._gate_calls()
+        self.ask_members()
+        self.audit.repaired()

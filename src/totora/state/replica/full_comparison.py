@@ -1,0 +1,173 @@
+"""`FullComparison`: lets a leader find out that every member has its results and its state, before a version rises.
+
+    the digests of all results so far -> a comparison point -> ask the members, until each has agreed at one after the beginning
+
+See docs/design/divergence.md.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import TYPE_CHECKING, Final
+
+from ...raft.core.messages import StateReport, StateView
+from ...rules import Rule
+from ...types import LogIndex, NodeId
+from .reports import BUSY_TICK_NS, TICK_NS, VIEWS_MAX
+
+if TYPE_CHECKING:
+    from .replica import Replica
+
+PAUSE_NS: Final = 2_000_000_000
+"""Calls after an election, and new commands, wait this long for a comparison. Then they get the previous version."""
+
+STEP_NS: Final = BUSY_TICK_NS
+"""The time between two questions to the members."""
+
+
+def _derived_difference(reports: Mapping[NodeId, StateReport | None]) -> str | None:
+    for id, report in reports.items():
+        if report is not None and report.data is not None and report.data.derived_difference:
+            return (
+                f"node {id} and the leader differ only in {report.data.derived_difference}: use one version of the "
+                "database on all members, and run `totora repair --id N --from OTHER` for each, which computes them again"
+            )
+    return None
+
+
+ATTEMPT_INTERVALS: Final = 2
+"""A member that saves its state skips a comparison point. So another is requested after this many intervals of checkpoints."""
+
+
+class FullComparison:
+    """One comparison, during one term. Only what follows the present end of the log counts.
+
+    wants_snapshots: it also needs `snapshots`, the checksums of the snapshots of all members at one comparison point.
+    difference: a sentence about a difference that a member has reported. The comparison then begins again.
+    derived_difference: a sentence about derived values that differ. They hold no version back.
+    missing: the members that have not confirmed yet.
+    due_ns: the time for the next `step`.
+    """
+
+    def __init__(self, replica: Replica, *, wants_snapshots: bool = False) -> None:
+        self._context, self._auditor, self._writer = replica.context, replica.auditor, replica.writer
+        self._checkpoints = replica.checkpoints
+        self._wants_snapshots = wants_snapshots
+        self.snapshots: dict[NodeId, StateView] = {}
+        self.difference: str | None = None
+        self.derived_difference: str | None = None
+        self.missing = self._members
+        self.due_ns = 0
+        self._begin()
+        self._auditor.reports.polled.clear()
+
+    def _begin(self) -> None:
+        self._index: LogIndex = self._context.raft.log.last_index
+        self.began_ns = self._context.clock.now_ns()
+        self._results_index: LogIndex | None = None
+        """The entry up to which the log has the digests of all results before the beginning. None: it lacks some."""
+        self._entries: list[LogIndex] = []
+        """The entries with the checksums of this node at comparison points after the beginning."""
+        self._point_ns = self._wait_ns = 0
+
+    @property
+    def _members(self) -> list[NodeId]:
+        """All members, except those with a release of totora that cannot be asked."""
+        raft = self._context.raft
+        ids = (member.id for member in raft.configuration.members)
+        return sorted(id for id in ids if id == raft.id or raft.rules_known.get(id, Rule.MARKS) >= Rule.MARKS)
+
+    @property
+    def is_confirmed(self) -> bool:
+        return not self.missing
+
+    @property
+    def _has_points(self) -> bool:
+        raft = self._context.raft
+        has_rules = raft.log.summary.rules >= Rule.MARKS
+        return has_rules and self._context.local.takes_snapshots and len(self._members) > 1
+
+    def step(self) -> None:
+        """Call this until `is_confirmed`."""
+        now = self._context.clock.now_ns()
+        if now < self.due_ns:
+            return
+        answers, peers = self._auditor.reports.polled, self._auditor.reports.peers
+        polled = {self._context.raft.id: self._auditor.report(), **{id: answers.get(id) for id in peers}}
+        reports = {id: polled.get(id) for id in self._members}
+        is_complete = None not in reports.values()
+        if (difference := _first_difference(reports)) or (is_complete and self.difference):
+            self.difference = difference
+            self._begin()
+        if self.difference is None:
+            self._write_checksums(now)
+        self.missing = [id for id, report in reports.items() if not self._confirms(id, report)]
+        if self._wants_snapshots and not self.missing:
+            self._collect_snapshots(reports)
+        self.derived_difference = _derived_difference(reports)
+        if is_complete:  # Earlier answers may be outdated, so the last ones must all confirm.
+            self._auditor.reports.polled.clear()
+        if self.missing:
+            self._auditor.ask_members()
+        self.due_ns = now + (STEP_NS if self.difference is None else TICK_NS)
+
+    def _collect_snapshots(self, reports: Mapping[NodeId, StateReport | None]) -> None:
+        """Members may have confirmed at different points. Those that lack the last one then count as missing."""
+        for index in self._entries:
+            views = {
+                id: view
+                for id, report in reports.items()
+                if report
+                for view in report.views
+                if view.index == index
+            }
+            self.missing = [id for id in reports if id not in views]
+            if not self.missing:
+                self.snapshots = views
+                return
+
+    def _write_checksums(self, now: int) -> None:
+        context, progress = self._context, self._context.progress
+        if progress.applied_index < self._index:
+            return
+        if self._results_index is None:
+            if len(self._members) > 1 and progress.digests and progress.digests.first_index <= self._index:
+                self._writer.request_results()
+            else:
+                self._results_index = progress.applied_index
+        point_index, checksums_index = self._auditor.last_comparison
+        if point_index > self._index and checksums_index not in self._entries:
+            self._entries = [*self._entries[1 - VIEWS_MAX :], checksums_index]
+        if self._has_points and now >= self._point_ns:
+            # A member that is saving its state skips a comparison point. Each wait is longer, so that a slow one gets its turn.
+            longest_ns = ATTEMPT_INTERVALS * self._checkpoints.interval_ns
+            self._wait_ns = max(context.settings.election_min_ns, min(2 * self._wait_ns, longest_ns))
+            self._point_ns = now + self._wait_ns
+            self._writer.request_new_point()
+        elif context.saver.is_busy and not self._entries:
+            self._point_ns = now + self._wait_ns
+
+    def _confirms(self, id: NodeId, report: StateReport | None) -> bool:
+        if report is None or self.difference or self._results_index is None:
+            return False
+        if not report.is_trusted or report.difference:
+            return False
+        is_earlier = self._context.raft.rules_known.get(id, 0) < Rule.FULL_COMPARISONS
+        if not is_earlier and report.applied_index < self._results_index:
+            return False
+        if not self._has_points or any(
+            view.index in self._entries and not view.checksum for view in report.views
+        ):
+            return True
+        # If no member can encode its state, the new version may be the correction. Then the results must suffice.
+        has_failed = is_earlier or report.failed_mark_index > self._index
+        return has_failed and self._auditor.comparer.failed_point_index > self._index
+
+
+def _first_difference(reports: Mapping[NodeId, StateReport | None]) -> str | None:
+    for id, report in reports.items():
+        if report is not None and (found := report.diverged or report.unacknowledged):
+            return f"node {id} reports a difference: {found}"
+        if report is not None and report.is_quarantined:  # Release 0.3.0 sends no sentence.
+            return f"node {id} differs from a majority"
+    return None

@@ -1,0 +1,229 @@
+"""`MajorityJudge`: how the state of this node stands among those of the running members (docs/design/divergence.md#majorities).
+
+    it differs from a checksum entry -> the members exchange reports -> a majority has another state: outvoted
+                                                                     -> no majority agrees: disputed
+
+An outvoted node is quarantined until it is repaired. In a dispute each member keeps its state, also across restarts, until an
+operator chooses one. If each node trusted the leader's checksum entry instead, one wrong leader would put all correct nodes
+out of service.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass
+
+from ...raft.core.messages import StateView
+from ...raft.core.quorum import has_quorum
+from ...raft.session.differences import NO_MAJORITY
+from ...raft.storage.audit import Found
+from ...raft.storage.checkpoints import JOINED
+from ...types import LogIndex, NodeId
+from .audit_keeper import AuditKeeper
+from .checkpoints import Checkpoints
+from .comparing import Comparer, Finding
+from .context import Context
+from .reports import Reports
+
+
+class _Settled:
+    """The node is not outvoted, or only a repair ends its quarantine."""
+
+
+@dataclass(frozen=True, slots=True)
+class _Recording:
+    """It was outvoted at this entry, and the first attempt to write that to the audit file has not ended."""
+
+    index: LogIndex
+
+
+@dataclass(frozen=True, slots=True)
+class _Restarted:
+    """It has started in quarantine, and is still to be compared at a point from this entry on."""
+
+    index: LogIndex
+
+
+class MajorityJudge:
+    """The quarantine and the dispute of one node.
+
+    on_changed: called when calls may have to wait, or may continue.
+    pending_difference: how this node differs from a checksum entry, until the members have judged that.
+    dispute: how the members differ, if no majority agrees.
+    state_view: of the last comparison of the states.
+    recheck_index: the states must be compared after this entry, although no call waits for that.
+    others_differ: the members that have outvoted this node offer no state that a repair may take.
+    """
+
+    def __init__(
+        self,
+        context: Context,
+        checkpoints: Checkpoints,
+        audit: AuditKeeper,
+        comparer: Comparer,
+        reports: Reports,
+        on_changed: Callable[[], None],
+    ) -> None:
+        self._context, self._local, self._progress = context, context.local, context.progress
+        self._checkpoints, self._audit = checkpoints, audit
+        self._comparer, self._reports = comparer, reports
+        self._on_changed = on_changed
+        self.pending_difference = ""
+        self.dispute = ""
+        self._legacy_difference = ""
+        """How this node differs from a leader whose release knows no majorities."""
+        self.state_view: StateView | None = None
+        self.recheck_index: LogIndex = self._progress.restored_index + 1 if checkpoints.is_disputed else 0
+        self._stage: _Settled | _Recording | _Restarted = _Settled()
+        if self.is_outvoted:
+            self._stage = _Restarted(context.raft.log.last_index + 1)
+            self.compare_after(self._stage.index)
+        self.others_differ = False
+        self._leader_has_loss = False
+        """Whether the leader's state allowed no checkpoints at the last comparison."""
+
+    def reset(self) -> None:
+        """The state was replaced."""
+        self._stage, self.state_view, self.recheck_index = _Settled(), None, 0
+        self.pending_difference = self.dispute = self._legacy_difference = ""
+
+    @property
+    def is_outvoted(self) -> bool:
+        return self._checkpoints.quarantine is not None
+
+    @property
+    def is_recording(self) -> bool:
+        return isinstance(self._stage, _Recording)
+
+    @property
+    def difference(self) -> str | None:
+        """A sentence about the quarantine or the dispute. None: there is neither."""
+        if self.is_outvoted:
+            id, difference = self._context.raft.id, self._checkpoints.quarantine
+            return f"node {id} differs from a majority: {difference}: remove the cause, and {self._remedy}"
+        if self.dispute:
+            return f"the members differ, and {NO_MAJORITY}: {self.dispute}"
+        if self._legacy_difference:
+            return f"this node differs from a leader: {self._legacy_difference}"
+        return None
+
+    @property
+    def _remedy(self) -> str:
+        context = self._context
+        if len(context.raft.configuration.members) == 1:  # As after a recovery.
+            return "move its *.checkpoint files and AUDIT elsewhere while it is stopped, because it is the only member"
+        if not (self._local.is_in_memory or self._local.takes_snapshots):
+            return "restart it without the data of its machine, which the log builds again"
+        if self._leader_has_loss or not context.allows_checkpoints or self._checkpoints.awaits_removal:
+            return "restart it; if the difference remains, replace it by a new node"
+        if self.others_differ:
+            return "choose a state, because the other members differ too"
+        return f"run `totora repair --id {context.raft.id}`"
+
+    # -- comparisons
+
+    def compare_after(self, index: LogIndex) -> None:
+        """Have the leader write a comparison point after this entry."""
+        self.recheck_index = max(self.recheck_index, index)
+
+    def end_quarantine_after_restart(self, finding: Finding) -> bool:
+        """The states were compared. Returns whether that has ended the quarantine of a state that no repair can replace.
+
+        A restart alone proves nothing, because it may begin with a snapshot of the wrong state. Nor do the checksum entries from
+        before it, which this node may have written itself. Nor do the ordinary checksums, which omit the inexact
+        attributes. The strict ones cover all that a snapshot can bring back.
+        """
+        self._leader_has_loss = bool(finding.entry.has_loss)
+        if not isinstance(self._stage, _Restarted) or finding.entry.point_index < self._stage.index:
+            return False
+        self._stage = _Settled()
+        has_loss = self._leader_has_loss or self._comparer.has_loss
+        if finding.is_identical and (has_loss or self._checkpoints.awaits_removal):
+            self._checkpoints.quarantine = None
+            return True
+        return False
+
+    def differs_from_legacy_leader(self, index: LogIndex, difference: str) -> None:
+        if not self._legacy_difference:
+            self._legacy_difference = difference
+            self._audit.remember(Found(difference, is_dispute=True))
+            self._context.log("error", "diverged", index=index, why=self.difference)
+
+    def agrees_with_majority(self, index: LogIndex) -> bool:
+        """Whether the reports show that a majority had this node's state at its last comparison point, not before `index`.
+
+        The other members must have compared theirs too, so that each difference is reported before row ranges replace it.
+        """
+        raft, view = self._context.raft, self.state_view
+        if view is None or view.checksum or self._comparer.confirmed_index < index:
+            return False
+        views = {id: self._reports.view_of(id, view.index) for id in self._reports.latest} | {raft.id: view}
+        agreeing = {id for id, each in views.items() if each is not None and not each.checksum}
+        is_complete = all(views.get(member.id) for member in raft.configuration.members)
+        return is_complete and has_quorum(raft.configuration, agreeing.__contains__)
+
+    # -- verdicts
+
+    def outvoted(self, index: LogIndex, difference: str) -> None:
+        self._checkpoints.quarantine, self._stage = difference, _Recording(index)
+        self._audit.remember(Found(difference))
+        self._audit.write()
+        if self._audit.is_durable:
+            self.recorded()
+        self._on_changed()
+        self._checkpoints.tick()
+
+    def recorded(self) -> None:
+        """An attempt to write the audit file has ended. After a failure the operator is told, but calls still wait."""
+        if isinstance(stage := self._stage, _Recording):
+            self._stage = _Settled()
+            if self.is_outvoted:
+                self._context.log("error", "diverged", index=stage.index, why=self.difference)
+
+    def disputed(self, index: LogIndex, difference: str) -> None:
+        context = self._context
+        if not self.dispute:
+            self.dispute, self._reports.disputed_index = difference, index
+            context.clock.call_at(context.after_timeouts(1), lambda: context.guard(self._log_dispute))
+
+    def _log_dispute(self) -> None:
+        """Called after a while, because the deciding report usually follows at once."""
+        if self.dispute and not self.is_outvoted:
+            self._checkpoints.is_disputed |= self._local.takes_snapshots and not self._comparer.is_replayed
+            program = self._context.program if self.has_newest_program else None
+            self._audit.remember(Found(self.dispute, program, is_dispute=True))
+            self._audit.write()
+            self._context.log("error", "diverged", index=self._reports.disputed_index, why=self.difference)
+
+    @property
+    def has_newest_program(self) -> bool:
+        """Whether the members run different programs, and that of this node came last, as in a rolling upgrade."""
+        program = self._context.program
+        came_at = {program: self._checkpoints.changed_index}
+        for each in self._reports.in_service.values():
+            came_at[each.program] = min(each.changed_index, came_at.get(each.program, each.changed_index))
+        own = came_at.pop(program)
+        return bool(came_at) and 0 < own < JOINED and own >= max(came_at.values())
+
+    def cleared(self) -> None:
+        """No report speaks against this node."""
+        if self._checkpoints.is_disputed:
+            self._review_dispute()
+        self.dispute = ""
+        if all(self._has_passed(member.id) for member in self._context.raft.link_peers):
+            self.pending_difference = ""
+
+    def _review_dispute(self) -> None:
+        """No views differ. That alone settles nothing, because a restart drops the views of a member."""
+        raft, view = self._context.raft, self.state_view
+        if self.dispute:
+            self.state_view, self.recheck_index = None, self._progress.applied_index
+        elif view is not None and has_quorum(
+            raft.configuration, lambda id: id == raft.id or self._reports.has_view(id, view)
+        ):
+            self._checkpoints.is_disputed = False
+
+    def _has_passed(self, peer: NodeId) -> bool:
+        """Whether a member has compared the disputed checksum entry, or will not any more."""
+        report = self._reports.latest.get(peer)
+        return report is not None and any(view.index >= self._reports.disputed_index for view in report.views)

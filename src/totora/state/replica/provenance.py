@@ -1,0 +1,80 @@
+"""`ProvenanceKeeper`: knows whether the state of this node is a copy, and whether a change may explain a difference."""
+
+from __future__ import annotations
+
+from typing import Literal
+
+from ...types import LogIndex, NodeId
+from ..apply.checksum_entries import ChecksumEntry
+from .audit_keeper import AuditKeeper
+from .comparing import Comparer, Finding
+from .context import Context
+
+
+class ProvenanceKeeper:
+    """The facts of `Provenance`. A change needs evidence, because it lets a single holder replace the state of this node.
+
+    is_inherited: the node starts with a replay of an earlier start, or of a later program.
+    may_be_edited: nothing shows that the same program has run before this start.
+    copied_index: the comparisons after this entry may confirm the copy.
+    """
+
+    def __init__(
+        self,
+        context: Context,
+        audit: AuditKeeper,
+        comparer: Comparer,
+        *,
+        is_inherited: bool,
+        may_be_edited: bool,
+    ) -> None:
+        self._progress, self._audit, self._comparer = context.progress, audit, comparer
+        self._logged_by: Literal["nobody", "this program", "another"] = (
+            "another" if is_inherited else "nobody"
+        )
+        """Who has logged the results of the commands since the last comparison that agreed."""
+        self._may_be_edited = may_be_edited
+        self.copied_index: LogIndex = 0
+
+    def is_changed(self, *, is_replay: bool) -> bool:
+        if self._audit.is_unexplained:
+            return False
+        if self._logged_by == "nobody":  # The program before this start is the best guess.
+            return is_replay and (self._may_be_edited or self._comparer.is_changed)
+        return self._logged_by == "another"
+
+    def comparing(self, entry: ChecksumEntry) -> None:
+        """The results of this node are about to be compared with this entry."""
+        comparer, digests = self._comparer, self._progress.digests
+        if not (digests and entry.digests) or entry.first_index + len(entry.digests) <= digests.first_index:
+            return
+        is_incomplete = entry.is_replayed or entry.first_index > digests.first_index
+        if comparer.is_foreign(entry):
+            self._logged_by = "another"
+        elif self._logged_by == "nobody" and is_incomplete:
+            self._logged_by = "another" if self.is_changed(is_replay=comparer.is_replayed) else "nobody"
+        elif self._logged_by == "nobody":
+            self._logged_by = "this program"
+
+    def agreed(self, finding: Finding) -> None:
+        """A comparison of the states has found no difference, and none is known."""
+        if finding.is_identical and not finding.entry.is_replayed:
+            self._logged_by = "nobody"
+        if self._audit.copied_from is None:
+            self._note(None, is_unexplained=False)
+
+    def contradicted(self, *, is_changed: bool) -> None:
+        """Remember if no change explains this, so that a later restart or deploy does not pass for its cause."""
+        self._note(self._audit.copied_from, is_unexplained=not is_changed)
+
+    def copied(self, source: NodeId | None, index: LogIndex, *, is_unexplained: bool = False) -> None:
+        """The state was replaced. is_unexplained: by one that another member contradicts without a change."""
+        self._logged_by, self.copied_index = "nobody", index
+        self._note(source, is_unexplained=is_unexplained)
+
+    def confirmed(self) -> None:
+        self._note(None, is_unexplained=False)
+
+    def _note(self, copied_from: NodeId | None, *, is_unexplained: bool) -> None:
+        """The auditor writes the file at its next tick, or with the difference."""
+        self._audit.copied_from, self._audit.is_unexplained = copied_from, is_unexplained

@@ -1,0 +1,606 @@
+"""`Repair`: owns all repairs of a node. A repair replaces its state with that of another member, and leaves its log as it is.
+
+    an operator asks, or the auditor has a `Need` -> the members are asked -> `choose_sources`, unless the operator names one
+    -> copying the own state -> fetching a checkpoint of the source -> verifying it -> restoring it, or else the copy
+
+A member of a halted majority is its own source: after the copy, it waits until the log lets it continue with its rows.
+
+A repair that fails leaves no file. A start would use its download, and the node still has the state in its copy.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Hashable
+from dataclasses import dataclass, field
+from functools import partial
+from typing import Final, NamedTuple, Protocol, TypeAlias
+
+from msgspec.structs import replace
+
+from ...errors import ConfigurationError, RaftError, RepairFailed
+from ...raft.core.messages import Halt, StateReport
+from ...raft.core.summary import Snapshot
+from ...raft.node.directory.restoring import index_of
+from ...raft.session.differences import CHOOSE_A_STATE, NO_MAJORITY
+from ...raft.storage.audit import Download
+from ...raft.storage.checkpoints import CheckpointFiles, Label, state_of
+from ...rules import Rule
+from ...types import FAR_NS, LogIndex, NodeId, RepairStatus
+from ..apply.local_machine import LocalMachine
+from ..apply.progress import ignore
+from .audit_keeper import AuditKeeper
+from .checkpoints import Checkpoints
+from .context import Context
+from .replaced import ReplacedStates
+from .reports import Reports
+from .saver import SaveJob
+from .verdict import Choice, Claim, choose_sources, halt_of
+
+PAUSE_NS: Final = 60_000_000_000
+"""The longest pause between two rounds of automatic repairs."""
+
+COMPARE_NS: Final = 60_000_000_000
+"""The longest time that a repair waits for a comparison, or for a slow member. Then their known differences decide."""
+
+STALL_NS: Final = 60_000_000_000
+"""A repair fails if it makes no progress for this time. It doubles after each such failure, up to the following multiple."""
+
+STALL_FACTOR_MAX: Final = 16
+
+
+class Need(NamedTuple):
+    """What a repair must know about the state that it replaces.
+
+    was_served: callers have seen it. Otherwise only its replay may be wrong, so the node can still go back to an earlier program.
+    needs_copy: it is only replaced if its copy succeeds. False: it is empty, or this program cannot use or save it.
+    is_routine: ordinary deploys need this repair, so later ones may displace its copy (`replaced`).
+    kept_index: it is original up to this entry, so the snapshots up to there stay in use.
+    may_stop: the node must not continue with it, so an error of the restore stops the node.
+    refusal: the node then stops with this, if this program cannot read the member's state. None: with that error.
+    """
+
+    claim: Claim
+    was_served: bool = True
+    needs_copy: bool = True
+    is_routine: bool = False
+    kept_index: LogIndex = 0
+    may_stop: bool = False
+    refusal: ConfigurationError | None = None
+
+
+class Judge(Protocol):
+    """What the repairs need of the `Auditor`."""
+
+    @property
+    def awaits_skipped(self) -> bool: ...
+
+    def need(self) -> Need | None: ...
+
+    def report(self) -> StateReport: ...
+
+    def compare_after(self, index: LogIndex) -> None: ...
+
+    def repairing(self, *, has_witness: bool) -> None: ...
+
+    def repaired(self, outcome: RepairStatus | RaftError, *, is_requested: bool) -> None: ...
+
+
+@dataclass(slots=True)
+class _Plan:
+    """former: the checkpoints of earlier programs that stay. copy: of the own state, among `copies`. None: there is none.
+
+    copied_from: of the own state. position: that of the repair when it has last moved, at `moved_ns`.
+    halt: the source has stopped there, and an operator has chosen its rows.
+    """
+
+    source: NodeId
+    need: Need
+    former: tuple[Snapshot, ...]
+    copied_from: NodeId | None
+    halt: Halt | None = None
+    copies: CheckpointFiles | None = None
+    copy: Snapshot | None = None
+    position: Hashable = None
+    moved_ns: int = 0
+
+    @property
+    def copy_name(self) -> str | None:
+        return None if self.copies is None or self.copy is None else self.copies.name_of(self.copy)
+
+
+class _Idle:
+    """No repair is running."""
+
+
+@dataclass(slots=True)
+class _Copying:
+    """The node saves its own state. has_begun: it no longer waits for the end of a command."""
+
+    plan: _Plan
+    has_begun: bool = False
+
+
+@dataclass(slots=True)
+class _Fetching:
+    """The source saves its state after `wanted_index`, and sends it. download: None: it has offered no file yet."""
+
+    plan: _Plan
+    wanted_index: LogIndex
+    download: Snapshot | None = None
+
+
+@dataclass(slots=True)
+class _Continuing:
+    """The node has kept its rows in the file `path`, and asks the leader for the entry that ends its halt."""
+
+    plan: _Plan
+    path: str
+
+
+@dataclass(slots=True)
+class _Verifying:
+    """The whole file is here, and is about to get its name. So the loss of the source no longer ends the repair."""
+
+    plan: _Plan
+    download: Snapshot
+
+
+@dataclass(slots=True)
+class _Restoring:
+    """The state machine reads the file."""
+
+    plan: _Plan
+
+
+_Stage: TypeAlias = _Idle | _Copying | _Fetching | _Continuing | _Verifying | _Restoring
+
+
+@dataclass(slots=True)
+class _Request:
+    """An operator waits for a repair. source: None: the reports decide."""
+
+    source: NodeId | None
+    claim: Claim
+    resolve: Callable[[RepairStatus | RaftError], None]
+
+
+@dataclass(slots=True)
+class _Asking:
+    """The members are asked until `until_ns`, unless all answer before. has_compared: a comparison was requested."""
+
+    began_ns: int
+    until_ns: int
+    has_compared: bool = False
+
+
+@dataclass(slots=True)
+class Rounds:
+    """Automatic repairs try each source once in a round. The pauses between the rounds double.
+
+    failed: the number of rounds that brought no state. failure: why the last attempt did not. next_ns: the end of the pause.
+    is_disputed: only an operator may choose a source.
+    """
+
+    failed: int = 0
+    failure: str = ""
+    tried: set[NodeId] = field(default_factory=set[NodeId])
+    next_ns: int = FAR_NS
+    is_disputed: bool = False
+
+
+def restore_difference(local: LocalMachine) -> str | None:
+    """A sentence about values that the last restore has changed. None: there are none."""
+    if not local.state.not_restored:
+        return None
+    name = local.state.not_restored[0]
+    return f"{name} cannot be restored: check the settings that __post_init__ and prepare() use"
+
+
+class Repair:
+    """The repairs of one node, one at a time. Nothing else replaces its state, except a snapshot of the leader.
+
+    restore_has_failed: the last checkpoint could not be restored, so the node has returned to its own state.
+    on_abandoned: removes the unfinished file of a download.
+    """
+
+    def __init__(
+        self,
+        context: Context,
+        checkpoints: Checkpoints,
+        audit: AuditKeeper,
+        reports: Reports,
+        judge: Judge,
+        replaced: ReplacedStates,
+    ) -> None:
+        self._context, self._applier = context, context.applier
+        self._local, self._progress = context.local, context.progress
+        self._checkpoints, self._audit, self._reports, self._judge = checkpoints, audit, reports, judge
+        self.replaced = replaced
+        self.on_abandoned: Callable[[Snapshot], None] = ignore
+        self._stage: _Stage = _Idle()
+        self._request: _Request | None = None
+        self._asking: _Asking | None = None
+        self._stall_factor = 1
+        self.rounds = Rounds()
+        self.restore_has_failed = False
+
+    @property
+    def is_running(self) -> bool:
+        return not isinstance(self._stage, _Idle)
+
+    @property
+    def is_pending(self) -> bool:
+        """Whether a repair is running, or may be about to begin. That ends in a limited time."""
+        is_asking = self._asking is not None and self._context.clock.now_ns() < self._asking.until_ns
+        return self.is_running or self._request is not None or is_asking
+
+    @property
+    def source(self) -> NodeId | None:
+        return None if isinstance(self._stage, _Idle) else self._stage.plan.source
+
+    @property
+    def wanted_index(self) -> LogIndex:
+        """See `StateReport`."""
+        return self._stage.wanted_index if isinstance(self._stage, _Fetching) else 0
+
+    @property
+    def download(self) -> Snapshot | None:
+        """The file that the node is fetching or verifying."""
+        return self._stage.download if isinstance(self._stage, _Fetching | _Verifying) else None
+
+    @property
+    def chosen_halt(self) -> Halt | None:
+        """See `StateReport`."""
+        if isinstance(self._stage, _Fetching | _Continuing) and self._earlier_release is None:
+            return self._stage.plan.halt
+        return None
+
+    @property
+    def _earlier_release(self) -> str | None:
+        """Why a halted majority cannot continue now. Release 0.9.0 stops with an error if it gets its own halt."""
+        rules = self._context.raft.rules_known
+        earlier = [peer for peer in self._reports.peers if rules[peer] < Rule.OWN_OUTCOMES]
+        return f"node {earlier[0]} runs an earlier totora: upgrade or stop it first" if earlier else None
+
+    @property
+    def position(self) -> Hashable:
+        """Changes with each progress of a repair before its restore."""
+        context, stage = self._context, self._stage
+        if isinstance(stage, _Copying):
+            return context.saver.step_count
+        if isinstance(stage, _Continuing):
+            return self._progress.applied_index
+        if not isinstance(stage, _Fetching):
+            return None
+        if stage.download is not None:
+            return stage.download, context.engine.snapshots.fetching
+        report = self._reports.latest.get(stage.plan.source, StateReport())
+        # An offered file is fetched when the log of this node has reached it.
+        reached_index = min(
+            context.raft.commit_index, context.raft.log.durable_index, index_of(report.checkpoint)
+        )
+        return report.saved_steps, reached_index, stage.plan.halt and report.applied_index
+
+    # -- when, and from whom
+
+    def request(
+        self, source: NodeId | None, claim: Claim, resolve: Callable[[RepairStatus | RaftError], None]
+    ) -> None:
+        """An operator asks for the state of `source`; None: of the member that the reports choose. Raises RepairFailed."""
+        # The repair of another member may have let this node begin the same one by itself.
+        if self._request is not None or (self.is_running and source not in (None, self.source)):
+            raise RepairFailed("another repair is in progress")
+        if source is not None and source not in self._reports.peers:
+            raise RepairFailed(f"node {source} is not another member that is connected and runs this release")
+        if not self.is_running:
+            self._reports.forget()
+        self._request, self._asking = _Request(source, claim, resolve), None
+
+    def end_request(self, outcome: RepairStatus | RaftError) -> None:
+        """Answer the operator who waits for a repair, if there is one."""
+        request, self._request = self._request, None
+        if request is not None:
+            request.resolve(outcome)
+
+    def review(self) -> None:
+        """Begin a repair that is due, or end one that cannot go on."""
+        if isinstance(self._stage, _Copying | _Fetching | _Continuing):
+            self._watch(self._stage)
+        if self.is_running or self._progress.is_restoring:
+            return
+        if self._request is not None and not self._judge.awaits_skipped:
+            self._review_request(self._request)
+        elif (need := self._judge.need()) is not None:
+            self._review_need(need)
+        else:
+            self._asking = None
+
+    def choice(self, claim: Claim) -> Choice:
+        raft, reports = self._context.raft, self._reports
+        all_reports = {raft.id: self._judge.report(), **reports.latest}
+        return choose_sources(raft.id, claim, all_reports, reports.peers, raft.configuration)
+
+    def _has_asked(self, claim: Claim, choice: Choice) -> bool:
+        """Whether all members that can be reached have had their say. One may not be connected yet, so it gets some time."""
+        context, now = self._context, self._context.clock.now_ns()
+        until_ns = now + context.settings.election_max_ns
+        asking = self._asking = self._asking or _Asking(now, until_ns)
+        if not choice.lacks_comparison:
+            asking.until_ns = min(asking.until_ns, until_ns)
+        elif not asking.has_compared:
+            asking.has_compared = True
+            asking.until_ns = until_ns + min(self._checkpoints.interval_ns, COMPARE_NS)
+            applied = (report.applied_index for report in self._reports.latest.values())
+            self._judge.compare_after(max(claim.index, context.raft.commit_index, *applied))
+        if claim.cause == "contradicted" and self._reports.is_awaited(claim.index):
+            # A slow member may yet show that this node is right.
+            asking.until_ns = max(asking.until_ns, min(until_ns, asking.began_ns + COMPARE_NS))
+        is_complete = (
+            choice.sources and not choice.lacks_comparison and self._reports.have_judged(claim.index)
+        )
+        return bool(is_complete) or now >= asking.until_ns
+
+    def _review_request(self, request: _Request) -> None:
+        if request.source is not None:
+            self._begin(request.source, Need(request.claim))
+        elif self._has_asked(request.claim, choice := self.choice(request.claim)):
+            if self._context.raft.id in choice.sources:
+                self.begin_continuing()
+            elif (source := next(filter(self._reports.can_supply, choice.sources), None)) is not None:
+                self._begin(source, Need(request.claim))
+            elif choice.is_disputed:
+                self.give_up(f"the members differ, and {NO_MAJORITY}: {CHOOSE_A_STATE}")
+            else:
+                self.give_up("no member of the majority can supply its state")
+
+    def _review_need(self, need: Need) -> None:
+        rounds, now = self.rounds, self._context.clock.now_ns()
+        if now >= rounds.next_ns:
+            rounds.tried, rounds.next_ns, self._asking = set(), FAR_NS, None
+        choice = self.choice(need.claim)
+        if not (choice.sources or choice.is_disputed):
+            self._asking = None
+            return
+        if not self._has_asked(need.claim, choice):
+            return
+        rounds.is_disputed = choice.is_disputed
+        untried = (peer for peer in choice.sources if peer not in rounds.tried)
+        if (source := next(filter(self._reports.can_supply, untried), None)) is not None:
+            rounds.tried.add(source)
+            self._judge.repairing(has_witness=source in choice.witnesses)
+            self._begin(source, need)
+        elif rounds.next_ns == FAR_NS:
+            if choice.is_disputed:
+                rounds.failure = f"{NO_MAJORITY} on another state"
+            elif not rounds.tried:
+                rounds.failure = f"node {choice.sources[0]} cannot supply its state"
+            pause_ns = self._context.settings.election_min_ns << min(rounds.failed, 32)
+            rounds.next_ns = now + min(pause_ns, PAUSE_NS)
+            rounds.failed += 1
+
+    # -- the stages
+
+    def begin_continuing(self) -> None:
+        """An operator has chosen the rows of this halted node."""
+        if not self.is_running:
+            self._begin(self._context.raft.id, Need(Claim("contradicted")), halt_of(self._judge.report()))
+            self.review()  # It may be refused before it leaves a file.
+
+    def continued(
+        self,
+        undone: tuple[LogIndex, ...],
+        recounted: tuple[LogIndex, ...],
+        to_check: tuple[LogIndex, LogIndex],
+    ) -> None:
+        """The node has passed the entry that lets it continue. See `RepairStatus`."""
+        if isinstance(stage := self._stage, _Continuing):
+            self._stage, self._asking, path = _Idle(), None, stage.path
+            status = RepairStatus(source=stage.plan.source, index=self._progress.applied_index, copy=path)
+            self._end(
+                replace(status, majority_copy=path, undone=undone, recounted=recounted, to_check=to_check)
+            )
+
+    def _begin(self, source: NodeId, need: Need, halt: Halt | None = None) -> None:
+        if self._checkpoints.quarantine is not None or self._checkpoints.is_disputed:
+            need = need._replace(is_routine=False)  # An operator has yet to judge this state.
+        former = () if need.was_served else self._checkpoints.former
+        self._stage = stage = _Copying(_Plan(source, need, former, self._audit.copied_from, halt))
+        self.replaced.make_room(partial(self._checked_room, stage), is_routine=need.is_routine)
+
+    def _checked_room(self, stage: _Copying, refusal: str | None) -> None:
+        if self._stage is not stage:
+            return
+        if refusal is None:
+            self._applier.at(0, partial(self._save_copy, stage))
+        else:
+            self.give_up(refusal)
+
+    def _save_copy(self, stage: _Copying) -> None:
+        if self._stage is not stage:
+            return
+        context, plan, index = self._context, stage.plan, self._progress.applied_index
+        stage.has_begun, plan.copies = True, self.replaced.files_for(index, is_routine=plan.need.is_routine)
+        is_required = plan.need.needs_copy and self._local.state.restore_failure is None
+
+        def saved(job: SaveJob) -> None:
+            if self._stage is not stage:
+                return
+            plan.copy = job.snapshot
+            if job.snapshot is None and is_required:
+                self.give_up(
+                    f"no copy of the present state could be saved: {job.failure or 'it was interrupted'}"
+                )
+            elif plan.halt is not None and plan.copy_name is not None:
+                self._stage = _Continuing(plan, self.replaced.add(plan.copy_name))
+            else:
+                self._stage = _Fetching(plan, max(index, 1))  # Even the first entry can fail.
+
+        label = Label(context.program, changed_index=self._checkpoints.changed_index)
+        context.saver.start(SaveJob(partial(plan.copies.create, index, self._local.time.term, label), saved))
+
+    def _watch(self, stage: _Copying | _Fetching | _Continuing) -> None:
+        plan, now = stage.plan, self._context.clock.now_ns()
+        if (position := self.position) != plan.position:
+            plan.position, plan.moved_ns = position, now
+        limit_ns = STALL_NS * self._stall_factor
+        if now >= plan.moved_ns + limit_ns:
+            # The source may need longer for one step, or run a release that reports no progress.
+            self._stall_factor = min(2 * self._stall_factor, STALL_FACTOR_MAX)
+            own_work: dict[type, str] = {
+                _Copying: "saving its own state",
+                _Continuing: "continuing with its rows",
+            }
+            work = own_work.get(type(stage), f"getting the state of node {plan.source}")
+            self.give_up(f"it has made no progress in {work} for {limit_ns / 1e9:.0f} s")
+        elif plan.halt is not None and (refusal := self._earlier_release) is not None:
+            self.give_up(refusal)
+        elif isinstance(stage, _Fetching):
+            self._watch_source(stage)
+        elif isinstance(stage, _Continuing) and halt_of(self._judge.report()) not in (None, plan.halt):
+            self.give_up(str(self._local.halt_reason))
+
+    def _watch_source(self, stage: _Fetching) -> None:
+        source = stage.plan.source
+        report = self._reports.latest.get(source, StateReport())
+        halt = halt_of(report) if stage.download is None else None
+        if not self._reports.can_supply(source) or (halt is not None and not self._is_chosen(stage.plan)):
+            self.give_up(f"node {source} cannot be reached, or cannot supply its state")
+        elif not stage.plan.need.claim.accepts(report):
+            self.give_up(f"the data of node {source} is no longer original")
+        elif halt is not None and stage.plan.halt is None:
+            stage.plan.halt, stage.wanted_index = halt, max(stage.wanted_index, halt.index)
+
+    def _is_chosen(self, plan: _Plan) -> bool:
+        """Whether an operator lets this halted source continue: by its name, or as a member of a halted majority."""
+        if (request := self._request) is None:
+            return False
+        return bool(plan.halt or request.source) or plan.source in self.choice(request.claim).sources
+
+    def give_up(self, why: str) -> None:
+        self._end_download()
+        stage, self._stage, self.rounds.failure = self._stage, _Idle(), why
+        if isinstance(stage, _Copying) and stage.has_begun:
+            self._context.saver.cancel()
+        if not isinstance(stage, _Idle):
+            self._audit.copied_from = stage.plan.copied_from
+            # The leader may still append the entry that changes the rows in that file.
+            if (name := stage.plan.copy_name) is not None and not isinstance(stage, _Continuing):
+                self.replaced.discard(name)
+        self._end(RepairFailed(why))
+
+    def _end(self, outcome: RepairStatus | RaftError) -> None:
+        self._judge.repaired(outcome, is_requested=self._request is not None)
+        self.end_request(outcome)
+
+    def _end_download(self) -> None:
+        if self.download is not None:
+            self._context.engine.snapshots.end(self.download)
+            self.on_abandoned(self.download)
+
+    def offered(self, peer: NodeId, checkpoint: Snapshot) -> None:
+        """Download this file, or continue to, once the log of this node has reached it."""
+        raft, stage = self._context.raft, self._stage
+        if not isinstance(stage, _Fetching) or peer != stage.plan.source:
+            return
+        if (
+            stage.wanted_index
+            <= checkpoint.last_included_index
+            <= min(raft.commit_index, raft.log.durable_index)
+        ):
+            if checkpoint != stage.download:
+                self._end_download()
+                stage.download = checkpoint
+            self._context.engine.snapshots.fetch(peer, checkpoint)
+
+    def arrived(self, checkpoint: Snapshot) -> Callable[[], None]:
+        """The whole file is here. Call the result on the keeper before the file gets its name, from when a start would use it."""
+        assert isinstance(self._stage, _Fetching), "a download ends with its repair"
+        plan = self._stage.plan
+        self._stage = _Verifying(plan, checkpoint)
+        self._audit.copied_from = plan.source
+        return partial(self._audit.record_download, Download(checkpoint, plan.need.kept_index), plan.source)
+
+    def downloaded(self, checkpoint: Snapshot) -> None:
+        """The file is verified and durable."""
+        assert isinstance(self._stage, _Verifying), "a download ends with its repair"
+        context, index, plan = self._context, checkpoint.last_included_index, self._stage.plan
+        self._end_download()
+        if index < context.snapshot_index:  # The leader has sent a snapshot in the meantime.
+            self._stage = _Fetching(plan, context.snapshot_index)
+            return
+        self._stage = _Restoring(plan)
+        has_fallback = not plan.need.may_stop and index_of(plan.copy) >= context.snapshot_index
+        fallback = plan.copy if has_fallback else None
+        former_index = self._progress.applied_index if fallback is None else index_of(fallback)
+
+        def restored(failure: str | None, error: BaseException | None) -> None:
+            if error is not None:
+                context.fail(error)
+            elif failure is not None:
+                context.guard(self._returned, former_index, failure)
+            else:
+                context.guard(self._restored, plan, checkpoint)
+
+        context.saver.cancel()
+        self._applier.suspend()
+        context.keeper.submit(partial(self._restore, plan, checkpoint, fallback), restored)
+
+    def _restore(self, plan: _Plan, checkpoint: Snapshot, fallback: Snapshot | None) -> str | None:
+        """Returns why the fallback was restored instead; None: it was not."""
+        files, copies = self._checkpoints.files, plan.copies
+        try:
+            self._local.state.restore(state_of(files.parts(checkpoint)))
+            if (difference := restore_difference(self._local)) is not None:
+                raise ConfigurationError(difference)
+            self._audit.record_repair(Download(checkpoint, plan.need.kept_index))
+        except Exception as error:
+            if not self._start_needs(plan, checkpoint, has_fallback=fallback is not None):
+                self._remove(checkpoint)
+            if fallback is None or copies is None:
+                if (
+                    self._local.state.restore_failure is not None
+                ):  # The node has had no usable state before either.
+                    return str(error)
+                if plan.need.refusal is not None and isinstance(error, ConfigurationError):
+                    raise plan.need.refusal from error
+                raise
+            self._local.state.restore(state_of(copies.parts(fallback)))
+            self._remove(checkpoint)
+            return str(error) or type(error).__name__
+        files.keep_only([checkpoint, *plan.former])
+        return None
+
+    def _start_needs(self, plan: _Plan, checkpoint: Snapshot, *, has_fallback: bool) -> bool:
+        """Whether a start would need this download, whose restore has just failed."""
+        # A stored machine may have a part of the data now, with the index 0. A start without a saved state would take that
+        # for empty data, and execute the log on it.
+        if not self._local.is_in_memory and self._context.snapshot_index == 0:
+            return True
+        # The download has replaced any file with its index. If that was the last checkpoint of another program, the
+        # next start needs the download in its place, or it would not know what was acknowledged.
+        return not has_fallback and checkpoint.last_included_index in map(index_of, plan.former)
+
+    def _remove(self, checkpoint: Snapshot) -> None:
+        files = self._checkpoints.files
+        if checkpoint in (found := files.found()):
+            files.keep_only(set(found) - {checkpoint})
+
+    def _returned(self, index: LogIndex, failure: str) -> None:
+        self.restore_has_failed = True
+        self._applier.restored(index)
+        self._checkpoints.save_again()  # The download has replaced any checkpoint with the same index.
+        self.give_up(f"this node cannot use the state of node {self.source}: {failure}")
+
+    def _restored(self, plan: _Plan, checkpoint: Snapshot) -> None:
+        path = "no file" if plan.copy_name is None else self.replaced.add(plan.copy_name)
+        status = RepairStatus(source=plan.source, index=checkpoint.last_included_index, copy=path)
+        provenance = self._reports.latest.get(plan.source, StateReport()).provenance
+        theirs = None if provenance is None else provenance.continued
+        if plan.halt is not None and theirs is not None and theirs.index >= plan.halt.index:
+            status = replace(theirs, index=status.index, copy=path)
+        self._stage, self.rounds, self.restore_has_failed = _Idle(), Rounds(), False
+        self._asking, self._stall_factor = None, 1
+        self._checkpoints.replaced(checkpoint, plan.former)
+        self._applier.restored(status.index)
+        self._context.log("warning", "repaired", peer=status.source, index=status.index, copy=status.copy)
+        self._end(status)

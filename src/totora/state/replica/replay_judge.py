@@ -1,0 +1,420 @@
+"""`ReplayJudge`: whether a replay of this node has the acknowledged outcome (docs/design/divergence.md#replays).
+
+    trusted -> another program may have executed old commands: unchecked -> a comparison agrees, or none can come: trusted
+                                                                        -> only strict checksums differ: unconfirmed
+    any of these -> the replay has another outcome: contradicted -> a repair: trusted
+                                                                -> no member supplies a state: reported, or the node stops
+
+Calls wait in each stage except trusted and reported. Only a changed program stops, because an unchanged one must always start.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass, field
+from functools import partial
+from typing import NamedTuple, TypeAlias
+
+from ...errors import ConfigurationError, RaftError, ReplayMismatch
+from ...raft.node.directory.restoring import Origin
+from ...raft.session.differences import NO_MAJORITY
+from ...raft.storage.audit import Found, MismatchCause
+from ...rules import Rule
+from ...types import LogIndex
+from ..apply.checksum_entries import ChecksumEntry
+from ..fingerprint.program import LIBRARY_ONLY
+from .audit_keeper import AuditKeeper
+from .checkpoints import Checkpoints
+from .comparing import Comparer, Finding
+from .context import Context
+from .repair import Need, Repair
+from .reports import Reports
+from .snapshot_trial import SnapshotTrial
+from .verdict import Claim
+
+
+class Start(NamedTuple):
+    """How the program relates to the one that has saved the origin. If there is none, it may be neither changed nor unchanged.
+
+    has_gone_back: a later program has saved a state since this one ran, so this one does not count as unchanged.
+    """
+
+    is_unchanged: bool
+    is_changed: bool
+    has_gone_back: bool
+
+    @classmethod
+    def of(cls, program: int, origin: Origin) -> Start:
+        last_program = None if origin.label is None else origin.label.program
+        has_gone_back = origin.skipped is not None
+        is_unchanged = program in (last_program, LIBRARY_ONLY) and not has_gone_back
+        return cls(is_unchanged, last_program is not None and not is_unchanged, has_gone_back)
+
+
+class _Trusted:
+    """There was no replay, or nothing speaks against it."""
+
+
+@dataclass(slots=True)
+class _Unchecked:
+    """Calls wait until the replay up to `index` is compared, at most until `deadline_ns`."""
+
+    index: LogIndex
+    deadline_ns: int
+
+
+@dataclass(slots=True)
+class _EqualToReplay(_Unchecked):
+    """It agrees with the entry at `checksums_index`. That was written after a replay too, so the members must compare first."""
+
+    checksums_index: LogIndex
+
+
+@dataclass(slots=True)
+class _Unconfirmed(_Unchecked):
+    """Only strict checksums differ, so the state of a member is preferred."""
+
+    need: Need
+
+
+@dataclass(slots=True)
+class Mismatch:
+    """The replay had another outcome, or a restore has changed the state.
+
+    has_witness: the source of its repair has the same state, so the checksum entry was wrong.
+    """
+
+    difference: str
+    cause: MismatchCause = field(default="replay", kw_only=True)
+    has_witness: bool = field(default=False, kw_only=True)
+
+
+@dataclass(slots=True)
+class Contradicted(Mismatch):
+    """Calls wait for the state of a member until `deadline_ns`. is_fatal: the node must not continue without one."""
+
+    is_fatal: bool
+    deadline_ns: int
+    is_remembered: bool = field(default=False, kw_only=True)
+
+
+@dataclass(slots=True)
+class OnTrial(Contradicted):
+    """Only the bytes of a custom snapshot differ, so there is no alarm unless the trial shows another state."""
+
+    trial: SnapshotTrial
+
+
+@dataclass(slots=True)
+class Stuck(Contradicted):
+    """The replay cannot pass an entry, so the node stops with this error if it gets no other state."""
+
+    error: ConfigurationError
+
+
+@dataclass(slots=True)
+class _Reported(Mismatch):
+    """No member has supplied a state, so the node serves and reports the difference."""
+
+
+_Stage: TypeAlias = _Trusted | _Unchecked | Contradicted | _Reported
+
+
+class ReplayJudge:
+    """The stage of the replay of one node.
+
+    on_changed: called when calls may have to wait, or may continue.
+    remedy: what a refusal advises in addition.
+    is_mismatch_expected: no operator needs to acknowledge one, because a copy will end it.
+    awaits_skipped: the program has gone back, and is still to be compared with the checkpoint of the later one. Until then no
+        repair begins that could return to the own state, because that would cancel the comparison.
+    awaits_trial: a repair has ended, and calls wait for the outcome of its `SnapshotTrial`.
+    wrote_last_checksums: the last checksum entry in the log at the start is of this program.
+    """
+
+    def __init__(
+        self,
+        context: Context,
+        start: Start,
+        checkpoints: Checkpoints,
+        audit: AuditKeeper,
+        comparer: Comparer,
+        reports: Reports,
+        repair: Repair,
+        on_changed: Callable[[], None],
+        *,
+        remedy: str,
+        is_mismatch_expected: bool,
+    ) -> None:
+        self._context, self._local, self._progress = context, context.local, context.progress
+        self._start, self._checkpoints, self._audit = start, checkpoints, audit
+        self._comparer, self._reports, self._repair = comparer, reports, repair
+        self._on_changed, self._remedy, self._is_mismatch_expected = on_changed, remedy, is_mismatch_expected
+        self.stage: _Stage = _Trusted()
+        if checkpoints.mismatch is not None:
+            self.stage = _Reported(checkpoints.mismatch, cause=audit.mismatch_cause)
+            # The views of that time are lost, so a new comparison must choose its source.
+            reports.disputed_index = context.raft.log.last_index
+        self.awaits_skipped = start.has_gone_back
+        self.awaits_trial = self.wrote_last_checksums = False
+        self._has_run_before = False
+        """Whether this program has written an earlier checksum entry. Then it must be possible to go back to it."""
+
+    @property
+    def is_unchecked(self) -> bool:
+        return isinstance(self.stage, _Unchecked)
+
+    @property
+    def has_mismatch(self) -> bool:
+        return isinstance(self.stage, Mismatch)
+
+    @property
+    def is_contradicted(self) -> bool:
+        return isinstance(self.stage, Contradicted)
+
+    @property
+    def is_reported(self) -> bool:
+        return isinstance(self.stage, _Reported)
+
+    @property
+    def is_fatal(self) -> bool:
+        return isinstance(self.stage, Contradicted) and self.stage.is_fatal
+
+    @property
+    def difference(self) -> str | None:
+        """A sentence about the mismatch. None: there is none, or it raises no alarm yet."""
+        if not isinstance(self.stage, Mismatch) or isinstance(self.stage, OnTrial):
+            return None
+        choice = f"; it keeps its state, because {NO_MAJORITY} on another" * self._repair.rounds.is_disputed
+        difference = self.stage.difference + choice + self.lack_of_room
+        return f"the replay of the log differs from what was acknowledged: {difference}"
+
+    @property
+    def lack_of_room(self) -> str:
+        """The end of a sentence about a difference. Empty: there is room for a repair."""
+        refusal = self._repair.replaced.refusal
+        return "" if refusal is None else f"; it takes no other state, because {refusal}"
+
+    @property
+    def awaited_index(self) -> LogIndex:
+        """The entry after which the replay needs a comparison point. 0: it needs none."""
+        if isinstance(self.stage, _Unchecked):
+            return self.stage.index
+        has_returned = self.has_mismatch and self._repair.restore_has_failed
+        return self._progress.restored_index + 1 if has_returned else 0
+
+    def trust(self) -> None:
+        """The state was replaced, or the replay needs no more evidence."""
+        self.stage = _Trusted()
+
+    # -- which programs are refused
+
+    def is_refusable(self, entry: ChecksumEntry) -> bool:
+        """Whether a replay that contradicts this entry keeps the node from starting."""
+        may_be_new = not (self._start.is_unchanged or self._has_run_before)
+        return may_be_new and self._comparer.is_foreign(entry)
+
+    def note_writer(self, entry: ChecksumEntry) -> None:
+        # If the program has gone back, the checkpoint of the later one decides instead.
+        if not (self._comparer.is_foreign(entry) or self._start.has_gone_back):
+            self._has_run_before = True
+
+    @property
+    def has_replayed_before(self) -> bool:
+        """Whether this program has run on this log without the checkpoint of another member, so it is unchanged."""
+        context = self._context
+        if not self._local.is_in_memory:  # Data on disk may have had the older commands before.
+            return False
+        may_have_taken = context.allows_checkpoints and bool(context.raft.link_peers)
+        return self.wrote_last_checksums and not (may_have_taken or self._start.has_gone_back)
+
+    # -- unchecked
+
+    def replaying(self) -> None:
+        """The applier begins a batch of commands that are older than this start."""
+        stage, deadline_ns = self.stage, self._context.after_timeouts(1)
+        if isinstance(stage, Contradicted):
+            # A node that joins may not know the present members yet.
+            stage.deadline_ns = max(stage.deadline_ns, deadline_ns)
+        elif isinstance(stage, _Reported):
+            return
+        elif self._checkpoints.is_disputed:
+            # The state differed from the checksums before, so they cannot judge a replay. The node keeps its state and its vote.
+            self._progress.replayed_index = 0
+        elif self._local.takes_snapshots and not (self._start.is_unchanged or self._is_outvoted):
+            if isinstance(stage, _Unconfirmed):
+                stage.index, stage.deadline_ns = self._progress.replayed_index, deadline_ns
+            else:
+                self.stage = _Unchecked(self._progress.replayed_index, deadline_ns)
+            self._on_changed()
+
+    @property
+    def _is_outvoted(self) -> bool:
+        return self._checkpoints.quarantine is not None
+
+    def agreed(self, finding: Finding) -> None:
+        """A comparison has found no difference."""
+        stage, progress = self.stage, self._progress
+        if finding.may_differ and not (self.has_mismatch or self._is_outvoted):
+            claim = Claim("unconfirmed", finding.view.index)
+            need = Need(claim, was_served=False, is_routine=True, kept_index=progress.restored_index)
+            first_need = stage.need if isinstance(stage, _Unconfirmed) else need
+            self.stage = _Unconfirmed(progress.replayed_index, self._context.after_timeouts(1), first_need)
+            self._on_changed()
+        elif isinstance(stage, _Unconfirmed):
+            return
+        elif isinstance(stage, _Unchecked) and finding.entry.point_index >= stage.index:
+            if finding.entry.is_replayed:
+                self.stage = _EqualToReplay(stage.index, stage.deadline_ns, finding.view.index)
+            else:
+                self.trust()
+                self._on_changed()
+
+    def review_check(self) -> None:
+        """Let the calls continue if the members have compared too, or if no confirmation can be expected."""
+        check, context, reports, raft = self.stage, self._context, self._reports, self._context.raft
+        if not isinstance(check, _Unchecked):
+            return
+        if self._repair.is_pending or self.awaits_skipped:
+            check.deadline_ns = context.after_timeouts(1)
+            return
+        if raft.leader_id is None or (context.saver.is_busy and self._comparer.is_changed):
+            check.deadline_ns = context.after_timeouts(1)
+        if raft.leader_id is None or self._local.time.term < raft.current_term:
+            return  # The log may have more checksum entries.
+        is_impossible = not raft.link_peers or raft.log.summary.rules < Rule.MARKS
+        is_shared = isinstance(check, _EqualToReplay) and all(
+            reports.view_of(peer, check.checksums_index) for peer in reports.peers
+        )
+        is_replaced = not self._progress.replayed_index
+        if is_impossible or is_shared or is_replaced or context.clock.now_ns() >= check.deadline_ns:
+            if isinstance(check, _Unconfirmed) and not is_replaced:
+                cause = "the edited program may have given old commands another effect, and no member supplied a state"
+                context.log("warning", "repair_failed", cause=cause)
+            self.trust()
+            self._on_changed()
+
+    # -- contradicted
+
+    def review_mismatch(self) -> None:
+        """End the wait of the calls if no member has supplied a state."""
+        mismatch, context = self.stage, self._context
+        if not isinstance(mismatch, Contradicted) or self._repair.is_pending:
+            return
+        if self.awaits_skipped and not mismatch.is_fatal:
+            mismatch.deadline_ns = context.after_timeouts(1)
+        elif context.clock.now_ns() >= mismatch.deadline_ns:
+            if isinstance(mismatch, OnTrial):
+                mismatch = self.end_trial(mismatch, self._reports.disputed_index, mismatch)
+            if isinstance(mismatch, Stuck):
+                context.fail(mismatch.error)
+            elif mismatch.is_fatal and not self.has_replayed_before:
+                context.fail(self._refusal(mismatch))
+            else:
+                self._report(mismatch)
+
+    def _report(self, mismatch: Contradicted) -> None:
+        self.stage = _Reported(mismatch.difference, cause=mismatch.cause, has_witness=mismatch.has_witness)
+        self._checkpoints.mismatch, self._audit.mismatch_cause = mismatch.difference, mismatch.cause
+        self._remember(mismatch)
+        self._audit.write()
+        self._on_changed()
+
+    def _remember(self, mismatch: Contradicted) -> None:
+        """Called when the node goes on. A refusal needs no record, because the operator sees it, and a restart repeats it."""
+        if mismatch.is_remembered or self._is_mismatch_expected:
+            return
+        mismatch.is_remembered = True
+        program, has_peers = self._context.program, bool(self._context.raft.link_peers)
+        # The only node stays ready, because no other one could serve instead.
+        is_blamed = has_peers and program != LIBRARY_ONLY and not mismatch.has_witness
+        self._audit.remember(Found(mismatch.difference, program if is_blamed else None, mismatch.has_witness))
+
+    def _refusal(self, mismatch: Mismatch) -> ReplayMismatch:
+        choice = f", and {NO_MAJORITY} on a state that it could take" * self._repair.rounds.is_disputed
+        why = mismatch.difference + choice + self.lack_of_room + self._remedy
+        return ReplayMismatch(why, self._context.raft.log.last_index)
+
+    # -- trials
+
+    def end_trial(self, trial: OnTrial, index: LogIndex, found: Mismatch) -> Contradicted:
+        """Raise the alarm, because more than the bytes differ, or no member supplies a state to compare with."""
+        self.stage = mismatch = Contradicted(
+            found.difference,
+            trial.is_fatal,
+            trial.deadline_ns,
+            cause=found.cause,
+            has_witness=trial.has_witness,
+        )
+        self._context.log("error", "diverged", index=index, why=self.difference)
+        if self._repair.is_running:
+            self._remember(mismatch)
+        return mismatch
+
+    def _concluded_trial(self, mismatch: OnTrial, index: LogIndex, copy: str, differs: bool) -> None:
+        self.awaits_trial = False
+        if differs:
+            why = f"the replay of the log differed from what was acknowledged: {mismatch.difference}"
+            self._context.log("error", "diverged", index=index, why=why)
+            self._remember(mismatch)
+            self._repair.replaced.keep(copy)
+        self._on_changed()
+
+    def may_fetch(self, index: LogIndex) -> bool:
+        """Whether the repair may download a state that ends with this entry. A trial must read the replay first."""
+        if isinstance(self.stage, OnTrial):
+            return self._repair.wanted_index > 0 and self.stage.trial.prepare(index)
+        return True
+
+    # -- repairs
+
+    def need(self, first_index: LogIndex) -> Need | None:
+        """Why the node should take the state of a member. None: it should not. first_index: see `Claim`."""
+        stage, repair = self.stage, self._repair
+        if self.awaits_skipped and not self.is_fatal:
+            return None
+        if isinstance(stage, _Unconfirmed):
+            # Each member is asked once, because the state may well be right.
+            return None if repair.rounds.failed else stage.need
+        if not isinstance(stage, Mismatch) or repair.restore_has_failed:
+            return None
+        is_stuck = isinstance(stage, Stuck)
+        # Then the node itself knows that its state is wrong, so one holder of another state is enough.
+        is_broken = is_stuck or stage.cause == "restore"
+        # No declaration lets a program read the state of a later one, although the error of the restore suggests that.
+        is_later_state = self._start.has_gone_back and not is_stuck
+        raises_no_alarm = isinstance(stage, OnTrial | Stuck) and self._checkpoints.mismatch is None
+        return Need(
+            Claim("unconfirmed" if is_broken else "contradicted", self._reports.disputed_index, first_index),
+            was_served=self.is_reported,
+            needs_copy=self.is_reported or not (is_stuck or self._checkpoints.awaits_removal),
+            is_routine=raises_no_alarm,
+            may_stop=self.is_fatal,
+            refusal=self._refusal(stage) if is_later_state else None,
+        )
+
+    def repairing(self, *, has_witness: bool) -> None:
+        """An automatic repair begins."""
+        stage = self.stage
+        if isinstance(stage, Mismatch):
+            stage.has_witness = has_witness
+        # A trial may yet show equal states, and an entry that cannot be executed is no difference.
+        if isinstance(stage, Contradicted) and not isinstance(stage, OnTrial | Stuck):
+            self._remember(stage)
+
+    def repair_failed(self, error: RaftError) -> None:
+        if isinstance(self.stage, Stuck):
+            self.stage.error = ConfigurationError(
+                f"{error}: start this node again when a member runs. It needs the state of a member, "
+                f"because {self.stage.difference}"
+            )
+
+    def conclude_trial(self, copy: str) -> None:
+        """An automatic repair has ended. copy: the path of the state that it has replaced."""
+        if isinstance(stage := self.stage, OnTrial):
+            self.awaits_trial = True
+            stage.trial.conclude(partial(self._concluded_trial, stage, self._reports.disputed_index, copy))
+        elif (
+            isinstance(stage, Contradicted) and stage.is_remembered
+        ):  # A trial may have ended during the repair.
+            self._repair.replaced.keep(copy)

@@ -1,0 +1,295 @@
+"""`Replica`: runs the checkpoints, the checksum entries and the auditor of a node, from its start to its stop."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from contextlib import suppress
+from functools import partial
+from typing import Final
+
+from ...errors import ConfigurationError, NodeStopped, RaftError
+from ...ports import Timer
+from ...raft.core.batch import Batch, Kind
+from ...raft.core.messages import Message, StateReport
+from ...raft.core.skipping import skips_to
+from ...raft.node.directory.opening import Opened
+from ...types import LogIndex, NodeId
+from ..apply.checksum_entries import ChecksumEntry, checksum_entry_in
+from ..fingerprint.program import LIBRARY_ONLY
+from ..observers import Observer
+from .backup_state import BackupState, save_for_backup
+from .catching_up import CatchUpLog
+from .checkpoints import Checkpoints
+from .checksum_writer import ChecksumWriter
+from .context import Context
+from .divergence import Auditor
+from .repair import restore_difference
+from .reports import BUSY_TICK_NS, TICK_NS
+from .skipped import SkippedCheckpoint
+
+DRAIN_NS: Final = 3_000_000_000
+"""The limit for each wait of a stopping node: for its last checksum entry, for the commit index, and for its state machine."""
+
+
+class Replica(Observer):
+    """The protection of the state of one node. It is the `ApplyObserver` of the applier."""
+
+    def __init__(
+        self,
+        context: Context,
+        opened: Opened,
+        send: Callable[[NodeId, Message], object],
+        auditor_kind: type[Auditor],
+    ) -> None:
+        self.context, self._applier = context, context.applier
+        self._local, self._progress = context.local, context.progress
+        self._opened = opened
+        self.checkpoints = Checkpoints(context, opened, self._may_save)
+        self.auditor = auditor_kind(context, self.checkpoints, opened, send)
+        self.writer = ChecksumWriter(context, self.auditor.comparer, self._write_checksums, self.register)
+        self._catch_up_log = CatchUpLog(context, opened, partial(self.auditor.may, "send"))
+        self._check_program = partial(context.local.check_program, context.settings, context.fail)
+        self._timer: Timer | None = None
+        self._is_expedited = self._is_stopped = False
+
+    def _may_save(self) -> bool:
+        return self.auditor.may("save")
+
+    # -- the start
+
+    async def start(self) -> None:
+        """Wait until a replay is compared with the checksum entries and the checkpoint that another program has left.
+
+        The node has failed afterwards if this program must not run.
+        """
+        context = self.context
+        auditor = self.auditor
+        self.restored()
+        applied_index = self._progress.applied_index
+        later = [batch for batch in self._opened.recovered.tail if batch.first_index > applied_index]
+        self._check_program(has_effects=any(batch.kind == Kind.EFFECTS for batch in later))
+        was_refused = auditor.resume_refusal()
+        context.guard(auditor.audit.discard_rejected)
+        auditor.audit.write()
+        context.guard(self._catch_up_log.tick)
+        self._arm()
+        if auditor.quarantine is not None:
+            context.log("error", "diverged", index=applied_index, why=auditor.quarantine)
+
+        entries = _checksum_entries_in(later)
+        auditor.replay.wrote_last_checksums = (
+            bool(entries) and entries[max(entries)].program == context.program
+        )
+        skipped = self._opened.origin.skipped
+        if skipped is not None:
+            SkippedCheckpoint(context, self.checkpoints.files, skipped, self._compared_skipped)
+        # If only this program has run on the log, a replay has the same outcome, so the start need not wait for it.
+        if was_refused or skipped is not None or any(map(auditor.comparer.is_foreign, entries.values())):
+            await self._await_replay(entries)
+
+    async def _await_replay(self, entries: dict[LogIndex, ChecksumEntry]) -> None:
+        """Wait until the replay is compared with these entries, and a difference is repaired or has stopped the node."""
+        auditor = self.auditor
+
+        def compare_rest() -> None:
+            # A checksum entry describes committed entries, even if it is not known to be committed itself.
+            for index, entry in entries.items():
+                if (
+                    index > self.context.raft.commit_index == self._progress.applied_index
+                    and not entry.is_point
+                ):
+                    auditor.compare(index, entry)
+            entries.clear()
+
+        self._applier.at(self._opened.recovered.commit_index, compare_rest)
+        while not self._is_stopped and (entries or auditor.awaits_skipped or auditor.replay.is_contradicted):
+            if auditor.awaits_members:  # The caller may start them only after this node.
+                return
+            if self._local.halt_reason is not None:  # The replay cannot end, but the others need its vote.
+                return
+            await self.context.wait(lambda _: None, BUSY_TICK_NS)
+
+    def _compared_skipped(self, index: LogIndex, difference: str | None) -> None:
+        self.auditor.compared_skipped(index, difference)
+        self.expedite()
+
+    # -- events
+
+    def is_old(self, batch: Batch) -> bool:
+        return self.context.engine.is_old(batch)
+
+    def replaying(self) -> None:
+        self.auditor.replay.replaying()
+        self.expedite()
+
+    def cannot_execute(self, batch: Batch, error: ConfigurationError) -> None:
+        if not (self.is_old(batch) or self.auditor.is_verifying):  # It fails on all members.
+            raise error
+        self.auditor.cannot_execute(batch.first_index, error)
+        self.expedite()
+
+    def restored(self) -> None:
+        self.auditor.restored()
+        self._check_program()
+        for warning in self._local.state.restore_warnings():
+            self.context.log("warning", "not_restorable", cause=warning)
+        if (difference := restore_difference(self._local)) is not None:
+            self.auditor.contradicted(
+                self._progress.restored_index, difference, is_fatal=False, cause="restore"
+            )
+            self.expedite()
+
+    def passed(self, batch: Batch) -> None:
+        if (entry := checksum_entry_in(batch)) is not None:
+            if entry.is_point and self.is_old(batch) and not self._local.is_in_memory:
+                return  # Nobody waits for this comparison, and a restart must not read the whole state.
+            if not self.is_old(batch):
+                self.auditor.reached_new_entry(batch.first_index)
+            elif not self._local.has_catalog and self._local.runs_once(self.context.settings):
+                self.auditor.before_catalog_index = batch.first_index
+            self.auditor.compare(batch.first_index, entry)
+            self.expedite()
+        elif self._local.is_in_memory and not self._local.state.is_canonical and skips_to(batch) is not None:
+            self.auditor.comparer.passed_restore()  # Such a state is compared only if the program has changed.
+
+    @property
+    def has_work(self) -> bool:
+        return self._is_expedited or self.writer.has_work or self._local.may_be_refused(self.context.settings)
+
+    def applied(self, index: LogIndex) -> None:
+        """More entries are executed."""
+        self._check_program()
+        if self._is_expedited:
+            self.auditor.review_check()
+        self._write_checksums()
+
+    def received(self, peer: NodeId, report: StateReport) -> None:
+        self.auditor.received(peer, report)
+        self._catch_up_log.reported(peer, report.applied_index)
+        if self.context.raft.role_name == "leader":
+            self.writer.request_point(report.unconfirmed_index)
+            if report.data is not None and report.data.awaited_index >= self._progress.digests.first_index:
+                self.writer.request_results()
+            self._write_checksums()
+        self.expedite()
+
+    def _write_checksums(self) -> None:
+        if self.auditor.may("log") and not self._is_stopped:
+            self.writer.write()
+
+    def expedite(self) -> None:
+        """Tick more often if the auditor has begun to wait for something."""
+        if self.auditor.is_busy and not self._is_expedited:
+            self._arm()
+
+    def _arm(self) -> None:
+        clock = self.context.clock
+        if self._timer is not None:
+            self._timer.cancel()
+        if not self._is_stopped:
+            self._is_expedited = self.auditor.is_busy
+            if self._is_expedited:
+                self.register()
+            when_ns = clock.now_ns() + (BUSY_TICK_NS if self._is_expedited else TICK_NS)
+            self._timer = clock.call_at(when_ns, partial(self.context.guard, self._tick))
+
+    @property
+    def _has_skipped_point(self) -> bool:
+        """Whether the log ends with a comparison point at which this node was busy, for example as the source of a repair."""
+        comparer, context = self.auditor.comparer, self.context
+        is_last = comparer.failed_point_index < comparer.point_index == context.raft.log.last_index
+        return is_last and not (comparer.checksums or context.saver.is_busy)
+
+    def _tick(self) -> None:
+        self.auditor.tick()
+        self.checkpoints.tick()
+        self._catch_up_log.tick()
+        self.writer.tick()
+        if self.context.raft.role_name == "leader":
+            self.writer.request_point(self.auditor.unconfirmed_index)
+            if (
+                self.checkpoints.is_disputed and self._has_skipped_point
+            ):  # Only a comparison ends the dispute.
+                self.writer.request_new_point()
+        self._write_checksums()
+        self._arm()
+
+    @property
+    def _has_user_classes(self) -> bool:
+        """Whether a later program may have other code for this data: in its objects, or in the records that they store."""
+        values = (each for types in self._local.signature.objects.values() for each in types.values)
+        return self.context.program != LIBRARY_ONLY or any(each.schema.records for each in values)
+
+    def save_for_backup(
+        self,
+        resolve: Callable[[BackupState], None],
+        on_progress: Callable[[], None] | None,
+        index: LogIndex | None,
+    ) -> None:
+        save_for_backup(
+            self.context,
+            self.checkpoints,
+            resolve,
+            on_progress,
+            index,
+            has_user_classes=self._has_user_classes,
+        )
+
+    # -- the stop
+
+    async def record_results(self) -> None:
+        """Write the last digests to the log if this node leads, because its last checkpoint may fail."""
+        context, raft = self.context, self.context.raft
+        if context.program != LIBRARY_ONLY and not self._opened.volatile:
+            last_index = raft.log.last_index
+            self.writer.request_results()
+            context.guard(self._write_checksums)
+            if raft.log.last_index > last_index and (context.engine.may_hand_over or not raft.link_peers):
+                await context.wait(partial(self._applier.at, raft.log.last_index), self._answer_ns)
+
+    @property
+    def _answer_ns(self) -> int:
+        return min(DRAIN_NS, self.context.settings.election_min_ns)
+
+    async def drain(self, read_index: Callable[[float, Callable[..., None]], None]) -> None:
+        """Execute what is committed, then pause the applier for the last checkpoint."""
+        context, raft = self.context, self.context.raft
+        if not self.checkpoints.is_state_kept:
+            return
+
+        async def exchange_commit_index() -> None:
+            with suppress(RaftError):
+                await context.wait(partial(read_index, self._answer_ns / 1e9), self._answer_ns)
+
+        def pause(done: Callable[[], None]) -> None:
+            self._applier.pause()
+            done()
+
+        if raft.log.summary.last_user_index > raft.commit_index and raft.leader_id in context.engine.linked:
+            await exchange_commit_index()
+        if not self._is_stopped and self._local.halt_reason is None:
+            await context.wait(
+                lambda done: self._applier.at(raft.commit_index, partial(pause, done)), DRAIN_NS
+            )
+        has_followers = raft.role_name == "leader" and bool(context.engine.linked)
+        has_changes = (
+            self.checkpoints.has_changes if self._local.is_in_memory else self._progress.command_index > 0
+        )
+        if has_followers and self._has_user_classes and has_changes:
+            # The states that they keep must include what this node has acknowledged.
+            await exchange_commit_index()
+
+    def stop(self) -> None:
+        """The node stops."""
+        self._is_stopped = True
+        self._arm()
+        self.auditor.repair.end_request(NodeStopped(None))
+
+    async def save(self) -> None:
+        """Take the checkpoint of a node that has stopped without an error."""
+        if self._applier.is_between_batches:
+            await self.checkpoints.take_last()
+
+
+def _checksum_entries_in(batches: Iterable[Batch]) -> dict[LogIndex, ChecksumEntry]:
+    return {batch.first_index: entry for batch in batches if (entry := checksum_entry_in(batch)) is not None}

@@ -1,0 +1,156 @@
+"""`Reports`: what the members know about their states. They are only sent while one may be wrong, and before a version rises."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable
+from functools import partial
+from typing import TYPE_CHECKING, Final
+
+import msgspec
+
+from ...raft.core.messages import Message, StateReport, StateView
+from ...raft.core.roles import Leader
+from ...raft.core.summary import Snapshot
+from ...rules import Rule
+from ...types import LogIndex, NodeId
+
+if TYPE_CHECKING:
+    from .checkpoints import Checkpoints
+    from .context import Context
+
+TICK_NS: Final = 500_000_000
+BUSY_TICK_NS: Final = 50_000_000
+
+VIEWS_MAX: Final = 32
+
+
+def _has_judged(report: StateReport, index: LogIndex) -> bool:
+    provenance = report.provenance
+    return provenance is None or provenance.judged_index >= index or provenance.halt is not None
+
+
+class Reports:
+    """The reports that one node sends and receives.
+
+    may_send: whether this node may pass its state on.
+    views: of the latest checksum entries on this node. The one at `disputed_index` is kept in any case.
+    """
+
+    def __init__(
+        self,
+        context: Context,
+        checkpoints: Checkpoints,
+        send: Callable[[NodeId, Message], object],
+        may_send: Callable[[], bool],
+    ) -> None:
+        self._context = context
+        self._checkpoints = checkpoints
+        self._send = send
+        self._may_send = may_send
+        self._received: dict[NodeId, StateReport] = {}
+        self._wanted: dict[NodeId, LogIndex] = {}
+        self._offers: dict[NodeId, Snapshot | None] = {}
+        """The checkpoint for each member that wants one. None: it could not be taken or read."""
+        self._saved_steps = Counter[NodeId]()
+        self.views: dict[LogIndex, StateView] = {}
+        self.disputed_index: LogIndex = 0
+        self.polled: dict[NodeId, StateReport] = {}
+        """The reports that have arrived since a `FullComparison` has cleared them."""
+
+    def add_view(self, view: StateView) -> None:
+        self.views[view.index] = view
+        if len(self.views) > VIEWS_MAX:
+            del self.views[min(self.views.keys() - {self.disputed_index})]
+
+    @property
+    def peers(self) -> list[NodeId]:
+        """The other members that are connected, and understand reports."""
+        raft = self._context.raft
+        return [each.id for each in raft.link_peers if raft.rules_known.get(each.id, 0) >= Rule.MARKS]
+
+    @property
+    def latest(self) -> dict[NodeId, StateReport]:
+        """The last report of each other member."""
+        members = self._context.raft.link_peers
+        return {each.id: self._received[each.id] for each in members if each.id in self._received}
+
+    def view_of(self, peer: NodeId, index: LogIndex) -> StateView | None:
+        views = self._received[peer].views if peer in self._received else ()
+        return next((view for view in views if view.index == index), None)
+
+    def has_view(self, peer: NodeId, view: StateView) -> bool:
+        """Whether a member has found the same, and in the same way."""
+        theirs = self.view_of(peer, view.index)
+        return theirs is not None and (theirs.checksum, theirs.is_replayed) == (
+            view.checksum,
+            view.is_replayed,
+        )
+
+    @property
+    def in_service(self) -> dict[NodeId, StateReport]:
+        """The last reports of the other members that are connected and not quarantined."""
+        peers = self.peers
+        return {peer: each for peer, each in self.latest.items() if peer in peers and not each.is_quarantined}
+
+    def have_judged(self, index: LogIndex) -> bool:
+        """Whether all other members have reported from beyond this entry, or will not get there."""
+        latest = self.latest
+        has_all = len(latest) == len(self._context.raft.link_peers)
+        return has_all and all(_has_judged(report, index) for report in latest.values())
+
+    def is_awaited(self, index: LogIndex) -> bool:
+        """Whether a member in service is still on its way to this entry."""
+        return not all(_has_judged(report, index) for report in self.in_service.values())
+
+    def can_supply(self, peer: NodeId) -> bool:
+        """Whether the member is connected, can catch up, and has not said that it supplies no state."""
+        if peer not in self.peers or self._waits_for_this_node(peer):
+            return False
+        return peer not in self._received or self._received[peer].can_supply
+
+    def _waits_for_this_node(self, peer: NodeId) -> bool:
+        """Whether the member needs a snapshot that this leader cannot send before a repair ends.
+
+        A repair from that member would never end, because each of the two would wait for the state of the other.
+        """
+        role = self._context.raft.role
+        progress = role.progress.get(peer) if isinstance(role, Leader) else None
+        if progress is None or progress.phase != "snapshot":
+            return False
+        # A node takes no new snapshot during a repair.
+        return not self._may_send() or progress.snapshot is None
+
+    def forget(self) -> None:
+        """Decide by new reports only."""
+        self._received.clear()
+
+    def ask_all(self, own: StateReport, source: NodeId | None) -> None:
+        """source: the only member that gets the `wanted_index`."""
+        for peer in self.peers:
+            wanted_index = own.wanted_index if peer == source else 0
+            self._send_to(peer, msgspec.structs.replace(own, wants_answer=True, wanted_index=wanted_index))
+
+    def received(self, peer: NodeId, report: StateReport, own: StateReport) -> None:
+        self._received[peer] = self.polled[peer] = report
+        if report.wants_answer:
+            self._prepare_offer(peer, report.wanted_index if own.can_supply else 0)
+            self._send_to(peer, own)
+
+    def _prepare_offer(self, peer: NodeId, index: LogIndex) -> None:
+        if index == self._wanted.get(peer, 0) or index > self._context.raft.commit_index:
+            return
+        self._wanted[peer] = index
+        self._offers.pop(peer, None)
+        if index:
+            stepped = partial(self._saved_steps.update, [peer])
+            self._checkpoints.request(index, partial(self._offers.__setitem__, peer), on_progress=stepped)
+
+    def _send_to(self, peer: NodeId, report: StateReport) -> None:
+        if peer in self._offers and report.can_supply:
+            offer = self._offers[peer]
+            offer = self._offers[peer] = offer and self._checkpoints.renew(offer)
+            report = msgspec.structs.replace(report, checkpoint=offer, can_supply=offer is not None)
+        elif self._wanted.get(peer):
+            report = msgspec.structs.replace(report, saved_steps=self._saved_steps[peer])
+        self._send(peer, report)

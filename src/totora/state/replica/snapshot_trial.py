@@ -1,0 +1,75 @@
+"""`SnapshotTrial`: finds out whether a replay with other snapshot bytes than the leader's has another state too.
+
+A release may change the format of a custom snapshot, so only bytes of one program can be compared. The node takes the state of a
+member in any case, and saves both states with its own program:
+
+    a member offers its state -> the checksum of the replay, at that entry or later -> the repair
+    -> the checksum of the copy, at the same entry
+
+If no member offers its state, there is no trial, and other bytes count as another state.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+
+from ...types import LogIndex
+from .context import Context
+from .saver import SaveJob
+
+
+class SnapshotTrial:
+    """One comparison of a replay with the copy that replaces it."""
+
+    def __init__(self, context: Context) -> None:
+        self._context, self._applier, self._saver = context, context.applier, context.saver
+        self._index: LogIndex = 0
+        self._replay: dict[str, int] = {}
+        """The checksums of the replay after the entry `_index`. Empty: they could not be computed."""
+        self._is_reading = False
+
+    def prepare(self, index: LogIndex) -> bool:
+        """Returns whether the replay may be replaced by a state that ends with this entry. Otherwise call it again."""
+        if index > self._index and not self._is_reading:
+            self._is_reading = True
+            self._applier.at(index, self._read_replay)
+        return index <= self._index and not self._is_reading
+
+    def _read_replay(self) -> None:
+        index = self._context.progress.applied_index
+
+        def read(job: SaveJob) -> None:
+            self._is_reading = False
+            if not job.is_cancelled:
+                self._index, self._replay = index, job.checksums
+
+        if self._saver.is_busy:  # The other job may be the copy that a repair returns to.
+            self._is_reading = False
+        else:
+            self._saver.start(SaveJob(None, read))
+
+    def conclude(self, done: Callable[[bool], None]) -> None:
+        """Call this directly after the repair. done: gets False if the states are equal, or their bytes show nothing."""
+
+        def end(differs: bool) -> None:
+            self._applier.resume()
+            done(differs)
+
+        def read(then: Callable[[SaveJob], None]) -> None:
+            self._saver.start(SaveJob(None, partial(self._context.guard, then)))
+
+        def compare(first: SaveJob) -> None:
+            if not first.checksums or first.checksums == self._replay:
+                end(not first.checksums)
+            else:  # A snapshot with the time or a random number differs even from the next one.
+                read(lambda second: end(not second.checksums or second.checksums == first.checksums))
+
+        def reached() -> None:
+            if self._replay and self._context.progress.applied_index == self._index:
+                self._applier.pause()
+                read(compare)
+            else:  # Nothing has explained the other bytes.
+                done(True)
+
+        self._applier.at(self._index, reached)

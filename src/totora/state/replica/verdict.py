@@ -1,0 +1,343 @@
+"""`decide` and `choose_sources`: which replica is right if they differ, and whose state may replace another one.
+
+Unless an operator names the source, a contradicted state is replaced only by one that two members hold, and that has more holders
+than any other. One original holder is enough if every member that contradicts it is *changed*: it has executed entries with
+another program or build than the one that acknowledged them. `_holders` says who counts
+(docs/design/divergence.md#which-state-wins).
+
+These functions know no node, so all members get the same answer from the same reports.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping, Set
+from dataclasses import dataclass
+from itertools import combinations
+from typing import Literal, NamedTuple, TypeAlias
+
+from ...raft.core.configuration import Configuration
+from ...raft.core.messages import Halt, StateReport
+from ...raft.core.quorum import has_quorum
+from ...types import LogIndex, NodeId
+
+_Reports: TypeAlias = Mapping[NodeId, StateReport]
+
+
+@dataclass(frozen=True, slots=True)
+class Verdict:
+    """What the views of the checksum entry at `index` mean for a node.
+
+    outvoted: a majority agrees on something else.
+    outranked: the node has replayed the commands, and differs from all members that have not.
+    disputed: members differ, and no majority agrees.
+    """
+
+    kind: Literal["outvoted", "outranked", "disputed"]
+    index: LogIndex
+
+
+def decide(id: NodeId, reports: _Reports, configuration: Configuration) -> Verdict | None:
+    """The verdict for node `id`, whose own report is among the others. None: nothing speaks against its state.
+
+    Replays alone outvote nobody. A member has no vote after the checksum entry at which it was outvoted, so that a majority
+    always remains.
+    """
+    voters = {
+        member: {view.index: view for view in report.views}
+        for member, report in reports.items()
+        if not report.is_quarantined
+    }
+    dispute = None
+    for view in reports[id].views:
+        views = {member: each[view.index] for member, each in voters.items() if view.index in each}
+        replays = {member for member, each in views.items() if each.is_replayed}
+        originals = {each.checksum for each in views.values() if not each.is_replayed}
+        winner = None
+        for checksum in originals:
+            group = {member for member, each in views.items() if each.checksum == checksum}
+            holders = _holders(group, replays, reports)
+            if holders - replays and has_quorum(configuration, holders.__contains__):
+                winner = checksum
+        if winner not in (None, view.checksum):
+            return Verdict("outvoted", view.index)
+        if originals and view.checksum not in originals:
+            return Verdict("outranked", view.index)
+        if winner is not None:
+            for member in views.keys() - replays:
+                if views[member].checksum != winner:
+                    del voters[member]
+        elif len(originals) > 1:
+            dispute = dispute or Verdict("disputed", view.index)
+    return dispute
+
+
+def disputed_replays(reports: _Reports) -> LogIndex:
+    """If all these members have a replay flag, an entry at which two of them have last compared other states. 0: none."""
+    if not all(map(is_flagged, reports.values())):
+        return 0
+    states = (
+        {view.index: view.checksum for view in each.views if view.point_index} for each in reports.values()
+    )
+    for one, other in combinations(states, 2):
+        index = max(one.keys() & other.keys(), default=0)
+        if index and one[index] != other[index]:
+            return index
+    return 0
+
+
+@dataclass(frozen=True, slots=True)
+class Claim:
+    """Why a node should get another state.
+
+    cause: its state is `contradicted` by an entry or `outvoted` by a majority, or nothing shows whether it is right.
+    index: the members are compared at this entry, or at a later comparison point.
+    first_index: the first command whose original effect its data on disk may lack.
+    needs_original: it may have acknowledged values that data with a replay flag lacks, however far that reaches.
+    """
+
+    cause: Literal["contradicted", "outvoted", "unconfirmed"]
+    index: LogIndex = 0
+    first_index: LogIndex = 0
+    needs_original: bool = False
+
+    def accepts(self, source: StateReport) -> bool:
+        return not (self.needs_original and is_flagged(source))
+
+
+class Choice(NamedTuple):
+    """The answer to a `Claim`.
+
+    sources: the members whose state may be taken, the best first. The node itself: it continues with its own rows.
+    is_disputed: members offer their states, but only an operator may choose one.
+    lacks_comparison: a comparison of the states may change this answer.
+    witnesses: the members that show that the state of the node is right, so that no change explains its difference.
+    """
+
+    sources: tuple[NodeId, ...] = ()
+    is_disputed: bool = False
+    lacks_comparison: bool = False
+    witnesses: Set[NodeId] = frozenset()
+
+
+def choose_sources(
+    id: NodeId, claim: Claim, reports: _Reports, connected: Collection[NodeId], configuration: Configuration
+) -> Choice:
+    """Whose state may replace that of node `id`, whose own report is among the others."""
+    present = {peer: each for peer, each in reports.items() if peer == id or peer in connected}
+    if halted := halted_majority(present, configuration):
+        if not may_continue(halted, present, configuration):
+            return Choice(is_disputed=True)
+        return Choice((id,) if id in halted else tuple(halted))
+
+    members = {peer: each for peer, each in reports.items() if not each.is_quarantined}
+    if claim.cause == "outvoted":
+        members.pop(id, None)
+    states = _States(members, claim.index)
+    others = {
+        peer: each for peer, each in members.items() if peer != id and peer in connected and not halt_of(each)
+    }
+    candidates = [
+        peer
+        for peer in _most_original(better_members(others, claim.first_index))
+        if others[peer].is_trusted and claim.accepts(others[peer])
+    ]
+    holders = {peer: _holders(states.group(peer), states.replays, reports) for peer in members}
+
+    def is_allowed(source: NodeId) -> bool:
+        group, opponents = states.group(source), states.opponents(source)
+        if claim.cause == "unconfirmed":
+            return True
+        if claim.cause == "outvoted":
+            # Two holders have outvoted this node, so one of them suffices while the others are absent.
+            # But the members may have begun to differ since.
+            is_undisputed = not any(peer in opponents or each.diverged for peer, each in others.items())
+            has_majority = has_quorum(configuration, holders[source].__contains__)
+            return is_undisputed or (has_majority and not reports[source].diverged)
+        if _has_earlier_release(reports):
+            return True
+        if id in members and id not in group:
+            opponents |= states.group(id) - group
+        has_most_holders = all(len(holders[source]) > len(holders[peer]) for peer in opponents)
+        is_explained = all(is_changed(reports[peer]) for peer in opponents)
+        replaces_no_original = source not in states.replays or opponents <= states.replays
+        return (len(holders[source]) >= 2 and has_most_holders) or (is_explained and replaces_no_original)
+
+    own_group = states.group(id) - {id} if id in members else set[NodeId]()
+    witnesses = {peer for peer in own_group - states.replays if not is_changed(reports[peer])}
+
+    def rank(peer: NodeId) -> tuple[bool, int, bool, bool, NodeId]:
+        differs = any(view.checksum for view in reports[peer].views if view.index == claim.index)
+        return peer in states.replays, -len(holders[peer]), peer not in witnesses, differs, peer
+
+    allowed = sorted(filter(is_allowed, candidates), key=rank)
+    sources = tuple(peer for peer in allowed if peer not in states.opponents(allowed[0]))
+    pairs = [
+        pair for pair in combinations(members.keys() & {id, *others}, 2) if not states.have_compared(*pair)
+    ]
+    if claim.cause == "outvoted":
+        lacks_comparison = bool(pairs)
+    else:
+        lacks_comparison = not sources and any(states.agree(*pair) is None for pair in pairs)
+    return Choice(sources, bool(candidates) and not sources, lacks_comparison and bool(candidates), witnesses)
+
+
+def _holders(group: Set[NodeId], replays: Set[NodeId], reports: _Reports) -> set[NodeId]:
+    """The members that count as holders of the state that this group has in common."""
+    if _has_earlier_release(reports):
+        return set(group - replays)
+    # A copy counts as one holder together with its source.
+    by_source: dict[NodeId, NodeId] = {}
+    for member in sorted(group):
+        source = _source_of(member, reports)
+        by_source.setdefault(source, source if source in group else member)
+    holders = set(by_source.values())
+    # A changed replay counts only beside an original. Members that are all changed may agree because of that change.
+    if holders - replays and not all(is_changed(reports[member]) for member in holders):
+        return holders
+    return {member for member in holders if member not in replays or not is_changed(reports[member])}
+
+
+def _source_of(id: NodeId, reports: _Reports) -> NodeId:
+    """The member from which this state comes, through any number of copies that no comparison has confirmed."""
+    chain: list[NodeId] = []
+    while id not in chain:
+        chain.append(id)
+        provenance = reports[id].provenance if id in reports else None
+        if provenance is not None and provenance.copied_from is not None:
+            id = provenance.copied_from
+    return min(chain[chain.index(id) :])  # Two members may have copied each other.
+
+
+def confirms_copy(id: NodeId, index: LogIndex, reports: _Reports, configuration: Configuration) -> bool:
+    """Whether the comparisons from this entry on show that the copy of node `id` is not only right if its source is."""
+    states, source = _States(reports, index), _source_of(id, reports)
+    group = states.group(id)
+    if source in reports and states.have_compared(id, source) and states.agree(id, source) is None:
+        return True  # Even equal states have different snapshots, so no comparison will show more.
+    has_other_holder = any(_source_of(peer, reports) != source for peer in group - states.replays)
+    return has_other_holder or group >= {member.id for member in configuration.members}
+
+
+class _States:
+    """Which members have equal states, as far as their views of the entry at `index` and of later comparison points show."""
+
+    def __init__(self, reports: _Reports, index: LogIndex) -> None:
+        self._reports, self._index = reports, index
+        self._views = {id: {view.index: view for view in report.views} for id, report in reports.items()}
+        views = (view for report in reports.values() for view in report.views)
+        self._points = {view.index for view in views if view.point_index >= max(index, 1)}
+        self.replays = {id for id, report in reports.items() if _is_replay(report)}
+
+    def have_compared(self, one: NodeId, other: NodeId) -> bool:
+        return not self._points.isdisjoint(self._views[one].keys() & self._views[other].keys())
+
+    def agree(self, one: NodeId, other: NodeId) -> bool | None:
+        """None: nothing shows that. Equal results of other commands do not, because these may not have read the difference."""
+        reports = self._reports[one], self._reports[other]
+        if halts := [halt for halt in map(halt_of, reports) if halt is not None]:
+            if len(halts) == 2 and halts[0] == halts[1]:
+                return True
+            if max(each.applied_index for each in reports) >= min(halt.index for halt in halts):
+                return False
+        for index in sorted(self._views[one].keys() & self._views[other].keys(), reverse=True):
+            mine, theirs = self._views[one][index], self._views[other][index]
+            has_snapshots = mine.snapshot_checksum and theirs.snapshot_checksum
+            is_equal = (
+                mine.snapshot_checksum == theirs.snapshot_checksum
+                if has_snapshots
+                else mine.checksum == theirs.checksum
+            )
+            if is_equal and (index == self._index or index in self._points):
+                return True
+            if not is_equal and mine.checksum != theirs.checksum:
+                return False
+        # A restart drops the views of a dispute, but not the dispute.
+        return False if all(each.diverged for each in reports) else None
+
+    def group(self, id: NodeId) -> set[NodeId]:
+        """This member, and those that agree with it."""
+        return {peer for peer in self._reports if peer == id or self.agree(id, peer)}
+
+    def opponents(self, id: NodeId) -> set[NodeId]:
+        """The members that contradict this one, and those that agree with them."""
+        differing = (peer for peer in self._reports if peer != id and self.agree(id, peer) is False)
+        return {each for peer in differing for each in self.group(peer)} - self.group(id)
+
+
+def halted_majority(reports: _Reports, configuration: Configuration) -> list[NodeId]:
+    """The members of a majority that all get the same other outcome for a record. Empty: there is none."""
+    for halt in set(map(halt_of, reports.values())):
+        group = sorted(
+            id for id, each in reports.items() if halt_of(each) == halt and not each.is_quarantined
+        )
+        if halt is not None and halt.outcome and has_quorum(configuration, group.__contains__):
+            return group
+    return []
+
+
+def may_continue(halted: Collection[NodeId], reports: _Reports, configuration: Configuration) -> bool:
+    """Whether a halted majority may keep its rows, although the operator has named no source.
+
+    It may be wrong if a change explains its outcome, or if it has copied one state. But copies count if no member has passed
+    the record, because then there is no other state to choose.
+    """
+    if any(is_changed(reports[peer]) for peer in halted):
+        return False
+    holders = _holders(set(halted), frozenset(), reports)
+    return not passed_halt(halted, reports) or has_quorum(configuration, holders.__contains__)
+
+
+def passed_halt(halted: Collection[NodeId], reports: _Reports) -> list[NodeId]:
+    """The members that have applied the record at which these have halted."""
+    halt = halt_of(reports[min(halted)])
+    return sorted(id for id, each in reports.items() if halt is not None and each.applied_index >= halt.index)
+
+
+def better_members(reports: _Reports, index: LogIndex) -> dict[NodeId, StateReport]:
+    """The members that have the original effect of this command, and whose own replay is not contradicted."""
+    return {
+        id: report
+        for id, report in reports.items()
+        if _original_index(report) >= index and (report.is_trusted or not report.diverged)
+    }
+
+
+def _most_original(reports: _Reports) -> set[NodeId]:
+    """The members without a replay flag. If all have one, the member whose original data reaches furthest."""
+    originals = {id for id, report in reports.items() if not is_flagged(report)}
+    if originals or not reports:
+        return originals
+    return {max(reports, key=lambda id: _original_index(reports[id]))}
+
+
+# -- what a report says
+
+
+def _has_earlier_release(reports: _Reports) -> bool:
+    """Whether a member reports no `Provenance`. Then no copy and no change is known, and any original is enough."""
+    return any(report.provenance is None for report in reports.values())
+
+
+def is_changed(report: StateReport) -> bool:
+    return report.provenance is not None and report.provenance.is_changed
+
+
+def halt_of(report: StateReport) -> Halt | None:
+    return None if report.provenance is None else report.provenance.halt
+
+
+def _original_index(report: StateReport) -> LogIndex:
+    """A state in memory has no replay flag, and release 0.7.0 knows none."""
+    return report.applied_index if report.data is None else report.data.original_index
+
+
+def is_flagged(report: StateReport) -> bool:
+    """Whether the data of a member has a replay flag."""
+    return _original_index(report) < report.applied_index
+
+
+def _is_replay(report: StateReport) -> bool:
+    if not report.is_trusted or is_flagged(report):
+        return True
+    # Only the last view shows that a state in memory is a replay that nothing has confirmed.
+    return report.data is None and bool(report.views) and report.views[-1].is_replayed

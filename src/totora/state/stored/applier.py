@@ -1,0 +1,257 @@
+"""`StoredApplier`: passes committed commands to the thread of a stored machine, as many at a time as have arrived.
+
+    committed, and on this disk -> decoded -> one transaction in the thread -> `progress` -> the callers
+
+Only one run of batches is in the thread, and later ones stay in the log. So a slow machine costs no memory.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable, Sequence
+from functools import partial
+from itertools import islice, takewhile
+from typing import Final
+
+from ...config import Settings
+from ...errors import CommandFailed
+from ...raft.core.batch import Batch, Kind
+from ...types import LogIndex
+from ..apply.applier import Applier, ApplyObserver
+from ..apply.batches import SKIPPED, payloads_of
+from ..apply.progress import Surroundings, ignore
+from ..apply.query_runner import Host
+from ..apply.query_scheduler import QueryScheduler
+from ..apply.stages import BETWEEN_BATCHES, InThread
+from ..machine.steps import Steps, finish
+from .data import Commands, Run
+from .failures import UnrepeatableRecord
+from .jobs import Jobs
+from .local import LocalStored
+from .outcomes import Executed
+from .parallel_queries import ParallelQueries
+from .queries import StoredQueries
+from .results import StoredGate
+
+RUN_BYTES: Final = 1 << 20
+"""The size of the batches in one transaction, unless it has only one."""
+
+
+class StoredApplier(Applier):
+    """Begins batches in its own way, and leaves the rest to `Applier`. A run is a sequence of batches in one transaction.
+
+    on_passed: gets each entry of a leader.
+    admit: gets each batch of commands before the machine does, and returns whether that may happen now.
+    """
+
+    def __init__(
+        self,
+        local: LocalStored,
+        around: Surroundings,
+        settings: Settings,
+        on_passed: Callable[[Batch], None],
+        admit: Callable[[Batch], bool],
+    ) -> None:
+        self._stored = local
+        self._data = local.data
+        self._on_passed = on_passed
+        self._admit = admit
+        self._jobs = Jobs(local, around.guard)
+        self._node = around
+        super().__init__(local, around, settings, RUN_BYTES)
+        self._skipped = frozenset(settings.skip_entries)
+        self._decoded: deque[Commands] = deque()
+        """Those of the first upcoming batches."""
+        self._cluster_commit_index: LogIndex = 0
+        self._last_index_at_start = around.reader.log.last_index
+
+    def _new_queries(self, host: Host) -> QueryScheduler:
+        parts = self._stored, self.calls, host, self.long_calls, self._jobs
+        if self._data.query_threads is None or self._node.supervisor is None:
+            return StoredQueries(*parts)
+        return ParallelQueries(*parts, self._node.supervisor, self._data.query_threads)
+
+    def _new_gate(self) -> StoredGate:
+        self._gate = StoredGate(
+            self._stored,
+            self.progress,
+            self.calls,
+            self.queries,
+            self.wake,
+            self.expedite,
+            self._node.reader,
+            self._jobs,
+        )
+        return self._gate
+
+    # -- the log
+
+    def committed(self, commit_index: LogIndex, *, is_urgent: bool = True) -> None:
+        self._cluster_commit_index = commit_index
+        super().committed(self._usable_index(commit_index), is_urgent=is_urgent)
+
+    def _usable_index(self, commit_index: LogIndex) -> LogIndex:
+        """The other members can commit an entry that this node has not written yet. Then it waits for its own disk.
+
+        After a crash the data would otherwise be ahead of the log, which looks like the data of another node.
+        """
+        durable_index = self._node.reader.log.durable_index
+        return min(commit_index, durable_index)
+
+    def written(self) -> None:
+        """More of the log is on the disk."""
+        if self.source.commit_index < self._cluster_commit_index:
+            self.committed(self._cluster_commit_index)
+
+    def start(self, applied_index: LogIndex, observer: ApplyObserver | None = None) -> None:
+        self.local.halt_reason = self.local.state.restore_failure
+        super().start(applied_index, observer)
+
+    def suspend(self) -> None:
+        super().suspend()
+        self._decoded.clear()
+
+    def restored(self, index: LogIndex) -> None:
+        self.local.halt_reason = self.local.state.restore_failure
+        super().restored(index)
+
+    def stop(self, cause: BaseException | None) -> None:
+        self._data.is_stopping = True
+        self._gate.stop()
+        super().stop(cause)
+
+    def _pass_internal(self, batch: Batch) -> Steps[None]:
+        yield from super()._pass_internal(batch)
+        if batch.first_index <= self._last_index_at_start:
+            self.local.record_migration(None)  # This start may have corrected the script.
+        self._on_passed(batch)
+
+    def _upgrade(self, batch: Batch) -> Steps[None]:
+        """An error stops the node. It cannot leave out commands until it gets another state, because its data would last."""
+        yield from self.migrator.upgrade(batch, may_migrate=True)
+
+    # -- runs
+
+    def _begin_batch(self, steps: int) -> int:
+        if self.local.halt_reason is not None:
+            return 0
+        batch = self.source.upcoming[0]
+        if batch.kind != Kind.ENTRIES:
+            if not self._is_upgrade(batch):
+                return super()._begin_batch(steps)
+            self._begin_upgrade(batch)
+            return 1
+        if self._is_upgrade(batch):
+            finish(self._enter(batch))
+        if batch.last_index <= self._data.passed_index:
+            self._end_old_batch()
+        elif self._admit(batch):
+            self._begin_run()
+        else:
+            return 0
+        return 1
+
+    def _begin_upgrade(self, batch: Batch) -> None:
+        """The machine may change its tables for the version of this entry, which counts as applied only after that."""
+        finish(self._enter(batch))
+        self.progress.stage = stage = InThread()
+        self._jobs.submit(ignore, partial(self._end_upgrade, stage))
+
+    def _end_upgrade(self, stage: InThread, _: None) -> None:
+        if self.progress.stage is not stage:  # A snapshot replaces the state.
+            return
+        self.progress.stage = BETWEEN_BATCHES
+        finish(self._pass_internal(self.source.upcoming.popleft()))
+        self.wake()
+
+    def _begin_run(self) -> None:
+        batches = list(takewhile(self._admit, takewhile(self._may_join, self.source.upcoming)))
+        self._decoded.extend(map(self._decode, batches[len(self._decoded) :]))
+        commands = list(islice(self._decoded, len(batches)))
+        run = Run(commands, self.local.rules, self.local.state.kept.limit_index, self._node.clock.awake_ns)
+        self.progress.stage = stage = InThread()
+        self._jobs.submit(
+            partial(self._data.execute, run), partial(self._end_run, stage), partial(self._fail_run, stage)
+        )
+
+    def _may_join(self, batch: Batch) -> bool:
+        """A run has only commands of one version, and ends where a snapshot is due."""
+        return (
+            batch.kind == Kind.ENTRIES and not self._is_upgrade(batch) and not self._is_awaited_before(batch)
+        )
+
+    def _decode(self, batch: Batch) -> Commands:
+        """Without a transaction for each run, the data may have some commands of a batch and lack the others."""
+        first_index = max(batch.first_index, self._data.passed_index + 1)
+        payloads = islice(payloads_of(batch), first_index - batch.first_index, None)
+        read = self.local.reader().read
+        commands: list[object] = []
+        for index, payload in enumerate(payloads, first_index):
+            try:
+                commands.append(self._skip(index) if index in self._skipped else read(payload))
+            except Exception as error:
+                commands.append(self.failures.outcome(index, payload, error, None))
+        return Commands(first_index, commands, is_whole=first_index == batch.first_index)
+
+    def _skip(self, index: LogIndex) -> CommandFailed:
+        self._node.log("warning", "command_skipped", index=index)
+        return CommandFailed(index, RuntimeError(SKIPPED))
+
+    def _halt(self, stage: InThread, index: LogIndex, error: UnrepeatableRecord) -> None:
+        """The node keeps running, because it may belong to a majority that has the same engine.
+
+        Nothing is stored about this. A restart reaches the entry again, and may have another engine.
+        """
+        if self.progress.stage is not stage:  # A snapshot replaces the state.
+            return
+        self.progress.stage = BETWEEN_BATCHES
+        self.local.halt_reason = (
+            f"this node cannot repeat entry {index:,}: {error}. {error.remedy}, or run `totora repair` for it"
+        )
+        self.review_release()
+        self.wake()  # A repair may wait for the end of the run.
+
+    def _fail_run(self, stage: InThread, error: BaseException) -> None:
+        index = self._data.current_index
+        if isinstance(error, UnrepeatableRecord):
+            self._halt(stage, index, error)
+            return
+        payloads = (each for batch in self.source.upcoming for each in batch.payloads_between(index, index))
+        self.failures.fail_locally(index, self.local.name_of(next(payloads, b"")), error)
+
+    def _end_run(self, stage: InThread, executed: Sequence[Executed]) -> None:
+        if self.progress.stage is not stage:  # A snapshot replaces what the run has done.
+            return
+        self.progress.stage = BETWEEN_BATCHES
+        for each in executed:
+            if self._decoded.popleft().is_whole:
+                self._end_new_batch(each)
+            else:
+                self._end_old_batch()
+        if self.calls.parked.queries:
+            self.calls.parked.changed()
+        self.wake()
+
+    def _end_new_batch(self, executed: Executed) -> None:
+        batch = self._pass_commands()
+        self.local.state.kept.add(batch.first_index, executed.results)
+        self.progress.digests.applied(batch.first_index, executed.digests)
+        self.calls.applied(batch.first_index, executed.outcomes)
+        self.calls.reached(batch.last_index)
+
+    def _end_old_batch(self) -> None:
+        """Commands of this batch were executed before this start. So this node has no results to compare or to return."""
+        self._pass_commands()
+        self.progress.digests.restart()
+        self.gate.release()
+
+    def _pass_commands(self) -> Batch:
+        """The data includes the first of the upcoming batches."""
+        batch = self.source.upcoming.popleft()
+        progress = self.progress
+        self._node.settle((batch,))
+        self.local.time.follow(batch)
+        progress.first_index = batch.last_index + 1
+        progress.command_index = progress.changed_index = batch.last_index
+        progress.batch_count += 1
+        return batch

@@ -1,0 +1,560 @@
+"""`StoredAuditor`: applies the rules for replays to data on disk (docs/design/stored-machines.md#replays).
+
+`history` has the invariant and the flags. This module makes them durable, enforces them, and gets the evidence that removes them.
+A node takes only the state of a member whose original data reaches further, so no two nodes wait for each other.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass
+from functools import partial
+from typing import Final
+
+from msgspec.structs import replace
+
+from ...errors import RaftError, ReplayMismatch
+from ...raft.core.batch import Batch
+from ...raft.core.messages import DataReport, FileCheck, Message, StateReport
+from ...raft.node.directory.opening import Opened
+from ...raft.node.directory.restoring import index_of
+from ...raft.storage.audit import Contradiction, Found, MismatchCause
+from ...types import FAR_NS, NUMBER_MAX, LogIndex, NodeId, RepairStatus
+from ..replica.checkpoints import INTERVAL_NS, Checkpoints
+from ..replica.checksum_writer import QUIET_NS
+from ..replica.comparing import Finding
+from ..replica.context import Context
+from ..replica.divergence import Auditor
+from ..replica.repair import Need
+from ..replica.replay_judge import Contradicted
+from ..replica.verdict import Claim, better_members, is_flagged
+from .comparing import PAUSE_FACTOR, StoredComparer
+from .history import History
+from .local import LocalStored
+
+RESULTS_NS: Final = 3 * QUIET_NS
+"""The longest wait for the results of a leader. One of release 0.7.0 neither logs them on request, nor says that it has none."""
+
+NO_VOTE: Final = "this node has no vote in comparisons"
+
+ROUNDS_MAX: Final = 8
+"""Calls wait for this many rounds of attempts to get the state of a member."""
+
+ABSENT_TIMEOUTS: Final = 2
+"""Calls wait for this many election timeouts for a member that is not connected, and may have the original data."""
+
+
+class _Open:
+    """Nothing is decided or awaited."""
+
+
+@dataclass(frozen=True, slots=True)
+class _Blocked:
+    """An empty node waits for the reports of the members before the command at `index`."""
+
+    index: LogIndex
+
+
+class _MustReplay:
+    """No member could spare an empty node its replay."""
+
+
+@dataclass(frozen=True, slots=True)
+class _Requested:
+    """The leader may log its results of the replayed commands until this time."""
+
+    until_ns: int
+
+
+@dataclass(frozen=True, slots=True)
+class _Logged:
+    """The leader has logged them before this entry."""
+
+    index: LogIndex
+
+
+class StoredAuditor(Auditor):
+    """The judgement of one node about the data of its stored machine."""
+
+    _remedy = (
+        ". Start a member that has the original data. Without one, remove the data of this state machine "
+        "before you change the program, because it has the new effect now"
+    )
+
+    def __init__(
+        self,
+        context: Context,
+        checkpoints: Checkpoints,
+        opened: Opened,
+        send: Callable[[NodeId, Message], object],
+    ) -> None:
+        assert isinstance(context.local, LocalStored), "only a stored machine has this auditor"
+        self._data = data = context.local.data
+        is_empty = data.was_restored or not data.opened_index
+        self._history = History(
+            context.program, opened.audit.stored.history, data.passed_index, is_empty=is_empty
+        )
+        self._state = state = context.local.stored_state
+        saved = opened.origin.checkpoint or opened.recovered.snapshot
+        self._history.inherit(state.saved_replayed_index, index_of(saved))
+        state.replayed_index = lambda: self._history.record.replayed_index
+        self._unconfirmed_warning: str | None = None
+        """A sentence about a replay since the start that nothing could be compared with."""
+        self._new_index: LogIndex = NUMBER_MAX
+        """The entries from here on are known to be younger than this start."""
+        self._admission: _Open | _Blocked | _MustReplay = _Open()
+        self._results: _Open | _Requested | _Logged = _Open()
+        self._absent_ns = self._evidence_ns = FAR_NS
+        self._asked_ns = -FAR_NS
+        """When the node last asked for a comparison of its unconfirmed data."""
+        self.file_check = FileCheck()
+        super().__init__(context, checkpoints, opened, send)
+
+    def _new_comparer(self, *, is_changed: bool) -> StoredComparer:
+        self._comparer = StoredComparer(
+            self._context, self._checkpoints, self._found, self._data, self._history
+        )
+        return self._comparer
+
+    def resume_refusal(self) -> bool:
+        found, self._history.contradiction = self._history.contradiction, None
+        if found is not None:
+            self.contradicted(found.index, found.difference, is_fatal=True)
+        return self.replay.is_contradicted
+
+    # -- what the node may do
+
+    @property
+    def _is_holding(self) -> bool:
+        return self.awaits_members or not self._history.may_serve
+
+    @property
+    def _is_judged(self) -> bool:
+        """Whether the state is known to differ, so that the checksums say nothing about a replay."""
+        return self.replay.has_mismatch or self.majority.is_outvoted or self._checkpoints.is_disputed
+
+    def _conditions(self) -> dict[str, object]:
+        return super()._conditions() | {
+            "unchecked edit": not self._history.record.may_serve,
+            "unchecked results": self._history.unchecked_index,
+            "held data": self._is_holding,
+        }
+
+    @property
+    def awaits_members(self) -> bool:
+        return isinstance(self._admission, _Blocked)
+
+    def _or_blocked(self, index: LogIndex) -> LogIndex:
+        """This index of the history. If it has none, the command before which an empty node waits."""
+        return self._admission.index if isinstance(self._admission, _Blocked) and not index else index
+
+    @property
+    def warning(self) -> str | None:
+        """A sentence about a replay of code that may have changed."""
+        history = self._history
+        if not (history.unconfirmed_index and (self._comparer.is_changed or history.is_inherited)):
+            return self._unconfirmed_warning
+        replay = f"edited code may have executed the commands from entry {history.unconfirmed_index:,} on"
+        return f"{self._unconfirmed_warning or replay}; {NO_VOTE} until {self._awaited_evidence}"
+
+    @property
+    def _awaited_evidence(self) -> str:
+        if not self._local.takes_snapshots:
+            option = f"--accept-replay {self._last_foreign_index}"
+            return f"its machine has `snapshot` and `restore`, or it is started with `{option}`"
+        if not self._can_compare:
+            return "it has copied the original data from a member"
+        if not self._comparer.can_compare_beside_commands:
+            return "you run `totora compare`"
+        return "it is compared with a member that has the original data"
+
+    def prepare_backup(self) -> bool:
+        """A restore would make a replay the original. But a member that is absent must not prevent all backups."""
+        if self._history.has_vote or self.majority.is_outvoted or self._checkpoints.is_disputed:
+            return True
+        if not self._local.takes_snapshots:  # The backup has only the log.
+            return True
+        if self._sees_original and self._can_compare:
+            self._ask_for_comparison()
+        return self._knows_members and not self._better_members()
+
+    def _update(self) -> None:
+        """The history may have changed."""
+        if self.audit.history != (record := self._history.record):
+            self.audit.history = record
+            self.audit.write()
+        if self._gate.is_held != self.is_verifying:
+            self._gate_calls()
+
+    def _audit_written(self) -> None:
+        super()._audit_written()
+        self._context.applier.wake()  # It may wait for the audit file.
+
+    # -- the applier
+
+    def reached(self, batch: Batch) -> None:
+        """The applier has come to this batch."""
+        if self._has_new_entry or self._context.engine.is_old(batch):
+            return
+        self._new_index = batch.first_index
+        if self._history.own_index is None:
+            self._history.own_index = batch.first_index - 1
+        self._update()
+
+    def is_new(self, batch: Batch) -> bool:
+        """Whether this batch is known to be no part of a replay."""
+        return self._new_index <= batch.first_index
+
+    @property
+    def _has_new_entry(self) -> bool:
+        return self._new_index < NUMBER_MAX
+
+    def admit(self, batch: Batch) -> bool:
+        """Whether the machine may get these commands now. Otherwise the applier is woken later."""
+        self.reached(batch)
+        if self.is_new(batch) or self._is_judged:
+            return True
+        history = self._history
+        first_index = max(batch.first_index, self._data.passed_index + 1)
+        is_own = history.is_own(first_index)
+        must_replay = isinstance(self._admission, _MustReplay)
+        # New code may never end on old commands, or stop the node. So an empty node does not even try them.
+        if history.is_empty and self._has_members and not (is_own or must_replay):
+            self._admission = _Blocked(first_index)
+            self._update()
+            return False
+        if batch.last_index > self._progress.replayed_index:
+            self._begin_replay(range(first_index, batch.last_index + 1))
+        return is_own or self.audit.has_history
+
+    def _begin_replay(self, commands: range) -> None:
+        history = self._history
+        history.add_unchecked(commands)
+        if history.is_empty and self._has_members and self._comparer.can_compare_beside_commands:
+            history.mark_unconfirmed(commands.start)  # The fingerprint of a program does not show every edit.
+        self._progress.replayed_index = commands[-1]
+        self._results = _Open()
+        self._update()
+
+    def lost_data(self) -> None:
+        """The node builds its data again, so old commands are judged as after a start without any."""
+        self._history.is_empty = True
+        self._admission = _Open()
+
+    def restored(self) -> None:
+        history, progress = self._history, self._progress
+        if progress.restore_count or history.is_empty:  # The file is a new one.
+            self.audit.failed_check = None
+        if not progress.restore_count:  # It is the start.
+            return
+        if self.awaits_members:
+            self._admission = _Open()
+        if self.repair.is_running:  # A repair that has failed returns to the node's own data.
+            history.hold_unchecked(self._context.raft.commit_index)
+        elif not self.replay.has_mismatch:
+            history.forget()
+        history.inherit(self._state.saved_replayed_index, progress.restored_index)
+        if history.own_index is not None:
+            history.own_index = max(history.own_index, progress.restored_index)
+        # If this is a repair, its end must be noted first.
+        self._context.clock.call_soon(partial(self._context.guard, self._update))
+
+    # -- the members
+
+    def report(self) -> StateReport:
+        history, progress, report = self._history, self._progress, super().report()
+        last_index = max(progress.applied_index, self._data.passed_index)
+        data = DataReport(
+            original_index=history.replayed_index - 1 if history.replayed_index else last_index,
+            own_index=history.own_index if history.has_vote and not self._is_judged else None,
+            awaited_index=progress.replayed_index if history.unchecked_index else 0,
+            unlogged_index=progress.digests.first_index if progress.digests else progress.applied_index + 1,
+            derived_difference=self._comparer.derived_difference,
+            check=self.file_check,
+        )
+        # A comparison must be able to confirm unconfirmed data, so only `original_index` shows that.
+        return replace(report, data=data)
+
+    @property
+    def is_changed(self) -> bool:
+        """A copy has the replay flag of its source, and the change that caused it."""
+        return (self._history.is_inherited and not self.audit.is_unexplained) or super().is_changed
+
+    @property
+    def _first_index(self) -> LogIndex:
+        """The first command whose original effect this node lacks."""
+        return self._or_blocked(self._history.replayed_index)
+
+    @property
+    def _last_foreign_index(self) -> LogIndex:
+        """The end of the commands from before this program. A setting that is left from an earlier edit is lower."""
+        last_index, own_index = self._context.raft.log.summary.last_user_index, self._history.own_index
+        return max(self._first_index, last_index if own_index is None else min(own_index, last_index))
+
+    def _better_members(self) -> dict[NodeId, StateReport]:
+        """The connected members that have the original effect of that command, and whose own replay is not contradicted."""
+        return better_members(self.reports.in_service, self._first_index)
+
+    @property
+    def _sees_original(self) -> bool:
+        """Whether one of these members has no replay in its data, so that a comparison with it decides."""
+        return not all(map(is_flagged, self._better_members().values()))
+
+    def _is_own_at_member(self, index: LogIndex) -> bool:
+        """Whether a member with original data has executed the commands from this one on with the program of this node."""
+        reports = self.reports.in_service.values()
+        data = (each.data for each in reports if each.data and each.program == self._context.program)
+        return any(each.own_index is not None and each.own_index < index for each in data)
+
+    @property
+    def _knows_members(self) -> bool:
+        """Whether the log has the present members, and those that are connected have reported."""
+        raft, reports = self._context.raft, self.reports
+        is_current = raft.leader_id is not None and raft.log.term_at(raft.commit_index) == raft.current_term
+        is_member = any(member.id == raft.id for member in raft.configuration.members)
+        return is_current and is_member and reports.latest.keys() >= set(reports.peers)
+
+    @property
+    def _lacks_member(self) -> bool:
+        return len(self.reports.peers) < len(self._context.raft.link_peers)
+
+    @property
+    def _has_best_data(self) -> bool:
+        """Whether no member has more original data. A report from before the first flagged command does not show that."""
+        reports = self.reports.in_service.values()
+        have_passed = all(report.applied_index >= self._first_index for report in reports)
+        return have_passed and not (self._lacks_member or self._better_members())
+
+    # -- the state of a member
+
+    @property
+    def _may_skip_state(self) -> bool:
+        """Whether the operator lets the node serve without it. The flag stays."""
+        return self._first_index <= self._accepted_index
+
+    @property
+    def _expects_state(self) -> bool:
+        """Whether calls should wait for the state of a member."""
+        rounds_max = 1 if self._may_skip_state else ROUNDS_MAX
+        return self._has_members and bool(self._better_members()) and self.repair.rounds.failed < rounds_max
+
+    def need(self) -> Need | None:
+        history = self._history
+        if self._is_judged:
+            # A restart must repeat the refusal, so that is recorded first.
+            return super().need() if self.audit.has_history or not self.replay.is_fatal else None
+        if not (self._first_index and self._knows_members) or history.unchecked_index:
+            return None
+        claim = Claim("unconfirmed", first_index=self._first_index)
+        need = Need(claim, is_routine=True, kept_index=self._first_index - 1)
+        if self._is_holding:
+            is_needed = self._expects_state and not self._is_held_in_vain
+            return need._replace(was_served=False, needs_copy=not self.awaits_members) if is_needed else None
+        # After a restore that has failed, each further one would make calls wait, and fail again.
+        may_copy = self._context.clock.now_ns() >= self._evidence_ns and not self.repair.restore_has_failed
+        return need if may_copy and not self._can_compare else None
+
+    # -- replays
+
+    def review_check(self) -> None:
+        history = self._history
+        self.repair.review()
+        if self._progress.is_restoring or self.repair.is_running:
+            return
+        was_flagged = not history.has_vote
+        if self._is_judged and self._is_holding:
+            self._end_hold()
+        elif history.unchecked_index:
+            self._review_unchecked()
+        elif self._is_holding:
+            self._review_held()
+        elif history.unconfirmed_index and not self._is_judged:
+            self._review_unconfirmed()
+        # A release that is refused before it executes anything must not replace the record of the previous one.
+        if self._has_new_entry or self._progress.replayed_index or self._gate.is_held or was_flagged:
+            self._update()
+
+    def _review_unchecked(self) -> None:
+        history, progress = self._history, self._progress
+        is_caught_up = self._has_new_entry or progress.applied_index >= self._context.raft.commit_index
+        if progress.applied_index < progress.replayed_index or not is_caught_up or self._awaits_results():
+            return
+        history.hold_unchecked(progress.replayed_index)
+        if history.held_index:  # As a leader, this node must not log them as the acknowledged results.
+            progress.digests.forget(progress.replayed_index + 1)
+
+    def _awaits_results(self) -> bool:
+        """Whether the log may still get results that the unchecked commands must be compared with."""
+        context, raft, progress = self._context, self._context.raft, self._progress
+        is_own = self._history.is_own(self._history.unchecked_index)
+        if raft.leader_id is None:
+            if isinstance(self._results, _Requested):  # The next leader gets the full time.
+                self._results = _Open()
+            return not is_own
+        if raft.leader_id == raft.id:
+            return self._local.time.term < raft.current_term
+        if (leader := self.reports.latest.get(raft.leader_id)) is not None:
+            if is_own and leader.program == context.program:
+                return False
+            has_logged = leader.data is not None and leader.data.unlogged_index > progress.replayed_index
+            if has_logged and not isinstance(self._results, _Logged):
+                self._results = _Logged(leader.applied_index)
+        if isinstance(self._results, _Logged):
+            return progress.applied_index < self._results.index
+        if isinstance(self._results, _Open):
+            self._results = _Requested(context.clock.now_ns() + RESULTS_NS)
+        return context.clock.now_ns() < self._results.until_ns
+
+    @property
+    def _is_held_in_vain(self) -> bool:
+        """Whether a member shows that the program of this node gives the held commands their original effect."""
+        history = self._history
+        return not history.is_inherited and self._is_own_at_member(self._or_blocked(history.held_index))
+
+    def _review_held(self) -> None:
+        """Decide about the commands for which calls are held, or about those that an empty node has before it."""
+        history = self._history
+        index = self._or_blocked(history.held_index)
+        if self._is_held_in_vain:
+            history.own_index, history.held_index = index - 1, 0
+            self._end_hold()
+        elif self._expects_state or not self._knows_members:
+            self._absent_ns = FAR_NS
+        elif self._has_members and self._better_members() and not self._may_skip_state:
+            why = (
+                f"it may give the commands from entry {index:,} on another effect, and the original data could "
+                f"not be copied ({self.repair.rounds.failure}). Remove that cause, and start this node again"
+            )
+            self._context.fail(ReplayMismatch(why, self._context.raft.log.last_index))
+        else:
+            self._absent_ns = min(self._absent_ns, self._context.after_timeouts(ABSENT_TIMEOUTS))
+            if not self._lacks_member or self._context.clock.now_ns() >= self._absent_ns:
+                if history.held_index:
+                    self._report_unconfirmed()
+                self._end_hold()
+                self._admission = _MustReplay()
+
+    def _end_hold(self) -> None:
+        history = self._history
+        history.mark_unconfirmed(history.replayed_index)
+        history.end_unchecked(self._progress.replayed_index)
+        if not self.replay.is_contradicted:
+            history.held_index = 0
+        self._absent_ns = FAR_NS
+        if self.awaits_members:
+            self._admission = _Open()
+            self._context.applier.wake()
+
+    def _report_unconfirmed(self) -> None:
+        index = self._history.held_index
+        self._unconfirmed_warning = (
+            f"the commands from entry {index:,} on were executed after a start with code that may have changed, "
+            "and no member could confirm their effect: check the data that they have written"
+        )
+        self._context.log("warning", "replay_unverified", index=index, why=self._unconfirmed_warning)
+        # Otherwise these are the last commands before a stop, which have seldom been acknowledged.
+        if self._history.is_empty and self._comparer.is_changed and index > self._accepted_index:
+            self.audit.remember(Found(self._unconfirmed_warning))
+
+    def _review_unconfirmed(self) -> None:
+        """The node serves without a vote."""
+        history = self._history
+        if not self._knows_members:
+            return
+        better = self._better_members()
+        # Without snapshots, data can be neither compared nor copied, so only the operator can give evidence.
+        is_accepted = not self._local.takes_snapshots and self._last_foreign_index <= self._accepted_index
+        if self._has_best_data or is_accepted:
+            if not history.is_inherited:
+                history.own_index = history.unconfirmed_index - 1
+            history.confirm(self._progress.applied_index)
+        elif any(map(self._has_same_state, better)):
+            history.confirm(self._progress.applied_index)
+        elif better and self._local.takes_snapshots:
+            self._seek_evidence()
+
+    @property
+    def _can_compare(self) -> bool:
+        """False if a comparison of the replay says nothing here, or at all members that could confirm it."""
+        comparer, better = self._comparer, self._better_members()
+        if not comparer.can_compare or comparer.can_confirm(comparer.failed_point_index):
+            return False
+        leader_id = self._context.raft.leader_id  # This node judges its checksums, so its view is not needed.
+        usable = (each for id, each in better.items() if id == leader_id or self._has_valid_views(each))
+        return not better or any(not comparer.can_confirm(each.failed_mark_index) for each in usable)
+
+    def _has_valid_views(self, report: StateReport) -> bool:
+        """Release 0.7.0 also reports a view if its `content` is another one, or missing."""
+        return report.data is not None or self._comparer.has_same_method(report.program, None)
+
+    def _seek_evidence(self) -> None:
+        self._evidence_ns = min(
+            self._evidence_ns, self._context.after_timeouts(1)
+        )  # The calls that have waited come first.
+        if self._context.clock.now_ns() < self._evidence_ns:
+            return
+        if self._can_compare and self._comparer.can_compare_beside_commands and self._sees_original:
+            self._ask_for_comparison()
+
+    def _ask_for_comparison(self) -> None:
+        """A member that is busy skips a comparison, so it is repeated after a pause."""
+        context, now = self._context, self._context.clock.now_ns()
+        pause_ns = max(INTERVAL_NS, PAUSE_FACTOR * self._comparer.duration_ns)
+        if not context.saver.is_busy and now >= self._asked_ns + pause_ns:
+            self._asked_ns = now
+            self.compare_after(context.raft.commit_index + 1)
+
+    def _has_same_state(self, peer: NodeId) -> bool:
+        view, (point_index, _) = self.majority.state_view, self.last_comparison
+        if view is None or not self._comparer.can_confirm(point_index):
+            return False
+        if not self._has_valid_views(self.reports.latest[peer]):
+            return False
+        return self.reports.has_view(peer, replace(view, is_replayed=False))
+
+    def tick(self) -> None:
+        super().tick()
+        if self._history.unconfirmed_index and not self.is_busy:
+            self.ask_members()
+
+    # -- differences
+
+    def _found(self, finding: Finding) -> None:
+        if finding.entry.is_replayed and finding.view.is_replayed:
+            # One replay cannot contradict another. The view is kept, so that a member with original data can decide.
+            finding = finding._replace(difference=None)
+        super()._found(finding)
+        self._update()
+
+    def _agreed(self, finding: Finding) -> None:
+        """The comparer has noted that in the history."""
+
+    def contradicted(
+        self, index: LogIndex, difference: str, *, is_fatal: bool, cause: MismatchCause = "replay"
+    ) -> None:
+        """Only a changed program that has not served yet is refused."""
+        history = self._history
+        # The results of accepted commands may have been logged after the refusal that named the index.
+        is_accepted = 0 < self._progress.replayed_index <= self._accepted_index
+        is_fatal = history.held_index > 0 and self._comparer.is_changed and not is_accepted
+        if is_fatal and index > self._accepted_index and not self._is_judged:
+            history.contradiction = Contradiction(index, difference)
+        self._update()
+        super().contradicted(index, difference, is_fatal=is_fatal, cause=cause)
+
+    def _review_mismatch(self, mismatch: Contradicted) -> None:
+        if mismatch.is_fatal and not self.audit.has_history:
+            return
+        # The member may still check its own replay, or a download from another one may have failed.
+        if mismatch.is_fatal and self._expects_state and not self.repair.restore_has_failed:
+            mismatch.deadline_ns = max(mismatch.deadline_ns, self._context.after_timeouts(1))
+        super()._review_mismatch(mismatch)
+
+    def repaired(self, outcome: RepairStatus | RaftError, *, is_requested: bool) -> None:
+        if isinstance(outcome, RepairStatus):
+            self._unconfirmed_warning = None
+            self._history.forget()
+            self._history.inherit(self._state.saved_replayed_index, outcome.index)
+        self.audit.history = self._history.record
+        super().repaired(outcome, is_requested=is_requested)
+        self.audit.write()

@@ -1,0 +1,168 @@
+"""`StoredComparer`: compares a stored machine with the checksum entries, and notes in its `History` what they show."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Final
+
+import msgspec
+
+from ...raft.core.messages import StateView
+from ...rules import Rule
+from ...types import LogIndex
+from ..apply.checksum_entries import ChecksumEntry, checksum_named, differing_names
+from ..fingerprint.program import LIBRARY_ONLY
+from ..machine.checksums import DERIVED, hides_fields
+from ..replica.checkpoints import Checkpoints
+from ..replica.comparing import Comparer, Finding
+from ..replica.context import Context
+from .data import StoredData
+from .history import History
+from .state import CONTENT_CODE, NAMES
+
+PAUSE_FACTOR: Final = 50
+"""Regular comparisons are this many times their duration apart. That is 2 % of the time, which leaves room for slower members."""
+
+
+class StoredComparer(Comparer):
+    """derived_difference: the derived values that differed from the leader's at the last comparison. Empty: none did."""
+
+    def __init__(
+        self,
+        context: Context,
+        checkpoints: Checkpoints,
+        found: Callable[[Finding], None],
+        data: StoredData,
+        history: History,
+    ) -> None:
+        super().__init__(context, checkpoints, found, lambda: False, is_changed=history.is_changed)
+        self._history = history
+        self._content_code: Final = data.content_code
+        self._hides_fields = hides_fields(self._local.signature.result_of(None))
+        self._has_content: Final = data.is_comparable and self._local.takes_snapshots
+        self.can_compare_beside_commands = self._has_content and not data.reads_lazily("content")
+        self.derived_difference = ""
+        # The interval depends on the size, and a start reads no data.
+        if (saved := context.raft.snapshot) is not None:
+            self._local.state.size_bytes = max(self._local.state.size_bytes, saved.size_bytes)
+
+    @property
+    def can_compare(self) -> bool:
+        """Whether a comparison of the states can be expected to give checksums."""
+        return self._has_content and not self._has_failed
+
+    @property
+    def is_replayed(self) -> bool:
+        return not self._history.has_vote
+
+    @property
+    def _waits_at_points(self) -> bool:
+        return False  # The state may be large, and its results are checked.
+
+    @property
+    def compares_regularly(self) -> bool:
+        raft = self._context.raft
+        has_rules = raft.log.summary.rules >= Rule.STORED_COMPARISONS
+        return has_rules and self.can_compare_beside_commands and bool(raft.link_peers)
+
+    @property
+    def is_interval_known(self) -> bool:
+        return not self._is_computing
+
+    @property
+    def interval_ns(self) -> int:
+        return max(super().interval_ns, PAUSE_FACTOR * self.duration_ns)
+
+    def _agreeing(self, index: LogIndex, entry: ChecksumEntry) -> StateView:
+        return StateView(index, 0, self.is_replayed)
+
+    # -- results
+
+    def _compare_results(self, index: LogIndex, entry: ChecksumEntry) -> None:
+        history, digests = self._history, self._progress.digests
+        last_index = entry.first_index + len(entry.digests) - 1
+        # Results are logged in their order, so those of the commands before the first compared one will never come.
+        if digests:
+            history.hold_unchecked(min(max(entry.first_index, digests.first_index) - 1, last_index))
+        else:  # This node has no results left to compare.
+            history.hold_unchecked(last_index)
+        replayed_index = history.end_unchecked(last_index)
+        wrong, mine = digests.compare(entry)
+        if replayed_index and self.is_foreign(entry):
+            self._replayed_foreign(replayed_index)
+        has_other_type = bool(differing_names(self._local.signature.result_types, entry.result_types))
+        replay_differs = 0 < wrong <= self._progress.replayed_index
+        if replay_differs and (has_other_type or self.is_foreign(entry)):
+            history.hold(replayed_index)
+        # A new field may explain another result. Then that is no evidence against the data, just as it is none for it.
+        may_hide_field = self.is_foreign(entry) and self._hides_fields
+        if has_other_type or (wrong and may_hide_field and self._may_have_fields(wrong)):
+            return
+        if replay_differs and not entry.is_replayed:
+            history.mark_unconfirmed(replayed_index or wrong)
+        self._judge_results(index, entry, wrong, mine)
+
+    def _replayed_foreign(self, index: LogIndex) -> None:
+        """Equal results of two programs do not show that their data is equal."""
+        self.is_changed = True
+        if self._history.is_empty:
+            self._history.hold(index)
+        self._history.mark_unconfirmed(index)
+
+    def _may_have_fields(self, index: LogIndex) -> bool:
+        """Whether this result may be structured, so that a new field could explain its difference."""
+        kept = self._local.state.kept.find(index, 1, None)
+        if kept is None:
+            return True
+        if not isinstance(result := kept[0], msgspec.Raw):  # It is an error.
+            return False
+        try:
+            msgspec.msgpack.decode(result, type=float | str | bool | None)
+        except msgspec.ValidationError:
+            return True
+        return False
+
+    # -- states
+
+    def can_confirm(self, point_index: LogIndex) -> bool:
+        """Whether the checksums at this point cover all replayed or copied data. Without `content` they cover none."""
+        progress = self._progress
+        return self._has_content and point_index > max(progress.replayed_index, progress.restored_index)
+
+    def _reach_point(self, index: LogIndex) -> None:
+        if not self._history.may_serve:
+            # Calls wait, and a read of the whole state would delay them. The state may be replaced anyway.
+            self.point_index, self.checksums, self._recorded = index, {}, None
+        else:
+            super()._reach_point(index)
+
+    def has_same_method(self, program: int, content_code: int | None) -> bool:
+        """Whether a member is known to have the `content` of this node. content_code: None: it runs release 0.7.0."""
+        if content_code is None:
+            return program == self._context.program or self._content_code == LIBRARY_ONLY
+        # The code of one program differs between versions of Python.
+        return content_code == self._content_code or (content_code != 0 and program == self._context.program)
+
+    def _is_evidence(self, entry: ChecksumEntry, *, is_equal: bool) -> bool:
+        """Another `content` may explain any difference, and may omit everything. So only equal data counts then."""
+        content_code = checksum_named(entry.checksums, CONTENT_CODE)
+        if not self._has_content:  # Machines without it agree, so that their version can rise.
+            return is_equal and not content_code
+        has_data = self.checksums.keys() != {NAMES}
+        return self.has_same_method(entry.program, content_code) or (is_equal and has_data)
+
+    def _compare_states(self) -> None:
+        if self._recorded is not None and self.checksums:
+            _, entry = self._recorded
+            self.checksums = {name: each for name, each in self.checksums.items() if name != CONTENT_CODE}
+            names = differing_names(self.checksums, entry.checksums)
+            if not self._is_evidence(entry, is_equal=not names):
+                self.failed_point_index = entry.point_index
+                self._recorded, self.checksums = None, {}
+                return
+            derived = [name.removeprefix(DERIVED) for name in names if name.startswith(DERIVED)]
+            self.derived_difference = next(iter(derived), "")
+            equals_original = len(derived) == len(names) and not entry.is_replayed
+            if equals_original and self._history.unconfirmed_index and self.can_confirm(entry.point_index):
+                self._history.confirm(self._progress.applied_index)
+        super()._compare_states()

@@ -1,0 +1,414 @@
+"""`StoredData`: the only code that calls a stored machine. It knows no log and no event loop."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import AbstractContextManager, nullcontext
+from functools import partial
+from pathlib import Path
+from types import GeneratorType
+from typing import Any, Final, NamedTuple, cast
+
+import msgspec
+
+from ... import stored
+from ...class_names import encoded_as
+from ...errors import CommandFailed, ConfigurationError, LocalFailure, NotYet, RaftError
+from ...ports import VersionedMachine
+from ...raft.deferred import DEFERRED, evaluated, may_be_generator, require_finished
+from ...raft.storage.audit import FailedCommands
+from ...raft.storage.scripts import ScriptsFile
+from ...raft.system.call_threads import this_thread
+from ...raft.system.local_failures import causes_of, is_of_the_disk, is_shortage
+from ...raft.wire.results import RecordedFailure, Results, decode_results
+from ...types import LogIndex
+from ..fingerprint.program import fingerprint_of_method
+from ..machine.hooks import checked_parts
+from ..supervision.naming import Kind
+from .failures import may_be_of_storage
+from .outcomes import KEPT_BYTES_MAX, BatchOutcomes, Executed
+from .sqlite_hooks import NO_HOOKS, hooks_of
+
+__totora_calls_user__ = True  # `place_in` looks for the user's line only inside the calls of this module.
+
+RUN_NS: Final = 50_000_000
+"""A transaction ends with the batch that reaches this time, because callers and queries wait for it."""
+
+STORED_BYTES_MAX: Final = 4 * KEPT_BYTES_MAX
+"""The maximum for `keep_results`, because a database limits its values. Only very many small results exceed it."""
+
+ENGINE_CHARACTERS_MAX: Final = 200
+
+
+class Commands(NamedTuple):
+    """The commands of one batch that the data lacks. A RaftError is the outcome of an entry that is not executed.
+
+    is_whole: False: the data has the first commands of the batch, because a crash has interrupted it.
+    """
+
+    first_index: LogIndex
+    commands: Sequence[object]
+    is_whole: bool = True
+
+
+class Run(NamedTuple):
+    """The batches for one transaction.
+
+    forget_index: the results before it are no longer needed.
+    now_ns: a clock that limits the transaction to `RUN_NS`.
+    """
+
+    batches: Sequence[Commands]
+    rules: int
+    forget_index: LogIndex = 0
+    now_ns: Callable[[], int] = lambda: 0
+
+
+class Answer(NamedTuple):
+    """The outcome of a query. error: None: it has returned `value`."""
+
+    value: object
+    error: Exception | None = None
+
+
+@encoded_as("totora.aio.server.stored.data:_HookNotRun")
+class _HookNotRun(ConfigurationError):
+    """The body of a method has not run, and no caller gets this as a result. So the node must stop."""
+
+
+class StoredData:
+    """A stored machine, with a default for each optional method. All methods must run in one thread.
+
+    opened_index: `applied_index` when the data was last opened or restored.
+    passed_index: the machine needs no command up to this one: the data had it then, or it is known to have failed.
+    failed: the last commands since then, if they have left no index in the data.
+    current_index: the command that was begun last, for messages.
+    was_restored: a saved state has replaced the data since this start.
+    is_outdated: the node has passed a saved state that the engine has refused. The data must stay as it is.
+    is_stopping: the node has stopped, so an open transaction is given up. The event loop sets this.
+    running: the current command, query, tried version or name of a method, in a new tuple for each call. Any thread may read it.
+    thread_id: the thread that makes the calls.
+    engine: see `stored.DescribesEngine`; empty: the machine does not say.
+    problem: what a `SqliteMachine` has found in the check of its file; None: nothing.
+    has_own_file: it is a `SqliteMachine`, whose file the node checks and rebuilds.
+    scripts: the checksums of the scripts with which a `SqliteMachine` builds its tables, by version.
+    query_threads: they call `run_query` and `stops_query`; None: queries take turns with the commands.
+    scripts_file: records those that have run; None: there are no scripts, or there is no data directory.
+    """
+
+    command_kind: Kind = "stored command"
+
+    def __init__(self, machine: Any) -> None:
+        self._machine = machine
+        self._transaction = self._new_transaction if isinstance(machine, stored.Transacting) else nullcontext
+        self._keeps_results = isinstance(machine, stored.KeepsResults)
+        self._forgets_results = isinstance(machine, stored.ForgetsResults)
+        self._stores_version = isinstance(machine, stored.StoresVersion)
+        judges_errors = isinstance(machine, stored.JudgesErrors)
+        self._judge = partial(self._call, "is_storage_failure") if judges_errors else None
+        self._hooks: Final = hooks_of(machine)
+        self._rules = 0
+        self._version = 0
+        self._forgotten_index: LogIndex = 0
+        self._succeeded_index: LogIndex = 0
+        self._reading: object = None
+        """The iterator of the machine that is being read."""
+        self.opened_index: LogIndex = 0
+        self.passed_index: LogIndex = 0
+        self.failed: FailedCommands | None = None
+        self.current_index: LogIndex = 0
+        self.was_restored = self.is_outdated = self.is_stopping = False
+        self.running: tuple[Kind, object] | None = None
+        self.thread_id = 0
+        self.engine = ""
+        self.problem: str | None = None
+        self.has_own_file: Final = self._hooks is not NO_HOOKS
+        self.scripts: Final = self._hooks.scripts
+        self.query_threads: Final = self._hooks.query_threads
+        self.scripts_file: ScriptsFile | None = None
+        self.takes_directory: Final = isinstance(machine, stored.Openable)
+        self.recalls_results: Final = isinstance(machine, stored.KeepsResults | stored.RecallsResults)
+        self.is_comparable: Final = isinstance(machine, stored.Comparable)
+        self.content_code: Final = (
+            fingerprint_of_method(type(machine), "content") if self.is_comparable else 0
+        )
+
+    def _call(self, name: str, *arguments: object) -> Any:
+        self.running = "stored hook", name
+        try:
+            return self._finished(name, getattr(self._machine, name)(*arguments))
+        finally:
+            self.running = None
+
+    def _finished(self, name: str, result: object) -> Any:
+        try:
+            require_finished(name, result)
+        except ConfigurationError as error:
+            raise _HookNotRun(str(error)) from None
+        return result
+
+    # -- the start and the end
+
+    def open(self, directory: Path) -> None:
+        self._hooks.watch_stop(lambda: self.is_stopping)
+        self._call("open", directory)
+        self.problem = self._hooks.problem()
+
+    def claim(self, owner: str) -> str:
+        """Read what the node needs to know about the open data. Returns its owner."""
+        self.thread_id = this_thread()
+        machine = self._machine
+        found = self._call("claim", owner) if isinstance(machine, stored.Claimable) else owner
+        if isinstance(machine, stored.DescribesEngine):
+            self.engine = str(self._call("describe_engine"))[:ENGINE_CHARACTERS_MAX]
+        self.opened_index = self.passed_index = self.applied_index()
+        return found
+
+    def close(self) -> None:
+        try:
+            self.end_reading()
+        finally:
+            if isinstance(self._machine, stored.Closable):
+                self._call("close")
+
+    def applied_index(self) -> LogIndex:
+        """Raises ConfigurationError if the machine returns something else."""
+        index = self._call("applied_index")
+        if type(index) is not int or index < 0:
+            raise ConfigurationError(
+                f"applied_index() must return the index of a command or 0, not {index!r:.100}"
+            )
+        return index
+
+    def applied_version(self) -> int:
+        """0: the machine stores none."""
+        return self._call("applied_version") if self._stores_version else 0
+
+    def use_rules(self, rules: int) -> None:
+        if rules != self._rules:
+            self._hooks.use_rules(rules)
+        self._rules = rules
+
+    def try_version(self, version: int, rules: int, is_abandoned: Callable[[], bool]) -> str | None:
+        """Run the `scripts` up to this version, and undo them. Returns their error."""
+        self.running = "stored trial", version
+        try:
+            return self._hooks.try_version(version, rules, is_abandoned)
+        finally:
+            self.running = None
+
+    def require_usable_scripts(self, logged_version: int) -> None:
+        """At a start: raises ConfigurationError for a wrong script that `open` has not refused."""
+
+    def has_version(self, version: int) -> bool:
+        """Whether `use_version` has ended for it. Any thread may ask."""
+        return version == self._version
+
+    def use_version(self, version: int) -> None:
+        if version != self._version and not self.is_outdated and isinstance(self._machine, VersionedMachine):
+            self._call("use_version", version)
+            if self.scripts_file is not None:
+                self.scripts_file.record(self.applied_version())
+        self._version = version
+
+    # -- commands and queries
+
+    def execute(self, run: Run) -> list[Executed]:
+        """Execute the first batches of a run, at least one. After an error, the node must stop."""
+        executed: list[Executed] = []
+        is_complete = False
+        until_ns = run.now_ns() + RUN_NS
+        self.current_index = run.batches[0].first_index
+        # `open` records nothing, because a start with a wrong release may still be refused for its snapshot.
+        if self.scripts_file is not None:
+            self.scripts_file.record(self.applied_version())
+        large_bytes = 0
+        with self._transaction():
+            for batch in run.batches:
+                executed.append(self._execute_batch(batch, run.rules))
+                large_bytes += executed[-1].large_bytes
+                if run.now_ns() >= until_ns or large_bytes >= KEPT_BYTES_MAX:
+                    break
+            if self._forgets_results and run.forget_index > self._forgotten_index:
+                self._call("forget_results", run.forget_index)
+                self._forgotten_index = run.forget_index
+            is_complete = True
+        if not is_complete:
+            raise LocalFailure("transaction() has suppressed a failure of the storage")
+        has_failed = isinstance(executed[-1].outcomes[-1], RaftError)
+        self.failed = self._failed_commands() if has_failed else None
+        return executed
+
+    def _new_transaction(self) -> AbstractContextManager[object]:
+        manager = self._call("transaction")
+        if not isinstance(manager, AbstractContextManager):
+            raise _HookNotRun(
+                f"transaction() must return a synchronous context manager, not {manager!r:.100}"
+            )
+        return cast("AbstractContextManager[object]", manager)
+
+    def _failed_commands(self) -> FailedCommands | None:
+        stored_index = self.applied_index()
+        # A machine that writes later may still lack a successful command, which must come again.
+        if self._succeeded_index <= stored_index < self.current_index:
+            return FailedCommands(stored_index, self.current_index)
+        return None
+
+    def _execute_batch(self, batch: Commands, rules: int) -> Executed:
+        apply = self._machine.apply
+        outcomes = BatchOutcomes(batch.first_index, rules)
+        for index, command in enumerate(batch.commands, batch.first_index):
+            if self.is_stopping:
+                raise LocalFailure("the node has stopped")
+            self.current_index = index
+            try:
+                if isinstance(command, RaftError):
+                    outcome: object = command
+                else:
+                    self.running = self.command_kind, command
+                    result = apply(command, index)
+                    outcome = evaluated("apply", result) if type(result) in DEFERRED else result
+                    self._succeeded_index = index
+            except Exception as error:
+                if self._stops_command(error):
+                    raise
+                outcome = CommandFailed(index, error)
+            finally:
+                self.running = None
+            outcomes.add(outcome)
+        executed = outcomes.finish()
+        if self._keeps_results and batch.is_whole:
+            data = _ENCODE(executed.results)
+            if len(data) <= STORED_BYTES_MAX:
+                self._call("keep_results", batch.first_index, data)
+        return executed
+
+    def _stops_command(self, error: Exception) -> bool:
+        """Whether an error of a command stops the node."""
+        judge = self._judge or may_be_of_storage
+        return any(isinstance(each, MemoryError) or _stops_node(each, judge) for each in _causes(error))
+
+    def ask(self, query: object, is_abandoned: Callable[[], bool] = lambda: False) -> Answer:
+        """After an error, the node must stop. is_abandoned: tells a `SqliteMachine` that nobody waits for the answer."""
+        self._hooks.watch_query(is_abandoned)
+        self.running = "stored query", query
+        try:
+            return Answer(self.run_query(query))
+        except Exception as error:
+            if self.stops_query(error):
+                raise
+            return Answer(None, error)
+        finally:
+            self.running = None
+
+    def run_query(self, query: object) -> object:
+        answer = self._machine.query(query)
+        return evaluated("query", answer) if type(answer) in DEFERRED else answer
+
+    def stops_query(self, error: Exception) -> bool:
+        """Only damage stops the node. A client would repeat a query that needs too much at one node after another."""
+        if self._hooks.reports_damage:
+            return any(isinstance(each, LocalFailure) for each in _causes(error))
+        judge = self._judge or is_of_the_disk
+        return any(_stops_node(each, judge) for each in _causes(error) if not is_shortage(each))
+
+    def stops_reading(self, error: Exception) -> bool:
+        """Whether an error of a snapshot or a stored result stops the node.
+
+        In doubt it does not: nothing has changed, and a client could otherwise stop one node after another.
+        """
+        judge = self._judge or is_of_the_disk
+        return any(_stops_node(each, judge) for each in _causes(error))
+
+    def recall(self, first_index: LogIndex, count: int) -> Sequence[object] | None:
+        """The outcomes of a batch that the data includes. None: the machine has not kept all of them.
+
+        Raises the errors of the machine.
+        """
+        if self._keeps_results:
+            data = self._call("kept_results", first_index)
+            return None if data is None else _outcomes_in(_DECODE(data), first_index)
+        try:
+            return [self._call("result_at", index) for index in range(first_index, first_index + count)]
+        except KeyError:
+            return None
+
+    # -- the whole data
+
+    def reads_lazily(self, method: str) -> bool:
+        """Whether `snapshot` or `content` runs no code when it is called, and so cannot keep the data of that moment."""
+        return may_be_generator(getattr(self._machine, method, None))
+
+    def snapshot(self) -> Iterator[bytes]:
+        return checked_parts(self._machine, self._begin_reading("snapshot"))
+
+    def content(self) -> Iterator[tuple[str, bytes]]:
+        return iter(self._begin_reading("content"))
+
+    def _begin_reading(self, name: str) -> Any:
+        self.end_reading()
+        iterator: Any = getattr(self._machine, name)()
+        if type(iterator) is not GeneratorType:
+            self._finished(name, iterator)
+        self._reading = iterator
+        return self._reading
+
+    def end_reading(self) -> None:
+        """Close the last iterator, which may hold a transaction or a file."""
+        iterator, self._reading = self._reading, None
+        if isinstance(iterator, stored.Closable):
+            iterator.close()
+
+    def check_file(self) -> None:
+        self._hooks.check_file()
+
+    def new_damage_check(self) -> Callable[[], str | None]:
+        return self._hooks.new_damage_check()
+
+    def reopen(self) -> None:
+        self._replace(self._hooks.reopen)
+
+    def restore(self, parts: Iterator[bytes], saved_index: LogIndex) -> None:
+        """saved_index: `applied_index` when the parts were made. Raises the errors of the machine, and ConfigurationError."""
+        self._replace(partial(self._call, "restore", parts))
+        if self.opened_index != saved_index:
+            raise ConfigurationError(
+                f"applied_index() is {self.opened_index:,} after restore(), but it was {saved_index:,} at snapshot(): "
+                "put the index into the snapshot, and restore it with the data"
+            )
+
+    def _replace(self, replace: Callable[[], None]) -> None:
+        self.end_reading()
+        self._version = self._forgotten_index = self._succeeded_index = 0
+        replace()
+        self._rules = 0
+        self.problem = self._hooks.problem()
+        self.was_restored = True
+        self.is_outdated = False
+        self.opened_index = self.passed_index = self.applied_index()
+        self.failed = None
+
+
+def _outcomes_in(results: Results, first_index: LogIndex) -> list[object]:
+    """Errors stay encoded, so that a client gets the same one as without the restart."""
+    outcomes: list[object] = list(decode_results(results, first_index, frozenset()))
+    for raised in results.raised:
+        outcomes[raised.position] = RecordedFailure(raised)
+    return outcomes
+
+
+def _stops_node(error: Exception, judge: Callable[[Exception], bool]) -> bool:
+    """A machine's judge knows the errors of its database. It is not asked about those whose meaning is certain."""
+    if isinstance(error, LocalFailure | _HookNotRun) or (
+        isinstance(error, OSError) and is_of_the_disk(error)
+    ):
+        return True
+    return not isinstance(error, NotYet) and judge(error)
+
+
+def _causes(error: Exception) -> Iterator[Exception]:
+    return (each for each in causes_of(error) if isinstance(each, Exception))
+
+
+_ENCODE: Final = msgspec.msgpack.Encoder().encode
+_DECODE: Final = msgspec.msgpack.Decoder(Results).decode

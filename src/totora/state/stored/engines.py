@@ -1,0 +1,92 @@
+"""`EngineCheck`: warns if the engine of a stored machine differs from that of the leader (`stored.DescribesEngine`).
+
+If any two members differ, one of the followers differs from the leader. So only the leader announces its engine.
+It also announces its scripts, because the handshake does not compare those with which a new cluster begins.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+import msgspec
+
+from ...raft.core.batch import Batch, Kind
+from ...raft.node.node_context import NodeContext
+from ...types import NodeId, Term
+
+
+class _Announcement(msgspec.Struct, frozen=True):
+    """The note in an entry of the leader. It is no array, so it does not decode as a checksum entry."""
+
+    leader: NodeId
+    engine: str
+    scripts: dict[int, str] = {}
+
+
+_DECODE: Final = msgspec.msgpack.Decoder(_Announcement).decode
+
+
+class EngineCheck:
+    """engine: empty: the machine describes none. scripts: see `StoredData`."""
+
+    def __init__(self, node: NodeContext, engine: str, scripts: dict[int, str]) -> None:
+        self._scripts = scripts
+        self._node, self._raft, self._engine = node, node.engine.raft, engine
+        self._announced: tuple[Term, frozenset[NodeId]] = 0, frozenset()
+        """The term of the last announcement, and the members that have been connected since."""
+        self._difference: str | None = None
+        self._difference_term: Term = 0
+        self.foreign_term: Term = 0
+        """The last term whose leader has announced another engine."""
+
+    @property
+    def difference(self) -> str | None:
+        """A sentence. None: none is known. It ends with its term, because a snapshot may skip the next announcement."""
+        return self._difference if self._difference_term == self._raft.current_term else None
+
+    def tick(self) -> None:
+        """Announce the engine in each term, and whenever a member connects, because it may have another one now."""
+        raft, linked = self._raft, frozenset(self._node.engine.linked)
+        if not self._engine or raft.role_name != "leader":
+            return
+        self._difference = None
+        term, members = self._announced
+        if linked and (term != raft.current_term or not linked <= members):
+            last_index = raft.log.last_index
+            own = _Announcement(raft.id, self._engine, self._scripts)
+            self._node.engine.keep_time(msgspec.msgpack.encode(own))
+            if raft.log.last_index == last_index:  # It cannot append now, so the next tick tries again.
+                return
+        self._announced = raft.current_term, linked
+
+    def passed(self, batch: Batch) -> None:
+        """The applier has reached this entry of a leader. One of an earlier term may be outdated."""
+        if batch.kind != Kind.NOOP or batch.count != 1:
+            return
+        try:
+            leader = _DECODE(next(batch.each_payload()))
+        except ValueError:
+            return
+        if leader.engine != self._engine:
+            self.foreign_term = batch.term
+        if batch.term != self._raft.current_term:
+            return
+        before, self._difference_term = self._difference, batch.term
+        self._difference = None if leader.leader == self._raft.id else self._difference_from(leader)
+        if self.difference not in (None, before):
+            self._node.log("warning", "engine_differs", why=self.difference)
+
+    def _difference_from(self, leader: _Announcement) -> str | None:
+        id = self._raft.id
+        for version, checksum in sorted(self._scripts.items()):
+            if leader.scripts.get(version, checksum) != checksum:
+                return (
+                    f"nodes {id} and {leader.leader} have different scripts for the tables of version {version}: "
+                    "start the same release on all members, and run `totora compare`"
+                )
+        if self._engine and leader.engine != self._engine:
+            return (
+                f"node {id} uses {self._engine}, and node {leader.leader} uses {leader.engine}, so commands may "
+                "have different effects: use one version on all members, and run `totora compare`"
+            )
+        return None

@@ -1,0 +1,44 @@
+"""Tells the failures of a machine's storage from the errors of its commands, if the machine does not (`stored.JudgesErrors`)."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from ...class_names import encoded_as
+from ...errors import LocalFailure
+
+_OF_DRIVERS: Final = frozenset(("DatabaseError", "InterfaceError"))
+_OF_THE_DATA: Final = frozenset(("IntegrityError", "DataError"))
+"""Names of the classes that PEP 249 prescribes for all database drivers."""
+
+
+@encoded_as("totora.raft.state.stored.failures:UnrepeatableRecord")
+class UnrepeatableRecord(LocalFailure):
+    """A statement that a leader has recorded has another outcome here. Its transaction is undone, and the data is intact.
+
+    is_older: the engine of this node is known to be older than that of the leader.
+    outcome: what this node gets instead. Empty: it could not continue with that, even if an operator chose its data.
+    """
+
+    def __init__(self, why: str, *, is_older: bool = False, outcome: str = "") -> None:
+        super().__init__(why)
+        self.is_older, self.outcome = is_older, outcome
+
+    @property
+    def remedy(self) -> str:
+        """A later version need not have a feature that depends on the build."""
+        if self.is_older:
+            return "Upgrade its engine and restart it"
+        return "Restart it with a build of its engine that has all features of the leader's"
+
+
+@encoded_as("totora.raft.state.stored.failures:FileChanged")
+class FileChanged(LocalFailure):
+    """Another program has changed the file of a `SqliteMachine`. The node builds it again, and need not stop."""
+
+
+def may_be_of_storage(error: Exception) -> bool:
+    """In doubt the node stops, because that can be corrected, whereas a wrong result may go unnoticed."""
+    names = {kind.__name__ for kind in type(error).__mro__}
+    is_of_driver = not names.isdisjoint(_OF_DRIVERS) and names.isdisjoint(_OF_THE_DATA)
+    return is_of_driver or isinstance(error, OSError)

@@ -1,0 +1,109 @@
+"""`FileChecker`: checks all tables and indexes of a `SqliteMachine`, for `totora compare` and `totora check-file`.
+
+It only reports. A check can be wrong on all nodes at once, so an operator decides whether a file is discarded.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+from typing import Final, TypeAlias
+
+from msgspec.structs import replace
+
+from ...errors import Overloaded
+from ...ports import CallThreads
+from ..replica.context import Context
+from .auditor import StoredAuditor
+from .jobs import Jobs
+from .local import LocalStored
+
+WAITING_MAX: Final = 16
+
+_Resolve: TypeAlias = Callable[[str | Overloaded | None], None]
+
+
+class FileChecker:
+    """One check runs at a time. It has a thread of its own, so it delays neither commands nor snapshots."""
+
+    def __init__(
+        self, context: Context, local: LocalStored, auditor: StoredAuditor, calls: CallThreads | None
+    ) -> None:
+        self._context, self._data, self._auditor = context, local.data, auditor
+        self._jobs: Final = Jobs(local, context.guard)
+        self._thread: Final = None if calls is None else calls.new()
+        self._waiting: list[_Resolve] = []
+        self._served: list[_Resolve] = []
+        """The requests that are older than the present check, which answers them."""
+        self._is_checking = False
+
+    @property
+    def failure(self) -> str | None:
+        """Why the present file has failed its last check or that at its opening. None: it has not."""
+        # The problem comes first, because a rebuild needs a usable snapshot.
+        problem, failed_check = self._data.problem, self._auditor.audit.failed_check
+        if problem and failed_check:
+            return f"{problem}. Do that first. Also, {failed_check}"
+        return problem or failed_check
+
+    def request(self, resolve: _Resolve) -> None:
+        """resolve: gets the failure of the next check that begins; None: it has passed."""
+        if len(self._waiting) + len(self._served) >= WAITING_MAX:
+            resolve(Overloaded(WAITING_MAX, "checks of the file"))
+        else:
+            self._waiting.append(resolve)
+
+    def tick(self) -> None:
+        context, own = self._context, self._auditor.file_check
+        if self._is_checking or context.progress.is_restoring:
+            return
+        leader = self._auditor.reports.latest.get(context.raft.leader_id or 0)
+        wanted = own.wanted or (leader and leader.data and leader.data.check and leader.data.check.wanted)
+        number = wanted or own.done
+        if self._waiting or self._served or number != own.done:
+            self._is_checking = True
+            self._served, self._waiting = self._served + self._waiting, []
+            check = partial(self._check, context.progress.restore_count, number)
+            self._jobs.submit(self._data.new_damage_check, check, uses_version=False)
+
+    def _check(self, restore_count: int, number: int, find: Callable[[], str | None] | None) -> None:
+        """find: None: the file is being replaced."""
+        context, audit = self._context, self._auditor.audit
+        failure = audit.failed_check
+
+        def work() -> None:
+            nonlocal failure
+            try:
+                failure = None if find is None else find()
+            except Exception as error:
+                remedy = f"remove that cause, and run `totora check-file --id {context.raft.id}`"
+                failure = failure or f"the check could not finish ({error!r:.200}): {remedy}"
+
+        def end(*_: object) -> None:
+            if (
+                find is None
+                or context.progress.is_restoring
+                or context.progress.restore_count != restore_count
+            ):
+                self._is_checking = False  # The new file is checked instead.
+                return
+            if failure is not None:
+                context.log("error", "data_check_failed", why=failure)
+            audit.record_check(failure, partial(self._answer, number))
+
+        if self._thread is None:
+            context.keeper.submit(work, partial(context.guard, end))
+        elif self._thread.run(work, 0, partial(context.guard, end)):
+            end()
+
+    def _answer(self, number: int) -> None:
+        """number: see `FileCheck`."""
+        auditor, failure = self._auditor, self.failure
+        words = failure and f"has data that failed its check: {failure}"
+        # A problem at the opening alone must not prevent the comparison of the rows.
+        reported = auditor.audit.failed_check and words
+        auditor.file_check = replace(auditor.file_check, done=number, failure=reported or "")
+        answered, self._served = self._served, []
+        self._is_checking = False
+        for resolve in answered:
+            resolve(words and f"node {self._context.raft.id} {words}")

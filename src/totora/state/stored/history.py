@@ -1,0 +1,148 @@
+"""`History`: how far the data of a stored machine is known to be what was acknowledged. It knows no node and no file.
+
+The invariant: data that may have the effect of a replay has a replay flag, in every copy, until evidence removes that flag.
+
+- The flag is never younger than the data. `record` is durable before a replay, and each saved state contains its own flag.
+- The flag decides what a node may do (`may_serve`, `has_vote`). The optional methods of its machine only decide how it gets
+  evidence, so a missing method or a failure never counts as evidence.
+
+    a replayed command is unchecked -> this program has logged the same result: it is original
+                                    -> another program has logged the same result: it is unconfirmed
+                                    -> the result is missing, or differs for any reason: it is unconfirmed, and calls are held
+
+Each index is that of the first command of its kind, because all later data depends on that command. 0: there is none.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from typing import Final
+
+from ...raft.storage.audit import Contradiction, HistoryRecord
+from ...types import LogIndex
+
+RANGES_MAX: Final = 1_024
+"""Further ranges of unchecked commands are joined. At worst, calls are then held for the entries between them."""
+
+
+def _earliest(*indexes: LogIndex) -> LogIndex:
+    return min(filter(None, indexes), default=0)
+
+
+class History:
+    """record: of the last start. passed_index: the last command in the data.
+
+    own_index: see `HistoryRecord`.
+    is_inherited: the data has a replay of an earlier start or of another node, which may have had another program.
+    is_empty: the node has started without usable data, or has lost it since.
+    """
+
+    def __init__(
+        self, program: int, record: HistoryRecord | None, passed_index: LogIndex, *, is_empty: bool
+    ) -> None:
+        self._program = program
+        self._unchecked = deque[range]()
+        self.is_empty = is_empty
+        record = record or HistoryRecord(program)
+        self.own_index = record.own_index if record.program == program else None
+        self.is_inherited = 0 < record.replayed_index <= passed_index
+        self.unconfirmed_index: LogIndex = 0
+        self.held_index: LogIndex = 0
+        self.contradiction: Contradiction | None = None
+        if self.is_inherited:
+            self.unconfirmed_index = record.replayed_index
+            self.held_index = 0 if record.may_serve else record.replayed_index
+            self.contradiction = record.contradiction
+        self._confirmed_index = record.confirmed_index
+        self._has_other_program = record.program != program
+
+    @property
+    def is_changed(self) -> bool:
+        """Whether the data may come from another program."""
+        return self._has_other_program or self.is_inherited
+
+    @property
+    def may_serve(self) -> bool:
+        return not (self.unchecked_index or self.held_index)
+
+    @property
+    def has_vote(self) -> bool:
+        """Unchecked commands do not count, because the comparison of their results flags them before it becomes a vote."""
+        return not self._flagged_index
+
+    def is_own(self, index: LogIndex) -> bool:
+        """Whether this program was in use when the command was new."""
+        return self.own_index is not None and index > self.own_index
+
+    @property
+    def unchecked_index(self) -> LogIndex:
+        return self._unchecked[0].start if self._unchecked else 0
+
+    @property
+    def _flagged_index(self) -> LogIndex:
+        """The first command that is unconfirmed, whether calls are held or not."""
+        return _earliest(self.unconfirmed_index, self.held_index)
+
+    @property
+    def replayed_index(self) -> LogIndex:
+        """The first command that is not known to be original."""
+        return _earliest(self._flagged_index, self.unchecked_index)
+
+    @property
+    def record(self) -> HistoryRecord:
+        """What a restart must know. The replay of an unchanged program is left out, so that it needs no write."""
+        unchecked_index = 0 if self.is_own(self.unchecked_index) else self.unchecked_index
+        return HistoryRecord(
+            self._program,
+            self.own_index,
+            _earliest(self._flagged_index, unchecked_index),
+            may_serve=not (self.held_index or unchecked_index),
+            contradiction=self.contradiction,
+            confirmed_index=self._confirmed_index,
+        )
+
+    def add_unchecked(self, commands: range) -> None:
+        ranges = self._unchecked
+        if ranges and (ranges[-1].stop == commands.start or len(ranges) >= RANGES_MAX):
+            commands = range(ranges.pop().start, commands.stop)
+        ranges.append(commands)
+
+    def end_unchecked(self, last_index: LogIndex) -> LogIndex:
+        """Remove the unchecked commands up to this one, and return the first. They are original unless they are flagged."""
+        ranges = self._unchecked
+        first_index = self.unchecked_index
+        while ranges and ranges[0].start <= last_index:
+            if rest := range(last_index + 1, ranges.popleft().stop):
+                ranges.appendleft(rest)
+        return first_index if first_index <= last_index else 0
+
+    def hold_unchecked(self, last_index: LogIndex) -> None:
+        """The log has no results for the unchecked commands up to this one, so calls go on waiting for them."""
+        if first_index := self.end_unchecked(last_index):
+            self.hold(first_index)
+
+    def mark_unconfirmed(self, index: LogIndex) -> None:
+        self.unconfirmed_index = _earliest(self.unconfirmed_index, index)
+
+    def hold(self, index: LogIndex) -> None:
+        """This does not apply to an unchanged program, which must always restart."""
+        if not self.is_own(index):
+            self.held_index = _earliest(self.held_index, index)
+
+    def inherit(self, replayed_index: LogIndex, last_index: LogIndex) -> None:
+        """The data includes a saved state with this flag, which ends at `last_index`."""
+        if replayed_index and last_index > self._confirmed_index:
+            self.mark_unconfirmed(replayed_index)
+            self.is_inherited = True
+
+    def forget(self) -> None:
+        """The data was replaced, so neither its flags nor their confirmation apply. `inherit` must follow."""
+        self.confirm(0)
+
+    def confirm(self, last_index: LogIndex) -> None:
+        """There is evidence that all data is original. last_index: the entry that the node has reached."""
+        self._confirmed_index = last_index
+        self._unchecked.clear()
+        self.unconfirmed_index = self.held_index = 0
+        self.contradiction = None
+        self.is_inherited = False

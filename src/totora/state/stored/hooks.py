@@ -1,0 +1,87 @@
+"""Checks that the node can call the methods of a stored machine, before anything is opened."""
+
+from __future__ import annotations
+
+from inspect import signature
+from typing import Final
+
+from ...errors import ConfigurationError
+from ..machine.hooks import require_runnable
+
+HOOKS: Final = {
+    "applied_index": (),
+    "applied_version": (),
+    "open": ("directory",),
+    "close": (),
+    "claim": ("owner",),
+    "transaction": (),
+    "result_at": ("index",),
+    "keep_results": ("index", "data"),
+    "kept_results": ("index",),
+    "forget_results": ("before_index",),
+    "is_storage_failure": ("error",),
+    "snapshot": (),
+    "restore": ("parts",),
+    "content": (),
+    "describe_engine": (),
+}
+"""The methods of `totora.stored` that the node finds by their names, and their parameters."""
+
+OF_SQLITE: Final = ("__totora__", "__totora_target__")
+"""What a wrapper must pass on for a `SqliteMachine` with methods, beside its `SqliteHooks`."""
+
+_SHARED: Final = ("apply", "query", "use_version")
+"""The methods that machines in memory have too."""
+
+_ITERATED: Final = ("snapshot", "content")
+"""The methods that may be generators."""
+
+_NEEDS: Final = (
+    ("keep_results", "kept_results"),
+    ("kept_results", "keep_results"),
+    ("keep_results", "transaction"),
+    ("snapshot", "restore"),
+    ("restore", "snapshot"),
+)
+"""The node would never call the first method of a machine that lacks the second."""
+
+_WITHOUT_INDEX: Final = {
+    "pass_time": "let a command remove what has expired",
+    "skip_numbers": "derive numbers from the index, which never repeats",
+}
+"""Methods that change a state outside of a command, and what replaces them."""
+
+
+def require_usable(machine: object) -> None:
+    """Raises ConfigurationError."""
+    kind = type(machine).__name__
+    for name, remedy in _WITHOUT_INDEX.items():
+        if hasattr(machine, name):
+            raise ConfigurationError(
+                f"{kind}.{name} would change stored data without an index, so a crash could lose or repeat "
+                f"that change: remove it, and {remedy}"
+            )
+    for name, needed in _NEEDS:
+        if hasattr(machine, name) and not hasattr(machine, needed):
+            raise ConfigurationError(f"{kind} has {name}(), which needs {needed}(): add that method")
+    for name in (*_SHARED, *HOOKS):
+        if hasattr(machine, name):
+            require_runnable(machine, name, is_iterated=name in _ITERATED)
+    for name, parameters in HOOKS.items():
+        if hasattr(machine, name) and not _accepts(getattr(machine, name), parameters):
+            raise ConfigurationError(
+                f"the node calls {name}({', '.join(parameters)}) of a machine with applied_index(), and "
+                f"{kind}.{name} cannot be called like that: correct it, or give it another name"
+            )
+
+
+def _accepts(method: object, parameters: tuple[str, ...]) -> bool:
+    if not callable(method):
+        return False
+    try:
+        signature(method).bind(*parameters)
+    except TypeError:
+        return False
+    except ValueError:  # It is not written in Python, so only a call can tell.
+        return True
+    return True

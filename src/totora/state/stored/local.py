@@ -1,0 +1,59 @@
+"""`LocalStored`: the `LocalMachine` for a machine that keeps its data on disk."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from ...schema.declarations import Declarations, Fact
+from ...version_numbers import program_of
+from ..apply.local_machine import LocalMachine
+from ..apply.machine_state import MachineState
+from ..apply.progress import ignore
+from ..apply.timekeeping import MachineTime
+from .data import StoredData
+from .failures import FileChanged
+from .hooks import require_usable
+from .state import StoredState
+
+
+class LocalStored(LocalMachine):
+    """data: calls the machine. stored_state: the same object as `state`. Raises ConfigurationError.
+
+    on_file_changed: suspends the applier, and replaces the data.
+    """
+
+    is_in_memory = False
+    migrates_with_code = False
+    on_file_changed: Callable[[FileChanged], None] = staticmethod(ignore)
+    _failed_migration: str | None = None
+
+    def _set_up(self) -> tuple[MachineTime, MachineState]:
+        require_usable(self.machine)
+        self.data = self._new_data()
+        scripts = self.data.scripts
+        if scripts:  # A version does not come into force while the members declare it differently.
+            self.declarations = Declarations.of(Fact(version, (each,)) for version, each in scripts.items())
+        # This runs on the event loop, so it must not call the machine. Each job for the thread has the version instead.
+        time = MachineTime(None)
+        self.stored_state = StoredState(
+            self.machine, self.data, self.codec, self.signature, time, self.program
+        )
+        return time, self.stored_state
+
+    def _new_data(self) -> StoredData:
+        return StoredData(self.machine)
+
+    @property
+    def migration_versions(self) -> tuple[int, ...]:
+        """The script of version 1 creates the first tables."""
+        return tuple(version for version in self.data.scripts if version > 1)
+
+    def review_usability(self) -> str | None:
+        return self.halt_reason
+
+    def failed_migration(self) -> str | None:
+        is_later = program_of(self.signature.version) > program_of(self.time.version)
+        return self._failed_migration if is_later else None
+
+    def record_migration(self, failure: str | None) -> None:
+        self._failed_migration = failure

@@ -1,0 +1,93 @@
+"""`BatchOutcomes`: collects the outcomes of a batch of commands, with bounded memory.
+
+Small commands may return large values from the disk, so the size of a batch does not limit that of its results.
+"""
+
+from __future__ import annotations
+
+from typing import Final, NamedTuple
+
+from ...errors import CommandFailed
+from ...raft.wire.results import Results, encode_without_digests, too_large
+from ...types import LogIndex
+from ..apply.batches import encode_outcomes
+
+SMALL_BYTES: Final = 256
+"""An outcome up to this size is never replaced, because the error in its place would be as large."""
+KEPT_BYTES_MAX: Final = 16 << 20
+"""The other outcomes of a batch are kept for repeated requests up to this total."""
+RETURNED_BYTES_MAX: Final = 256 << 20
+"""The callers that are waiting get them up to this total."""
+
+_SMALL_TYPES: Final = frozenset((type(None), bool, int, float))
+
+
+class Executed(NamedTuple):
+    """The outcomes of a batch.
+
+    outcomes: for the callers that are waiting. large_bytes: the encoded size of those that are not small.
+    results: for repeated requests. digests: of the outcomes as the machine has given them.
+    """
+
+    outcomes: list[object]
+    results: Results
+    digests: bytes
+    large_bytes: int
+
+
+class BatchOutcomes:
+    """Replaces each outcome beyond a limit with an error that says so."""
+
+    def __init__(self, first_index: LogIndex, rules: int) -> None:
+        self._first_index = first_index
+        self._rules = rules
+        self._returned: list[object] = []
+        self._returned_bytes = 0
+        self._kept_bytes = 0
+        self._replaced: dict[int, _Replaced] = {}
+        """The outcomes that are not kept, by their positions."""
+
+    def add(self, outcome: object) -> None:
+        if type(outcome) in _SMALL_TYPES:
+            self._returned.append(outcome)
+            return
+        size_bytes = encode_without_digests([outcome]).size_bytes
+        if size_bytes <= SMALL_BYTES:
+            self._returned.append(outcome)
+            return
+        if self._kept_bytes + size_bytes <= KEPT_BYTES_MAX:
+            self._kept_bytes += size_bytes
+        else:
+            error = self._replace(outcome)
+            if self._returned_bytes + size_bytes > RETURNED_BYTES_MAX:
+                self._returned.append(error)
+                return
+        self._returned_bytes += size_bytes
+        self._returned.append(outcome)
+
+    def _replace(self, outcome: object) -> CommandFailed:
+        position = len(self._returned)
+        alone, digest = encode_outcomes([outcome], self._rules)
+        raised = next(iter(alone.raised), None)
+        reason = too_large(raised, alone.size_bytes, KEPT_BYTES_MAX - self._kept_bytes)
+        error = CommandFailed(self._first_index + position, reason)
+        self._replaced[position] = _Replaced(error, digest[0])
+        return error
+
+    def finish(self) -> Executed:
+        kept = self._returned.copy()
+        for position, replaced in self._replaced.items():
+            kept[position] = replaced.error
+        results, kept_digests = encode_outcomes(kept, self._rules)
+        # The texts of errors differ between nodes, and so may the outcomes that they replace.
+        digests = bytearray(kept_digests)
+        for position, replaced in self._replaced.items():
+            digests[position] = replaced.digest
+        return Executed(self._returned, results, bytes(digests), self._returned_bytes)
+
+
+class _Replaced(NamedTuple):
+    """digest: of the original outcome."""
+
+    error: CommandFailed
+    digest: int

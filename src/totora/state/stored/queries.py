@@ -1,0 +1,137 @@
+"""`StoredQueries`: has the thread of a stored machine answer queries, in groups between its transactions."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from functools import partial
+from typing import Any, Final
+
+from ...errors import Unavailable
+from ...types import LogIndex
+from ..apply.calls import Calls
+from ..apply.long_calls import LongCalls
+from ..apply.parked import Caller
+from ..apply.query_runner import Host
+from ..apply.query_scheduler import QueryScheduler
+from ..supervision.naming import is_statement
+from .data import Answer
+from .jobs import Jobs
+from .local import LocalStored
+
+GROUP_MAX: Final = 256
+GROUP_NS: Final = 20_000_000
+"""A group ends after this many queries or this time. Then waiting commands have their turn."""
+
+
+class _Question:
+    """A `Query.ask` that gives the answer which the thread has found."""
+
+    __slots__ = ("answer", "caller", "query")
+
+    def __init__(self, query: object, caller: Caller | None) -> None:
+        self.query = query
+        self.caller = caller
+        self.answer = Answer(None)
+
+    @property
+    def is_unwanted(self) -> bool:
+        return self.caller is not None and self.caller.is_gone
+
+    def __call__(self) -> object:
+        value, error = self.answer
+        if error is not None:
+            raise error
+        return value
+
+
+class StoredQueries(QueryScheduler):
+    """One group is in the thread at a time. Its queries are `Calls.deferred`, so their timeouts and a stop still end them."""
+
+    def __init__(
+        self, local: LocalStored, calls: Calls, host: Host, long_calls: LongCalls, jobs: Jobs
+    ) -> None:
+        super().__init__(local, calls, None, host, GROUP_MAX, GROUP_NS, long_calls)
+        self._data, self._jobs, self._wake = local.data, jobs, host.wake
+        self._command_timeout_ns: Final = host.command_timeout_ns
+        self._is_asking = False
+
+    @property
+    def has_ready(self) -> bool:
+        return super().has_ready and not self._is_asking
+
+    @property
+    def do_commands_wait(self) -> bool:
+        return self._is_asking
+
+    def prepare(self, query: object, caller: Caller | None) -> Callable[[], object]:
+        return _Question(query, caller)
+
+    def ask_soon(
+        self,
+        index: LogIndex,
+        query: object,
+        deadline_ns: int,
+        respond: Callable[[Any], None],
+        caller: Caller | None,
+        is_busy: bool,
+    ) -> None:
+        super().ask_soon(index, query, deadline_ns, respond, caller, is_busy=True)
+
+    def answer(self) -> None:
+        calls = self._calls
+        taken = [calls.ready.popleft() for _ in range(min(len(calls.ready), GROUP_MAX))]
+        group = [query for query in taken if not calls.awaits_report(query, in_group=True)]
+        if not group:
+            return
+        calls.deferred += group
+        for query in group:
+            query.begin_attempt()
+            if isinstance(query.ask, _Question) and is_statement(query.ask.query):
+                query.begin_statement(self._clock.now_ns(), self._command_timeout_ns)
+        callers = [query.caller for query in group if query.caller is not None]
+        for caller in callers:
+            caller.started(in_group=True)
+        for caller in callers:
+            caller.flush()
+        questions = [query.ask for query in group if isinstance(query.ask, _Question)]
+        self._is_asking = True
+        self._jobs.submit(partial(self._ask, questions), self._answered, void=set[_Question]())
+
+    def _ask(self, questions: Sequence[_Question]) -> set[_Question]:
+        """Runs in the thread. Returns those that have an answer."""
+        until_ns = self._clock.awake_ns() + GROUP_NS
+        answered: set[_Question] = set()
+        for question in questions:
+            if question.is_unwanted:
+                question.answer = Answer(None, Unavailable("the connection of the caller has ended"))
+            else:
+                question.answer = self._data.ask(question.query, partial(self._is_abandoned, question))
+            answered.add(question)
+            if self._clock.awake_ns() >= until_ns:
+                break
+        return answered
+
+    def _is_abandoned(self, question: _Question) -> bool:
+        """Runs in the thread. Whether nobody will get the answer."""
+        if question.is_unwanted:
+            return True
+        return all(query.ask is not question for query in self._calls.deferred.copy())
+
+    def _answered(self, answered: set[_Question]) -> None:
+        """Queries have left `deferred` if they have ended, or if the state was replaced."""
+        calls = self._calls
+        self._is_asking = False
+        group, calls.deferred = calls.deferred, []
+        later = []
+        now_ns = self._clock.now_ns()
+        for query in group:
+            if query.ask in answered and not calls.is_held:
+                query.end_attempt()
+                # If it has raised NotYet after its deadline, this was its last attempt.
+                query.is_late = query.is_late or now_ns >= query.deadline_ns
+                calls.count -= 1
+                calls.ask(query)
+            else:
+                later.append(query)
+        calls.ready.extendleft(reversed(later))
+        self._wake()

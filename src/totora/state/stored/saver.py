@@ -1,0 +1,117 @@
+"""`StoredSaver`: reads the snapshot or the content of a stored machine in its thread, between its transactions."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from functools import partial
+from typing import Final, NamedTuple
+
+from ...errors import LocalFailure, SnapshotFailed
+from ...raft.node.node_context import NodeContext
+from ..apply.applier import Applier
+from ..apply.parts import Piece
+from ..apply.progress import ignore
+from ..replica.saver import GROUPS_IN_FLIGHT_MAX, SaveJob, StateSaver
+from .failures import FileChanged
+from .local import LocalStored
+
+GROUP_BYTES: Final = 1 << 20
+GROUP_NS_MIN: Final = 2_000_000
+GROUP_NS_MAX: Final = 20_000_000
+"""The thread reads pieces up to this size, or for as long as it has spent on other things since the last group.
+
+A command needs several turns of the thread, and each waits for a group. So groups are long only beside much other work.
+"""
+
+
+class _Group(NamedTuple):
+    pieces: list[Piece]
+    is_last: bool
+
+
+class StoredSaver(StateSaver):
+    """The thread runs jobs in their order. So the first group has the state of the moment at which a job starts."""
+
+    def __init__(self, node: NodeContext, applier: Applier, local: LocalStored) -> None:
+        super().__init__(node, applier)
+        self._progress, self._data, self._state = applier.progress, local.data, local.stored_state
+        self._local, self._fail = local, node.fail
+        self._group_bytes = node.settings.threshold(GROUP_BYTES)
+        self._group_ended_ns = 0
+        self._reading: SaveJob | None = None
+        """The job of which the thread reads a group."""
+
+    def _turn(self, job: SaveJob) -> None:
+        job.is_scheduled = False
+        if (
+            self._job is not job
+            or self._reading is job
+            or job.is_read
+            or job.in_flight >= GROUPS_IN_FLIGHT_MAX
+        ):
+            return
+        if job.state is None:
+            self._capture(job)
+        self._reading = job
+        self._state.thread.submit(partial(self._read, job.pieces), partial(self._has_read, job))
+
+    def _capture(self, job: SaveJob) -> None:
+        index = self._progress.applied_index
+        if job.is_temporary:
+            job.state = self._state.capture_content(index)
+        else:
+            job.state = self._state.capture_snapshot(index, job.results_after)
+        job.pieces = job.state.pieces()
+        if not self._data.reads_lazily("content" if job.is_temporary else "snapshot"):
+            self._resume(job)
+
+    def _read(self, pieces: Iterator[Piece]) -> _Group:
+        """Runs in the thread. Raises LocalFailure if the storage has failed."""
+        try:
+            return self._next_group(pieces)
+        except (SnapshotFailed, LocalFailure):
+            raise
+        except Exception as error:
+            if self._data.stops_reading(error):
+                raise LocalFailure(f"the data of the state machine cannot be read: {error!r:.200}") from error
+            raise
+
+    def _next_group(self, pieces: Iterator[Piece]) -> _Group:
+        now_ns = self._clock.awake_ns()
+        until_ns = now_ns + min(max(now_ns - self._group_ended_ns, GROUP_NS_MIN), GROUP_NS_MAX)
+        group: list[Piece] = []
+        size_bytes = 0
+        for piece in pieces:
+            group.append(piece)
+            size_bytes += len(piece.data)
+            if size_bytes >= self._group_bytes or self._clock.awake_ns() >= until_ns:
+                self._group_ended_ns = self._clock.awake_ns()
+                return _Group(group, is_last=False)
+        self._data.end_reading()
+        return _Group(group, is_last=True)
+
+    def _has_read(self, job: SaveJob, group: _Group | None, error: BaseException | None) -> None:
+        if isinstance(error, FileChanged):
+            self._local.on_file_changed(error)
+        elif isinstance(error, LocalFailure):
+            self._fail(error)
+        if self._job is not job:
+            return
+        self._reading = None
+        self.step_count += 1
+        if group is None:
+            if job.is_temporary:  # Only the failure of a file is logged elsewhere.
+                self._log("error", "machine_failed", method="content", cause=f"{error!r:.200}")
+            self._end(job, error)
+            return
+        self._submit(job, partial(job.write, group.pieces))
+        if group.is_last:
+            job.is_read = True
+            self._resume(job)
+            self._worker.submit(job.finish, partial(self._finished, job))
+        self._turn(job)
+
+    def _end(self, job: SaveJob, error: BaseException | None) -> None:
+        if self._job is job and not job.is_read:
+            self._state.thread.submit(self._data.end_reading, ignore)
+        super()._end(job, error)

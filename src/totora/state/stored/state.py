@@ -1,0 +1,240 @@
+"""`StoredState`: compares the data of a stored machine with the log and the snapshots, and saves and restores it.
+
+The first part of a snapshot has the index that the machine had stored. That of the snapshot itself is often higher, because
+entries of the cluster and failed commands leave the index of the machine behind. It also has the flag of a replay (`history`).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack
+from functools import partial
+from itertools import islice
+from pathlib import Path
+from typing import Any, Final
+from zlib import crc32
+
+from ...errors import ConfigurationError, SnapshotFailed
+from ...ports import MachineThread, Ports, SnapshotMachine
+from ...raft.core.batch import Batch, Kind
+from ...raft.core.log import Recovered
+from ...raft.storage.audit import AuditFile, FailedCommands
+from ...raft.storage.scripts import ScriptsFile
+from ...raft.storage.store import LogStore
+from ...raft.wire.entries import EntryCodec
+from ...types import LogIndex
+from ...version_numbers import program_of
+from ..apply.calls import KeptResults
+from ..apply.machine_state import MachineState
+from ..apply.parts import PlainCapture, StateParts, parts_of, replayed_index_in, split_time, with_stored_index
+from ..apply.timekeeping import MachineTime
+from ..machine.checksums import DERIVED
+from ..machine.signature import Signature
+from .data import StoredData
+from .failures import UnrepeatableRecord
+
+NAMES: Final = "the names in its content"
+"""The checksum that differs if a name is missing. Replicas only compare the names that both have."""
+
+CONTENT_CODE: Final = "the code of its method content"
+"""The checksum that differs after an edit of that method. It says nothing about the data. 0: there is no such method."""
+
+
+class StoredState(MachineState):
+    """It is also the `restoring.OwnData` of a start. thread: runs the methods of `data`, once that is open."""
+
+    def __init__(
+        self,
+        machine: Any,
+        data: StoredData,
+        codec: EntryCodec[Any],
+        signature: Signature,
+        time: MachineTime,
+        program: int,
+    ) -> None:
+        super().__init__(machine, codec, signature, time, program)
+        self._data: Final = data
+        self._has_methods: Final = signature.has_methods
+        self.is_canonical = data.is_comparable
+        self.thread: MachineThread
+        self._refusal = ""
+        self._saved_index: LogIndex = 0
+        """The index that the machine had stored in the last snapshot that was read."""
+        self.saved_replayed_index: LogIndex = 0
+        """The first command in that snapshot that was not known to be original. 0: there was none."""
+        self.replayed_index: Callable[[], LogIndex] = lambda: self.saved_replayed_index
+        """Returns the same for the present data. A node's auditor replaces it."""
+
+    # -- the start
+
+    def open(self, ports: Ports, owner: str, stack: ExitStack) -> None:
+        data = self._data
+        if ports.machine_thread is None or ports.machine_directory is None:
+            raise ConfigurationError("a stored machine needs ports with machine_thread and machine_directory")
+        self.thread = thread = ports.machine_thread
+        if data.scripts and ports.disk is not None:
+            data.scripts_file = ScriptsFile(ports.disk, data.scripts)
+        if data.takes_directory:
+            directory = Path(stack.enter_context(ports.machine_directory()))
+            thread.call(partial(data.open, directory))
+        stack.callback(thread.call, data.close)
+        found = thread.call(partial(data.claim, owner))
+        if found != owner:
+            raise _foreign(f"its owner is {found!r:.100}, and this data directory is {owner!r}")
+
+    @property
+    def is_empty(self) -> bool:
+        return self._data.opened_index == 0
+
+    def is_older(self, pieces: Iterator[bytes]) -> bool:
+        time = next(parts_of(pieces), None)
+        if time is None:  # It is of a log without a state machine, which the restore reports.
+            return True
+        saved_time, saved_index = split_time(time)
+        # Such a migration needs the entry of its version, which the node would not pass again.
+        if self._has_methods and self.thread.call(self._data.applied_version) < _version_in(saved_time):
+            return True
+        # The index 0 says nothing about the data. A state that was in memory has it too, and so has a part of a restore.
+        return self.is_empty or self._data.opened_index < (saved_index or 0)
+
+    def continue_after(self, pieces: Iterator[bytes]) -> None:
+        self.restore_head(islice(pieces, 1))
+
+    def find_start(self, store: LogStore, recovered: Recovered, saved_index: LogIndex) -> LogIndex:
+        """The node begins one batch before the end of the data, which tells it the term and the version in force."""
+        logged_version = program_of(recovered.summary.machine_version)
+        self.thread.call(partial(self._data.require_usable_scripts, logged_version))
+        index = self._data.opened_index
+        if index == self._saved_index or self._data.is_outdated:
+            return saved_index
+        has_index = f"it has the index {index:,}"
+        # The machine gets only entries that are on this disk, so no crash can leave it ahead of the log.
+        if index > recovered.last_index:
+            raise _foreign(f"{has_index}, and the log ends at {recovered.last_index:,}")
+        # After `totora restore`, the indexes of later commands of the former cluster are skipped.
+        if index <= saved_index or _batch_at(store, index).kind != Kind.ENTRIES:
+            raise _foreign(f"{has_index}, and that entry is no command")
+        # The data does not prove that an entry is committed, because it may be foreign nevertheless.
+        known_index = min(index, recovered.commit_index)
+        if known_index <= saved_index:
+            return saved_index
+        return _batch_at(store, known_index).first_index - 1
+
+    # -- failed commands
+
+    def pass_over(self, failed: FailedCommands) -> None:
+        if (
+            failed.stored_index == self._data.opened_index
+        ):  # Otherwise the data is newer, or has lost commands.
+            self._data.passed_index = failed.last_index
+
+    @property
+    def failed(self) -> FailedCommands | None:
+        return self._data.failed
+
+    def record_failed(self, audit: AuditFile) -> None:
+        if (failed := self.failed) not in (None, audit.stored.failed):
+            audit.update(failed=failed)
+
+    # -- restores
+
+    def clear(self) -> None:
+        """Return to the state before the first entry, after a finding about the file. Not on the event loop."""
+        self._restore_time(MachineTime(None).part())
+        self.kept = KeptResults()
+        self.thread.call(self._data.reopen)
+
+    def install(self, pieces: Iterator[bytes]) -> None:
+        try:
+            self.restore(pieces)
+        except UnrepeatableRecord as error:
+            self._refusal = (
+                f"this node cannot restore its snapshot: {error}. {error.remedy}, "
+                "or correct the tables and run `totora repair` for it"
+            )
+            self._data.is_outdated = True
+
+    @property
+    def restore_failure(self) -> str | None:
+        return self._refusal if self._data.is_outdated else None
+
+    def _restore_time(self, part: bytes) -> None:
+        time, saved_index = split_time(part)
+        self._saved_index = saved_index or 0
+        self.saved_replayed_index = replayed_index_in(part)
+        self._time.restore(time)
+
+    def restore_unchecked(self, pieces: Iterator[bytes]) -> None:
+        if not isinstance(self._machine, SnapshotMachine):
+            super().restore_unchecked(pieces)  # It raises the error.
+        parts = self._measured(self.restore_head(pieces))
+        self.thread.call(partial(self._data.restore, parts, self._saved_index))
+
+    # -- snapshots and comparisons
+
+    def capture_snapshot(self, index: LogIndex, results_after: LogIndex) -> StateParts:
+        """The state after the entry `index`. The machine is called when its thread reads the first piece."""
+        data, time, version = self._data, self._time.part(), program_of(self._time.version)
+        replayed_index = self.replayed_index()
+        begun: list[Iterator[bytes]] = []
+
+        def first_part() -> Iterator[bytes]:
+            stored_index = self._prepare(index, version)
+            begun.append(data.snapshot())
+            yield with_stored_index(time, stored_index, replayed_index)
+
+        def parts() -> Iterator[bytes]:
+            # Not `yield from`, with which the garbage collector would close the iterator in another thread.
+            for part in begun.pop():  # noqa: UP028
+                yield part
+
+        # Equal data may give different snapshots, so they have no checksums.
+        return self._with_head(first_part(), results_after, PlainCapture(parts(), {}))
+
+    def capture_content(self, index: LogIndex) -> StateParts:
+        """Like `capture_snapshot`, only for its checksums. Without `content`, they are equal on all nodes."""
+        data, version = self._data, program_of(self._time.version)
+        checksums: dict[str, int] = {}
+
+        def parts() -> Iterator[bytes]:
+            self._prepare(index, version)
+            for name, part in data.content() if data.is_comparable else ():
+                checksums[name] = crc32(part, checksums.get(name, 0))
+                yield part
+            names = sorted(
+                name for name in checksums if not name.startswith(DERIVED)
+            )  # Release 0.7.0 has none.
+            checksums[NAMES] = crc32("\0".join(names).encode())
+            checksums[CONTENT_CODE] = data.content_code
+
+        return StateParts((), PlainCapture(parts(), checksums), self._program)
+
+    def _prepare(self, index: LogIndex, version: int) -> LogIndex:
+        """Returns the stored index. Raises SnapshotFailed while the node passes entries that the data includes."""
+        if self.restore_failure is not None:
+            raise SnapshotFailed(self.restore_failure)
+        self._data.use_version(version)
+        stored_index = self._data.applied_index()
+        if stored_index > index:
+            raise SnapshotFailed(f"the stored data is newer: it includes entry {stored_index:,}")
+        # A new cluster has no version yet, and its first one counts as 1.
+        if (stored_version := self._data.applied_version()) > max(version, 1):
+            raise SnapshotFailed(f"the stored data is newer: it has version {stored_version}")
+        return stored_index
+
+
+def _version_in(saved_time: bytes) -> int:
+    time = MachineTime(None)
+    time.restore(saved_time)
+    return program_of(time.version)
+
+
+def _batch_at(store: LogStore, index: LogIndex) -> Batch:
+    return store.read(index, index, 1)[0]
+
+
+def _foreign(why: str) -> ConfigurationError:
+    return ConfigurationError(
+        f"the data of the state machine belongs to another data directory: {why}. Start the node with that "
+        "directory, or move the data elsewhere, and the node builds it again from its own snapshot and log"
+    )
