@@ -20,6 +20,7 @@ from totora import Client, LocalFailure, Node, Settings, SqliteMachine, command,
 from totora.cli.commands.offline import verify
 from totora.facade.client import check_file_of
 from totora.raft.client import one_node
+from totora.raft.system.worker import ignore
 from totora.sim import World
 from totora.sqlite.disk import files
 from totora.sqlite.disk.copier import Copier
@@ -27,7 +28,6 @@ from totora.sqlite.methods.recording import TransactionLost
 from totora.sqlite.running import damage
 from totora.sqlite.running.migrations import try_with_rows
 from totora.sqlite.saving.plain_file import saved_rows
-from totora.state.apply.progress import ignore
 from totora.state.stored.failures import FileChanged
 from totora.state.stored.jobs import Jobs
 

@@ -6,10 +6,11 @@ import pytest
 
 from totora import ConfigurationError, Replicated, Settings, command
 from totora.raft.core.batch import Kind
+from totora.raft.system.worker import ignore
 from totora.raft.wire.entries import EntryCodec
 from totora.state.apply.applier import Applier
 from totora.state.apply.local_machine import LocalMachine
-from totora.state.apply.progress import Surroundings, ignore
+from totora.state.apply.progress import Surroundings
 from totora.state.machine.signature import signature_of
 
 

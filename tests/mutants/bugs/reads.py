@@ -97,7 +97,7 @@ BUGS: Final = (
         "thesis 6.4",
         [
             (
-                Requests._confirm_read,
+                Requests.confirm_read_until,
                 "self._engine.read_index(deadline_ns, confirmed, level)",
                 "confirmed(self._engine.raft.commit_index)",
             )

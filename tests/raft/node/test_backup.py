@@ -48,7 +48,7 @@ async def machines(
 async def wait_for_compaction(node: Node[str]) -> None:
     """Wait until the node has stored all entries, and finished the snapshot that they have caused."""
     last, snapshots = await node.read_index(), probe.snapshots(node)
-    await eventually("it is idle", lambda: node.status().durable_index >= last and not snapshots._taking)
+    await eventually("it is idle", lambda: node.status().durable_index >= last and not snapshots.taking)
 
 
 @pytest.mark.parametrize("keep_bytes", [None, 20_000])

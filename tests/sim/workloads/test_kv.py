@@ -117,7 +117,7 @@ def queries_answered_from_the_local_state(patch: pytest.MonkeyPatch) -> None:
     def confirm_read(self: Requests, _: int, confirmed: Callable[[int], None], __: object) -> None:
         confirmed(self._engine.raft.commit_index)
 
-    patch.setattr(Requests, "_confirm_read", confirm_read)
+    patch.setattr(Requests, "confirm_read_until", confirm_read)
 
 
 def a_retry_counts_as_another_command(patch: pytest.MonkeyPatch) -> None:

@@ -127,7 +127,7 @@ def test_snapshot_and_comparison_during_a_transaction_see_none_of_it():
         assert await numbers(database) == []
         assert leader.running.status().open_transaction_s is not None
         compared = asyncio.get_running_loop().create_future()
-        probe.runtime(leader.running).requests.compare(30, compared.set_result)
+        probe.runtime(leader.running).requests.state.compare(30, compared.set_result)
         await execute(transaction, "SAVEPOINT part")
         await execute(transaction, APPEND, 2, None)
         await world.sleep(1)

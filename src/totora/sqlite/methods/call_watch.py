@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from ...errors import LocalFailure
-from ...state.apply.progress import ignore
+from ...raft.system.worker import ignore
 from ...state.replica.context import Context
 from ...state.supervision.attempts import Call
 from ...state.supervision.naming import Activity

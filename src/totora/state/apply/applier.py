@@ -21,6 +21,7 @@ from ...ports import Timer
 from ...raft.core.batch import Batch, Kind
 from ...raft.core.skipping import skips_to
 from ...raft.system.rate_limit import RateLimiter
+from ...raft.system.worker import ignore
 from ...types import LogIndex
 from ..machine.steps import Steps
 from .batches import ExecutedBatches, Target
@@ -31,7 +32,7 @@ from .failures import Failures
 from .local_machine import LocalMachine
 from .long_calls import LongCalls
 from .migration import Migrator
-from .progress import SLOW_NS, Progress, Surroundings, ignore
+from .progress import SLOW_NS, Progress, Surroundings
 from .query_runner import Host
 from .query_scheduler import QueryScheduler
 from .stages import (

@@ -16,6 +16,7 @@ from ...ports import SnapshotMachine
 from ...raft.core.batch import Batch
 from ...raft.core.summary import LogSummary
 from ...raft.deferred import is_generator_expression, require_finished
+from ...raft.system.worker import ignore
 from ...raft.wire.entries import EntryCodec, EntryReader
 from ...rules import Rule
 from ...schema.declarations import Declarations
@@ -26,7 +27,6 @@ from ..machine.signature import Signature
 from ..machine.steps import Steps
 from ..supervision.scope import CallScope, PlainScope
 from .machine_state import MachineState
-from .progress import ignore
 from .query_source import QuerySource
 from .timekeeping import MachineTime
 

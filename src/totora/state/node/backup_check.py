@@ -12,9 +12,9 @@ from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from ...raft.core.messages import StateReport
+from ...raft.node.requests.backups import BackupState
 from ...raft.wire.client import NOT_COMPARED, Agreement
 from ...types import LogIndex, NodeId
-from ..replica.backup_state import BackupState
 from ..replica.full_comparison import STEP_NS
 from ..replica.verdict import halt_of, is_changed
 

@@ -20,9 +20,9 @@ from ...raft.node.directory.opening import Opened
 from ...raft.node.directory.restoring import index_of
 from ...raft.storage.checkpoints import JOINED, Label
 from ...raft.system.rate_limit import RateLimiter
+from ...raft.system.worker import ignore
 from ...types import FAR_NS, LogIndex
 from ...version_numbers import program_of
-from ..apply.progress import ignore
 from ..fingerprint.program import LIBRARY_ONLY
 from .context import Context
 from .saver import SaveJob

@@ -24,10 +24,10 @@ from ...raft.node.directory.restoring import index_of
 from ...raft.session.differences import CHOOSE_A_STATE, NO_MAJORITY
 from ...raft.storage.audit import Download
 from ...raft.storage.checkpoints import CheckpointFiles, Label, state_of
+from ...raft.system.worker import ignore
 from ...rules import Rule
 from ...types import FAR_NS, LogIndex, NodeId, RepairStatus
 from ..apply.local_machine import LocalMachine
-from ..apply.progress import ignore
 from .audit_keeper import AuditKeeper
 from .checkpoints import Checkpoints
 from .context import Context

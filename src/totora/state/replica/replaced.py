@@ -17,8 +17,8 @@ from typing import Final
 from ...raft.storage.checkpoints import KEPT, REPLACED, CheckpointFiles
 from ...raft.storage.segment import named
 from ...raft.storage.snapshots import snapshot_name
+from ...raft.system.worker import ignore
 from ...types import LogIndex
-from ..apply.progress import ignore
 from .context import Context
 
 ROUTINE_MAX: Final = 3

@@ -19,11 +19,11 @@ from ...raft.core.log import RaftLog
 from ...raft.node.directory.restoring import Replay, explained
 from ...raft.node.node_context import NodeContext
 from ...raft.node.reading import LogReader
-from ...raft.system.worker import on_worker
+from ...raft.system.worker import ignore, on_worker
 from ...types import LogIndex
 from ..apply.applier import Applier
 from ..apply.local_machine import LocalMachine
-from ..apply.progress import Surroundings, ignore
+from ..apply.progress import Surroundings
 
 
 async def replay(plan: Replay, local: LocalMachine, node: NodeContext, kind: type[Applier]) -> None:

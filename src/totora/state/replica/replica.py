@@ -13,11 +13,12 @@ from ...raft.core.batch import Batch, Kind
 from ...raft.core.messages import Message, StateReport
 from ...raft.core.skipping import skips_to
 from ...raft.node.directory.opening import Opened
+from ...raft.node.requests.backups import BackupState
 from ...types import LogIndex, NodeId
 from ..apply.checksum_entries import ChecksumEntry, checksum_entry_in
 from ..fingerprint.program import LIBRARY_ONLY
 from ..observers import Observer
-from .backup_state import BackupState, save_for_backup
+from .backup_state import save_for_backup
 from .catching_up import CatchUpLog
 from .checkpoints import Checkpoints
 from .checksum_writer import ChecksumWriter

@@ -16,10 +16,11 @@ from typing import Final
 from ...config import Settings
 from ...errors import CommandFailed
 from ...raft.core.batch import Batch, Kind
+from ...raft.system.worker import ignore
 from ...types import LogIndex
 from ..apply.applier import Applier, ApplyObserver
 from ..apply.batches import SKIPPED, payloads_of
-from ..apply.progress import Surroundings, ignore
+from ..apply.progress import Surroundings
 from ..apply.query_runner import Host
 from ..apply.query_scheduler import QueryScheduler
 from ..apply.stages import BETWEEN_BATCHES, InThread

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from ..apply.progress import ignore
+from ...raft.system.worker import ignore
 from ..replica.context import Context
 from .auditor import StoredAuditor
 from .data import StoredData

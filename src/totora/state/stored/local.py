@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
+from ...raft.system.worker import ignore
 from ...schema.declarations import Declarations, Fact
 from ...version_numbers import program_of
 from ..apply.local_machine import LocalMachine
 from ..apply.machine_state import MachineState
-from ..apply.progress import ignore
 from ..apply.timekeeping import MachineTime
 from .data import StoredData
 from .failures import FileChanged

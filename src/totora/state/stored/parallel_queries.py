@@ -10,11 +10,11 @@ from collections.abc import Callable, Iterable
 from typing import Final
 
 from ...errors import RaftError
+from ...raft.system.worker import ignore
 from ...version_numbers import program_of
 from ..apply.applier import SLICE_NS, SLICE_STEPS_MAX
 from ..apply.calls import Calls
 from ..apply.long_calls import LongCalls
-from ..apply.progress import ignore
 from ..apply.query_runner import Host
 from ..apply.query_scheduler import QueryScheduler
 from ..apply.query_source import Method, Reading

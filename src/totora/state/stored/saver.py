@@ -8,9 +8,9 @@ from typing import Final, NamedTuple
 
 from ...errors import LocalFailure, SnapshotFailed
 from ...raft.node.node_context import NodeContext
+from ...raft.system.worker import ignore
 from ..apply.applier import Applier
 from ..apply.parts import Piece
-from ..apply.progress import ignore
 from ..replica.saver import GROUPS_IN_FLIGHT_MAX, SaveJob, StateSaver
 from .failures import FileChanged
 from .local import LocalStored

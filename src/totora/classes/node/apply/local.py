@@ -10,13 +10,13 @@ from ....config import Settings
 from ....errors import ConfigurationError
 from ....raft.core.batch import Batch
 from ....raft.core.summary import LogSummary
+from ....raft.system.worker import ignore
 from ....raft.wire.entries import EntryReader
 from ....rules import Rule
 from ....schema.depth import CALL_DEPTH_MAX
 from ....schema.interface import refusal_in
 from ....state.apply.local_machine import Fail, LocalMachine, RecordedMigrations
 from ....state.apply.machine_state import MachineState
-from ....state.apply.progress import ignore
 from ....state.apply.timekeeping import MachineTime
 from ....state.machine.steps import Steps
 from ....version_numbers import program_of

@@ -19,9 +19,9 @@ from ....ports import Timer
 from ....raft.core.roles import Leader
 from ....raft.node.requests.requests import Requests
 from ....raft.session.groups import LENGTH_BYTES, Appended
+from ....raft.system.worker import ignore
 from ....raft.wire.object_entries import name_of_call
 from ....rules import Rule
-from ....state.apply.progress import ignore
 from ....state.execution.releases import Releases
 from ....state.observers import Observer
 from ....state.replica.context import Context

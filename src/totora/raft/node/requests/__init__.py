@@ -5,5 +5,6 @@
 - `requests`: all requests to a running node, of this process and of clients, on their way to the engine.
 - `salvage`: serves backups at a node whose data directory was deleted.
 - `serving`: requests that clients send to a node.
+- `state_requests`: the requests whose answers depend on the kind of state.
 - `statements`: takes the steps of open SQL transactions to the leader.
 """

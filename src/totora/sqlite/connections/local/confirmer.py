@@ -15,12 +15,12 @@ from typing import Final
 from ....environment import LOCAL_DATA
 from ....errors import RaftError
 from ....ports import Ports
-from ....raft.node.health.faults import Fault
+from ....raft.node.health.state_health import Fault
 from ....raft.node.requests.requests import Requests
 from ....raft.system.disk import RealDisk
 from ....raft.system.files import remove_if_present
 from ....raft.system.forking import keep_socket_from_children
-from ....state.apply.progress import ignore
+from ....raft.system.worker import ignore
 from ....state.observers import Observer
 from ....state.replica.context import Context
 from ....types import LogIndex
