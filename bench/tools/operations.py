@@ -39,7 +39,7 @@ from totora import Node, Settings
 from totora.classes.objects import Objects
 from totora.raft.system.loops import new_event_loop
 from totora.state.machine.steps import portions
-from totora.state.replica import checkpoints
+from totora.state.replica.saving import checkpoints
 
 __all__ = ["WORKLOADS", "main", "measure"]
 

@@ -297,7 +297,7 @@ def test_upgrade_waits_for_room_instead_of_deleting_a_replaced_state(expression,
     """The leader may be the damaged one, so each of these files may have the last copy of a row."""
     monkeypatch.setattr("totora.sqlite.methods.auditor.PAUSE_MIN_NS", 1_000_000_000)
     monkeypatch.setattr("totora.sqlite.methods.auditor.PAUSE_MAX_NS", 1_000_000_000)
-    monkeypatch.setattr("totora.state.replica.replaced.FILES_MAX", 3)
+    monkeypatch.setattr("totora.state.replica.repairing.replaced.FILES_MAX", 3)
 
     async def scenario(world):
         *_, new = await start_all(world, start, (OLD, OLD, NEW))

@@ -30,7 +30,7 @@ from totora.classes.node.execution import appender
 from totora.objects import Queue
 from totora.raft.core.batch import Kind
 from totora.state.execution import pacing
-from totora.state.replica.checkpoints import Checkpoints
+from totora.state.replica.saving.checkpoints import Checkpoints
 
 SETTINGS = Settings(request_timeout_s=HANG_S)
 HOSTILE = "a\x1b[2J\r\n\x07\x7f\x9b\u202e\u2028z {place}"

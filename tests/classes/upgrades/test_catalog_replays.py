@@ -14,7 +14,7 @@ from totora.classes.store.database import Database
 from totora.classes.store.effects import RowRange
 from totora.classes.store.equal_rows import ALL
 from totora.state.machine.steps import finish
-from totora.state.replica.comparing import Comparer
+from totora.state.replica.evidence.comparing import Comparer
 
 AS_DICT = changed(OLD, {"rows: Table": "rows: dict"})
 SOLD = "({1: 100}, 11)"

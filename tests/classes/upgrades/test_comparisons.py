@@ -9,7 +9,8 @@ from tests.machinery.levels import by_level
 from totora import ConfigurationError, RepairFailed, Unavailable, VersionTooNew
 from totora.monitoring.health import Readiness
 from totora.state.node.upgrader import SLOW_NS
-from totora.state.replica import checkpoints, checksum_writer
+from totora.state.replica.evidence import checksum_writer
+from totora.state.replica.saving import checkpoints
 
 
 @pytest.fixture

@@ -11,7 +11,7 @@ from tests.raft.state.stored.ledgers import Ledger
 from tests.sqlite.words import Words
 from totora import Replicated, Service, Settings, SqliteMachine, command, query
 from totora.raft.core import versions
-from totora.state.replica import replaced
+from totora.state.replica.repairing import replaced
 
 
 def cause(name, default=None):

@@ -9,8 +9,8 @@ from totora.raft.node.directory import restoring
 from totora.raft.storage.checkpoints import CheckpointFiles
 from totora.state.apply.applier import Applier
 from totora.state.apply.calls import Calls
-from totora.state.replica.audit_keeper import AuditKeeper
 from totora.state.replica.catching_up import CatchUpLog
+from totora.state.replica.evidence.audit_keeper import AuditKeeper
 
 __all__ = ["BUGS"]
 

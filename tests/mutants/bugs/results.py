@@ -6,8 +6,8 @@ from typing import Final
 
 from tests.mutants.bug import Bug
 from totora.state.apply.batches import encode_outcomes
-from totora.state.replica.comparing import Comparer
-from totora.state.replica.replay_judge import ReplayJudge
+from totora.state.replica.evidence.comparing import Comparer
+from totora.state.replica.judging.replay_judge import ReplayJudge
 
 __all__ = ["BUGS"]
 

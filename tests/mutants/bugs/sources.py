@@ -6,10 +6,10 @@ from typing import Final
 
 from tests.mutants.bug import Bug
 from totora.sqlite.methods.auditor import RecordedAuditor
-from totora.state.replica import verdict
-from totora.state.replica.divergence import Auditor
-from totora.state.replica.repair import Repair
-from totora.state.replica.replay_judge import ReplayJudge
+from totora.state.replica.judging.divergence import Auditor
+from totora.state.replica.judging.replay_judge import ReplayJudge
+from totora.state.replica.repairing import verdict
+from totora.state.replica.repairing.repair import Repair
 
 __all__ = ["BUGS"]
 

@@ -11,7 +11,7 @@ from totora.sim.workloads.sqlite_reports import COMMITTED, CURRENT
 from totora.sim.workloads.stored import NEEDED, ONCE, RECALLED
 from totora.sim.workloads.stored_edits import DRAINED, KEPT, OUTRANKS, REFUSED, REPORTED, SPARED, SPREADS
 from totora.state.apply.call_gate import CallGate
-from totora.state.replica.divergence import Auditor
+from totora.state.replica.judging.divergence import Auditor
 from totora.state.replica.replica import Replica
 from totora.state.stored.applier import StoredApplier
 from totora.state.stored.auditor import StoredAuditor

@@ -133,7 +133,9 @@ def test_snapshot_failure_is_reported() -> None:
 
 
 def test_directory_is_released_despite_cleanup_failure(tmp_path, monkeypatch):
-    monkeypatch.setattr("totora.state.replica.checkpoints.STOP_NS", 50_000_000)  # Its checkpoints never end.
+    monkeypatch.setattr(
+        "totora.state.replica.saving.checkpoints.STOP_NS", 50_000_000
+    )  # Its checkpoints never end.
     nodes = free_addresses(1)
     unfinished = tmp_path / "snapshot.tmp"
 

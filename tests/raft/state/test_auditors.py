@@ -8,7 +8,7 @@ from tests.machinery import probe
 from totora import RepairFailed, SqliteMachine, command
 from totora.raft.core.messages import Halt
 from totora.sim import World
-from totora.state.replica.rights import Right
+from totora.state.replica.judging.rights import Right
 
 
 class Memory:

@@ -18,7 +18,7 @@ from tests.machinery.nodes import QUICK
 from totora import Client, CommandFailed, LocalFailure, Node, RaftError, ReplayMismatch
 from totora.monitoring.health import Readiness
 from totora.raft.system.local_failures import is_local
-from totora.state.replica import checksum_writer
+from totora.state.replica.evidence import checksum_writer
 
 
 def test_quarantine_and_repair(monkeypatch):

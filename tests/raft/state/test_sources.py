@@ -13,7 +13,13 @@ import pytest
 from tests.machinery.levels import by_level
 from totora.raft.core.configuration import Configuration, Member
 from totora.raft.core.messages import DataReport, Provenance, StateReport, StateView
-from totora.state.replica.verdict import Claim, choose_sources, confirms_copy, decide, disputed_replays
+from totora.state.replica.repairing.verdict import (
+    Claim,
+    choose_sources,
+    confirms_copy,
+    decide,
+    disputed_replays,
+)
 
 GOOD, DAMAGED, EDITED = range(3)
 INDEX = 2

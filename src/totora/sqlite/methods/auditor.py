@@ -18,9 +18,9 @@ from ...raft.core.batch import Batch
 from ...raft.core.messages import Halt, StateReport, StateView
 from ...rules import Rule
 from ...state.apply.checksum_entries import ChecksumEntry
-from ...state.replica.repair import Need
-from ...state.replica.replay_judge import Contradicted
-from ...state.replica.verdict import (
+from ...state.replica.judging.replay_judge import Contradicted
+from ...state.replica.repairing.repair import Need
+from ...state.replica.repairing.verdict import (
     Claim,
     disputed_replays,
     halt_of,

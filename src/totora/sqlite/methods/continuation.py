@@ -20,8 +20,8 @@ from ...raft.core.batch import Batch, Kind
 from ...raft.core.messages import Halt
 from ...raft.node.reading import LogReader
 from ...state.apply.stages import BETWEEN_BATCHES
-from ...state.replica.audit_keeper import AuditKeeper
 from ...state.replica.context import Context
+from ...state.replica.evidence.audit_keeper import AuditKeeper
 from ...types import LogIndex, Term
 from .store import OwnOutcomes
 

@@ -16,7 +16,7 @@ from ...raft.node.requests.backups import BackupState
 from ...raft.wire.client import NOT_COMPARED, Agreement
 from ...types import LogIndex, NodeId
 from ..replica.full_comparison import STEP_NS
-from ..replica.verdict import halt_of, is_changed
+from ..replica.repairing.verdict import halt_of, is_changed
 
 if TYPE_CHECKING:
     from ..replica.replica import Replica

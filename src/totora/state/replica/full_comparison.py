@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Final
 from ...raft.core.messages import StateReport, StateView
 from ...rules import Rule
 from ...types import LogIndex, NodeId
-from .reports import BUSY_TICK_NS, TICK_NS, VIEWS_MAX
+from .evidence.reports import BUSY_TICK_NS, TICK_NS, VIEWS_MAX
 
 if TYPE_CHECKING:
     from .replica import Replica

@@ -18,15 +18,15 @@ from ...types import LogIndex, NodeId
 from ..apply.checksum_entries import ChecksumEntry, checksum_entry_in
 from ..fingerprint.program import LIBRARY_ONLY
 from ..observers import Observer
-from .backup_state import save_for_backup
 from .catching_up import CatchUpLog
-from .checkpoints import Checkpoints
-from .checksum_writer import ChecksumWriter
 from .context import Context
-from .divergence import Auditor
-from .repair import restore_difference
-from .reports import BUSY_TICK_NS, TICK_NS
-from .skipped import SkippedCheckpoint
+from .evidence.checksum_writer import ChecksumWriter
+from .evidence.reports import BUSY_TICK_NS, TICK_NS
+from .evidence.skipped import SkippedCheckpoint
+from .judging.divergence import Auditor
+from .repairing.repair import restore_difference
+from .saving.backup_state import save_for_backup
+from .saving.checkpoints import Checkpoints
 
 DRAIN_NS: Final = 3_000_000_000
 """The limit for each wait of a stopping node: for its last checksum entry, for the commit index, and for its state machine."""

@@ -20,14 +20,14 @@ from ...raft.node.directory.opening import Opened
 from ...raft.node.directory.restoring import index_of
 from ...raft.storage.audit import Contradiction, Found, MismatchCause
 from ...types import FAR_NS, NUMBER_MAX, LogIndex, NodeId, RepairStatus
-from ..replica.checkpoints import INTERVAL_NS, Checkpoints
-from ..replica.checksum_writer import QUIET_NS
-from ..replica.comparing import Finding
 from ..replica.context import Context
-from ..replica.divergence import Auditor
-from ..replica.repair import Need
-from ..replica.replay_judge import Contradicted
-from ..replica.verdict import Claim, better_members, is_flagged
+from ..replica.evidence.checksum_writer import QUIET_NS
+from ..replica.evidence.comparing import Finding
+from ..replica.judging.divergence import Auditor
+from ..replica.judging.replay_judge import Contradicted
+from ..replica.repairing.repair import Need
+from ..replica.repairing.verdict import Claim, better_members, is_flagged
+from ..replica.saving.checkpoints import INTERVAL_NS, Checkpoints
 from .comparing import PAUSE_FACTOR, StoredComparer
 from .history import History
 from .local import LocalStored

@@ -13,9 +13,9 @@ from ...types import LogIndex
 from ..apply.checksum_entries import ChecksumEntry, checksum_named, differing_names
 from ..fingerprint.program import LIBRARY_ONLY
 from ..machine.checksums import DERIVED, hides_fields
-from ..replica.checkpoints import Checkpoints
-from ..replica.comparing import Comparer, Finding
 from ..replica.context import Context
+from ..replica.evidence.comparing import Comparer, Finding
+from ..replica.saving.checkpoints import Checkpoints
 from .data import StoredData
 from .history import History
 from .state import CONTENT_CODE, NAMES

@@ -11,7 +11,7 @@ from totora import Baseline, ReplayMismatch, Replicated, command
 from totora.classes.objects import Objects
 from totora.sim.world import Host
 from totora.state.apply import calls
-from totora.state.replica import checkpoints
+from totora.state.replica.saving import checkpoints
 
 each_command = pytest.mark.parametrize("method", ["book", "reserve"])
 each_seed = pytest.mark.parametrize("seed", range(by_level(quick=1, ci=6)))

@@ -134,7 +134,7 @@ def test_deployed_node_waits_for_a_slow_member():
 
 
 def test_repair_without_progress_fails_and_leaves_no_file(monkeypatch):
-    monkeypatch.setattr("totora.state.replica.repair.STALL_NS", 2_000_000_000)
+    monkeypatch.setattr("totora.state.replica.repairing.repair.STALL_NS", 2_000_000_000)
 
     async def scenario(world):
         await world.start_all()
@@ -204,7 +204,7 @@ def test_repair_is_refused_before_a_replaced_state_is_deleted(limit, monkeypatch
                 used_bytes = sum(host.disk.open(name).size() for name in names)
                 patch.setattr(type(host.disk), "free_bytes", lambda _: 3 * used_bytes)
             else:
-                patch.setattr("totora.state.replica.replaced.FILES_MAX", 5)
+                patch.setattr("totora.state.replica.repairing.replaced.FILES_MAX", 5)
             with pytest.raises(RepairFailed, match=r"no room .* the 5 of earlier repairs"):
                 await host.running.repair(2)
             assert list(host.running.status().replaced) == copies

@@ -14,7 +14,7 @@ from totora.objects import Dict
 from totora.raft.core.configuration import Configuration, Member
 from totora.raft.core.messages import StateReport, StateView
 from totora.state.replica import catching_up
-from totora.state.replica.verdict import decide
+from totora.state.replica.repairing.verdict import decide
 
 
 @pytest.mark.parametrize(

@@ -7,8 +7,8 @@ import pytest
 from tests.classes.upgrades.bookings import Service
 from totora import Context, ReplayMismatch, Replicated, command, query
 from totora.sim.env.gate import spend_command_time
-from totora.state.replica.repair import Repair
-from totora.state.replica.skipped import SkippedCheckpoint
+from totora.state.replica.evidence.skipped import SkippedCheckpoint
+from totora.state.replica.repairing.repair import Repair
 
 
 def shop(fee, *, has_new_field=False):

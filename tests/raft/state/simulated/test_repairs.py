@@ -18,7 +18,7 @@ from totora.sim.env.disk import MemoryDisk
 from totora.sim.simulation import Plan, simulate
 from totora.sim.world import World
 from totora.state.apply.applier import SLICE_STEPS_MAX
-from totora.state.replica.repair import Repair
+from totora.state.replica.repairing.repair import Repair
 
 
 def snapshot_in_backup(service, id):
@@ -41,7 +41,9 @@ def test_queries_wait_until_a_repaired_node_has_caught_up(is_undone, monkeypatch
     downloads, downloaded = [], Repair.downloaded
     monkeypatch.setattr(Repair, "downloaded", lambda *arguments: downloads.append(arguments))
     if is_undone:
-        monkeypatch.setattr("totora.state.replica.repair.restore_difference", lambda _: "it differs")
+        monkeypatch.setattr(
+            "totora.state.replica.repairing.repair.restore_difference", lambda _: "it differs"
+        )
     with Service(settings=probe.Limits(limits={SLICE_STEPS_MAX: 1})) as service:
         service.deploy(Bookings).settle().ask(2, "book", 1)
         node = service.host(1).running

@@ -30,7 +30,7 @@ async def deploy_after_a_missed_command(site, edit, rate=1):
 @pytest.mark.ci
 @pytest.mark.parametrize("cause", ["snapshot bytes", "missing evidence"])
 def test_deploys_rotate_only_their_own_copies(cause, tmp_path, monkeypatch):
-    monkeypatch.setattr("totora.state.replica.replaced.FILES_MAX", 3)
+    monkeypatch.setattr("totora.state.replica.repairing.replaced.FILES_MAX", 3)
 
     async def scenario(site):
         for _ in range(3):

@@ -465,7 +465,7 @@ def test_automatic_repair_waits_for_room_for_the_replaced_state(monkeypatch):
         for _ in range(3):
             service.advance(1).call(lambda node: node.repair(1), at=2)
         service.advance(8).stop(2).stop(3)
-        monkeypatch.setattr("totora.state.replica.replaced.FILES_MAX", 3)
+        monkeypatch.setattr("totora.state.replica.repairing.replaced.FILES_MAX", 3)
         service.deploy(with_limit("clamp", 5), 2, 3).advance(8).stop(2)
         host = service.deploy(with_limit("clamp", 10), 2).advance(3).host(2)
         assert "no room for another replaced state" in host.running.status().diverged

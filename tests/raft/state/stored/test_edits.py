@@ -25,9 +25,9 @@ from totora.sim.workloads.stored_edits import (
     Stamps,
     release_of,
 )
-from totora.state.replica.checkpoints import Checkpoints
-from totora.state.replica.comparing import Comparer
-from totora.state.replica.divergence import Auditor
+from totora.state.replica.evidence.comparing import Comparer
+from totora.state.replica.judging.divergence import Auditor
+from totora.state.replica.saving.checkpoints import Checkpoints
 from totora.state.stored.auditor import StoredAuditor
 from totora.state.stored.comparing import StoredComparer
 from totora.state.stored.state import NAMES
@@ -534,7 +534,7 @@ def test_source_that_never_offers_its_state_is_replaced(monkeypatch):
             request(self, *arguments, **options)
 
     monkeypatch.setattr(Checkpoints, "request", hang_at_first_source)
-    monkeypatch.setattr("totora.state.replica.repair.STALL_NS", 1_000 * MS)
+    monkeypatch.setattr("totora.state.replica.repairing.repair.STALL_NS", 1_000 * MS)
 
     @play()
     async def _(world, leader, follower, other):

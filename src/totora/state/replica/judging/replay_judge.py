@@ -15,22 +15,22 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import NamedTuple, TypeAlias
 
-from ...errors import ConfigurationError, RaftError, ReplayMismatch
-from ...raft.node.directory.restoring import Origin
-from ...raft.session.differences import NO_MAJORITY
-from ...raft.storage.audit import Found, MismatchCause
-from ...rules import Rule
-from ...types import LogIndex
-from ..apply.checksum_entries import ChecksumEntry
-from ..fingerprint.program import LIBRARY_ONLY
-from .audit_keeper import AuditKeeper
-from .checkpoints import Checkpoints
-from .comparing import Comparer, Finding
-from .context import Context
-from .repair import Need, Repair
-from .reports import Reports
-from .snapshot_trial import SnapshotTrial
-from .verdict import Claim
+from ....errors import ConfigurationError, RaftError, ReplayMismatch
+from ....raft.node.directory.restoring import Origin
+from ....raft.session.differences import NO_MAJORITY
+from ....raft.storage.audit import Found, MismatchCause
+from ....rules import Rule
+from ....types import LogIndex
+from ...apply.checksum_entries import ChecksumEntry
+from ...fingerprint.program import LIBRARY_ONLY
+from ..context import Context
+from ..evidence.audit_keeper import AuditKeeper
+from ..evidence.comparing import Comparer, Finding
+from ..evidence.reports import Reports
+from ..evidence.snapshot_trial import SnapshotTrial
+from ..repairing.repair import Need, Repair
+from ..repairing.verdict import Claim
+from ..saving.checkpoints import Checkpoints
 
 
 class Start(NamedTuple):

@@ -14,9 +14,9 @@ from __future__ import annotations
 from collections.abc import Callable
 from functools import partial
 
-from ...types import LogIndex
-from .context import Context
-from .saver import SaveJob
+from ....types import LogIndex
+from ..context import Context
+from ..saver import SaveJob
 
 
 class SnapshotTrial:

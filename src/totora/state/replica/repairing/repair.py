@@ -17,23 +17,23 @@ from typing import Final, NamedTuple, Protocol, TypeAlias
 
 from msgspec.structs import replace
 
-from ...errors import ConfigurationError, RaftError, RepairFailed
-from ...raft.core.messages import Halt, StateReport
-from ...raft.core.summary import Snapshot
-from ...raft.node.directory.restoring import index_of
-from ...raft.session.differences import CHOOSE_A_STATE, NO_MAJORITY
-from ...raft.storage.audit import Download
-from ...raft.storage.checkpoints import CheckpointFiles, Label, state_of
-from ...raft.system.worker import ignore
-from ...rules import Rule
-from ...types import FAR_NS, LogIndex, NodeId, RepairStatus
-from ..apply.local_machine import LocalMachine
-from .audit_keeper import AuditKeeper
-from .checkpoints import Checkpoints
-from .context import Context
+from ....errors import ConfigurationError, RaftError, RepairFailed
+from ....raft.core.messages import Halt, StateReport
+from ....raft.core.summary import Snapshot
+from ....raft.node.directory.restoring import index_of
+from ....raft.session.differences import CHOOSE_A_STATE, NO_MAJORITY
+from ....raft.storage.audit import Download
+from ....raft.storage.checkpoints import CheckpointFiles, Label, state_of
+from ....raft.system.worker import ignore
+from ....rules import Rule
+from ....types import FAR_NS, LogIndex, NodeId, RepairStatus
+from ...apply.local_machine import LocalMachine
+from ..context import Context
+from ..evidence.audit_keeper import AuditKeeper
+from ..evidence.reports import Reports
+from ..saver import SaveJob
+from ..saving.checkpoints import Checkpoints
 from .replaced import ReplacedStates
-from .reports import Reports
-from .saver import SaveJob
 from .verdict import Choice, Claim, choose_sources, halt_of
 
 PAUSE_NS: Final = 60_000_000_000

@@ -10,13 +10,13 @@ from collections.abc import Callable
 from functools import partial
 from itertools import chain
 
-from ...raft.core.summary import Snapshot
-from ...raft.storage.checkpoints import CheckpointFiles, state_of
-from ...types import LogIndex
-from ..machine.checksums import Checksums, differing, shown
+from ....raft.core.summary import Snapshot
+from ....raft.storage.checkpoints import CheckpointFiles, state_of
+from ....types import LogIndex
+from ...machine.checksums import Checksums, differing, shown
+from ..context import Context
+from ..saver import SaveJob
 from .comparing import NAMES_MAX
-from .context import Context
-from .saver import SaveJob
 
 
 class SkippedCheckpoint:

@@ -6,15 +6,15 @@ from collections.abc import Callable
 from functools import partial
 from typing import Final
 
-from ...errors import RaftError, Unavailable
-from ...raft.core.summary import Snapshot
-from ...raft.node.directory.opening import Opened
-from ...raft.node.directory.restoring import index_of
-from ...raft.storage.audit import Download, Found, MismatchCause
-from ...raft.system.rate_limit import RateLimiter
-from ...types import LogIndex, NodeId
-from .checkpoints import Checkpoints
-from .context import Context
+from ....errors import RaftError, Unavailable
+from ....raft.core.summary import Snapshot
+from ....raft.node.directory.opening import Opened
+from ....raft.node.directory.restoring import index_of
+from ....raft.storage.audit import Download, Found, MismatchCause
+from ....raft.system.rate_limit import RateLimiter
+from ....types import LogIndex, NodeId
+from ..context import Context
+from ..saving.checkpoints import Checkpoints
 
 WARN_EVERY_NS: Final = 60_000_000_000
 

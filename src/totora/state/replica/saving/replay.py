@@ -14,16 +14,16 @@ from contextlib import suppress
 from functools import partial
 from hashlib import blake2b
 
-from ...ports import Ports
-from ...raft.core.log import RaftLog
-from ...raft.node.directory.restoring import Replay, explained
-from ...raft.node.node_context import NodeContext
-from ...raft.node.reading import LogReader
-from ...raft.system.worker import ignore, on_worker
-from ...types import LogIndex
-from ..apply.applier import Applier
-from ..apply.local_machine import LocalMachine
-from ..apply.progress import Surroundings
+from ....ports import Ports
+from ....raft.core.log import RaftLog
+from ....raft.node.directory.restoring import Replay, explained
+from ....raft.node.node_context import NodeContext
+from ....raft.node.reading import LogReader
+from ....raft.system.worker import ignore, on_worker
+from ....types import LogIndex
+from ...apply.applier import Applier
+from ...apply.local_machine import LocalMachine
+from ...apply.progress import Surroundings
 
 
 async def replay(plan: Replay, local: LocalMachine, node: NodeContext, kind: type[Applier]) -> None:

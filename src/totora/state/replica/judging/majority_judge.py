@@ -13,17 +13,17 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import dataclass
 
-from ...raft.core.messages import StateView
-from ...raft.core.quorum import has_quorum
-from ...raft.session.differences import NO_MAJORITY
-from ...raft.storage.audit import Found
-from ...raft.storage.checkpoints import JOINED
-from ...types import LogIndex, NodeId
-from .audit_keeper import AuditKeeper
-from .checkpoints import Checkpoints
-from .comparing import Comparer, Finding
-from .context import Context
-from .reports import Reports
+from ....raft.core.messages import StateView
+from ....raft.core.quorum import has_quorum
+from ....raft.session.differences import NO_MAJORITY
+from ....raft.storage.audit import Found
+from ....raft.storage.checkpoints import JOINED
+from ....types import LogIndex, NodeId
+from ..context import Context
+from ..evidence.audit_keeper import AuditKeeper
+from ..evidence.comparing import Comparer, Finding
+from ..evidence.reports import Reports
+from ..saving.checkpoints import Checkpoints
 
 
 class _Settled:

@@ -7,11 +7,11 @@ from typing import Literal
 
 from msgspec.structs import replace
 
-from ...raft.storage.audit import Accepted
-from ...types import LogIndex
+from ....raft.storage.audit import Accepted
+from ....types import LogIndex
+from ..context import Context
 from .audit_keeper import AuditKeeper
 from .comparing import Finding
-from .context import Context
 
 
 class AcceptedReplay:

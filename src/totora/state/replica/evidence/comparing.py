@@ -6,14 +6,14 @@ import zlib
 from collections.abc import Callable, Iterable, Sequence
 from typing import Final, NamedTuple
 
-from ...raft.core.batch import Kind
-from ...raft.core.messages import StateView
-from ...types import LogIndex
-from ..apply.checksum_entries import ChecksumEntry, checksum_entry_in, differing_names, has_name, pack
-from ..machine.checksums import STRICT, shown
-from .checkpoints import Checkpoints
-from .context import Context
-from .saver import SaveJob
+from ....raft.core.batch import Kind
+from ....raft.core.messages import StateView
+from ....types import LogIndex
+from ...apply.checksum_entries import ChecksumEntry, checksum_entry_in, differing_names, has_name, pack
+from ...machine.checksums import STRICT, shown
+from ..context import Context
+from ..saver import SaveJob
+from ..saving.checkpoints import Checkpoints
 
 NAMES_MAX: Final = 5
 NAMED_ENTRIES_MAX: Final = 1_000

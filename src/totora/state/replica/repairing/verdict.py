@@ -15,10 +15,10 @@ from dataclasses import dataclass
 from itertools import combinations
 from typing import Literal, NamedTuple, TypeAlias
 
-from ...raft.core.configuration import Configuration
-from ...raft.core.messages import Halt, StateReport
-from ...raft.core.quorum import has_quorum
-from ...types import LogIndex, NodeId
+from ....raft.core.configuration import Configuration
+from ....raft.core.messages import Halt, StateReport
+from ....raft.core.quorum import has_quorum
+from ....types import LogIndex, NodeId
 
 _Reports: TypeAlias = Mapping[NodeId, StateReport]
 

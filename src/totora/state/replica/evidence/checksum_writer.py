@@ -6,13 +6,13 @@ from collections.abc import Callable
 from functools import partial
 from typing import Final
 
-from ...raft.core.batch import HEADER_BYTES, join_payloads
-from ...rules import Rule
-from ...types import FAR_NS, LogIndex, Term
-from ..apply.checksum_entries import UNWRITTEN_MAX, ChecksumEntry, pack
-from ..fingerprint.program import LIBRARY_ONLY
+from ....raft.core.batch import HEADER_BYTES, join_payloads
+from ....rules import Rule
+from ....types import FAR_NS, LogIndex, Term
+from ...apply.checksum_entries import UNWRITTEN_MAX, ChecksumEntry, pack
+from ...fingerprint.program import LIBRARY_ONLY
+from ..context import Context
 from .comparing import Comparer
-from .context import Context
 
 QUIET_NS: Final = 4_500_000_000
 """The digest of a result is written after this time, at the latest."""

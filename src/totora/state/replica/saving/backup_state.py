@@ -5,16 +5,16 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 
-from ...raft.core.summary import Snapshot
-from ...raft.node.requests.backups import LOG_ONLY, BackupState
-from ...raft.wire.client import NOT_COMPARED, Agreement
-from ...rules import Rule
-from ...types import LogIndex
-from ...version_numbers import program_of
+from ....raft.core.summary import Snapshot
+from ....raft.node.requests.backups import LOG_ONLY, BackupState
+from ....raft.wire.client import NOT_COMPARED, Agreement
+from ....rules import Rule
+from ....types import LogIndex
+from ....version_numbers import program_of
 
 if TYPE_CHECKING:
+    from ..context import Context
     from .checkpoints import Checkpoints
-    from .context import Context
 
 
 def save_for_backup(

@@ -12,27 +12,27 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from ...errors import ConfigurationError, RaftError, RepairFailed
-from ...raft.core.messages import Halt, Message, Provenance, StateReport
-from ...raft.node.directory.opening import Opened
-from ...raft.session.differences import CHOOSE_A_STATE, describe_unacknowledged
-from ...raft.storage.audit import Found, MismatchCause
-from ...types import LogIndex, NodeId, RepairStatus
-from ..apply.checksum_entries import ChecksumEntry
-from .accepted import AcceptedReplay
-from .audit_keeper import AuditKeeper
-from .checkpoints import Checkpoints
-from .comparing import Comparer, Finding
-from .context import Context
+from ....errors import ConfigurationError, RaftError, RepairFailed
+from ....raft.core.messages import Halt, Message, Provenance, StateReport
+from ....raft.node.directory.opening import Opened
+from ....raft.session.differences import CHOOSE_A_STATE, describe_unacknowledged
+from ....raft.storage.audit import Found, MismatchCause
+from ....types import LogIndex, NodeId, RepairStatus
+from ...apply.checksum_entries import ChecksumEntry
+from ..context import Context
+from ..evidence.accepted import AcceptedReplay
+from ..evidence.audit_keeper import AuditKeeper
+from ..evidence.comparing import Comparer, Finding
+from ..evidence.provenance import ProvenanceKeeper
+from ..evidence.reports import Reports
+from ..evidence.snapshot_trial import SnapshotTrial
+from ..repairing.repair import Need, Repair, Rounds
+from ..repairing.replaced import ReplacedStates
+from ..repairing.verdict import Claim, confirms_copy, decide
+from ..saving.checkpoints import Checkpoints
 from .majority_judge import MajorityJudge
-from .provenance import ProvenanceKeeper
-from .repair import Need, Repair, Rounds
-from .replaced import ReplacedStates
 from .replay_judge import Contradicted, Mismatch, OnTrial, ReplayJudge, Start, Stuck
-from .reports import Reports
 from .rights import Right, may
-from .snapshot_trial import SnapshotTrial
-from .verdict import Claim, confirms_copy, decide
 
 _DISPUTED: Final = "the members have differed, and no comparison has shown since that they agree"
 

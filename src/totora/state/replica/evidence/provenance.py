@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from typing import Literal
 
-from ...types import LogIndex, NodeId
-from ..apply.checksum_entries import ChecksumEntry
+from ....types import LogIndex, NodeId
+from ...apply.checksum_entries import ChecksumEntry
+from ..context import Context
 from .audit_keeper import AuditKeeper
 from .comparing import Comparer, Finding
-from .context import Context
 
 
 class ProvenanceKeeper:

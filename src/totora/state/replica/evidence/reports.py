@@ -9,15 +9,15 @@ from typing import TYPE_CHECKING, Final
 
 import msgspec
 
-from ...raft.core.messages import Message, StateReport, StateView
-from ...raft.core.roles import Leader
-from ...raft.core.summary import Snapshot
-from ...rules import Rule
-from ...types import LogIndex, NodeId
+from ....raft.core.messages import Message, StateReport, StateView
+from ....raft.core.roles import Leader
+from ....raft.core.summary import Snapshot
+from ....rules import Rule
+from ....types import LogIndex, NodeId
 
 if TYPE_CHECKING:
-    from .checkpoints import Checkpoints
-    from .context import Context
+    from ..context import Context
+    from ..saving.checkpoints import Checkpoints
 
 TICK_NS: Final = 500_000_000
 BUSY_TICK_NS: Final = 50_000_000

@@ -15,17 +15,17 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from ...raft.core.summary import Snapshot
-from ...raft.node.directory.opening import Opened
-from ...raft.node.directory.restoring import index_of
-from ...raft.storage.checkpoints import JOINED, Label
-from ...raft.system.rate_limit import RateLimiter
-from ...raft.system.worker import ignore
-from ...types import FAR_NS, LogIndex
-from ...version_numbers import program_of
-from ..fingerprint.program import LIBRARY_ONLY
-from .context import Context
-from .saver import SaveJob
+from ....raft.core.summary import Snapshot
+from ....raft.node.directory.opening import Opened
+from ....raft.node.directory.restoring import index_of
+from ....raft.storage.checkpoints import JOINED, Label
+from ....raft.system.rate_limit import RateLimiter
+from ....raft.system.worker import ignore
+from ....types import FAR_NS, LogIndex
+from ....version_numbers import program_of
+from ...fingerprint.program import LIBRARY_ONLY
+from ..context import Context
+from ..saver import SaveJob
 
 INTERVAL_NS: Final = 4_500_000_000
 BATCHES_MAX: Final = 20_000

@@ -14,12 +14,12 @@ from functools import partial
 from itertools import count
 from typing import Final
 
-from ...raft.storage.checkpoints import KEPT, REPLACED, CheckpointFiles
-from ...raft.storage.segment import named
-from ...raft.storage.snapshots import snapshot_name
-from ...raft.system.worker import ignore
-from ...types import LogIndex
-from .context import Context
+from ....raft.storage.checkpoints import KEPT, REPLACED, CheckpointFiles
+from ....raft.storage.segment import named
+from ....raft.storage.snapshots import snapshot_name
+from ....raft.system.worker import ignore
+from ....types import LogIndex
+from ..context import Context
 
 ROUTINE_MAX: Final = 3
 
