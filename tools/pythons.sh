@@ -15,19 +15,19 @@ supported="$newest 3.14 3.13 3.12 3.11"
 conda_prefix=build/pythons/conda
 compiling=--compile
 # Searches in simulated disks and in the store of etcd take long, and use nothing that differs between versions.
-formats='tests/raft/wire tests/raft/schema tests/raft/machine tests/classes/declaring tests/classes/plain tests/classes/ready_made
+formats='tests/raft/wire tests/schema tests/state/machine tests/classes/declaring tests/classes/plain tests/classes/ready_made
          tests/classes/saving tests/classes/snapshots tests/classes/store tests/classes/values
          tests/classes/program'
 broad="$formats tests/raft/api/test_*.py tests/raft/client/test_*.py tests/raft/links/test_*.py tests/raft/node/test_*.py
-       tests/raft/state/test_*.py tests/raft/storage tests/raft/system tests/raft/channels tests/classes/node/test_*.py
-       tests/objects/test_*.py tests/released tests/http tests/etcd"
+       tests/state/test_*.py tests/raft/storage tests/raft/system tests/facade/channels tests/classes/node/test_*.py
+       tests/facade/test_*.py tests/offline tests/objects/test_*.py tests/released tests/http tests/etcd"
 for file in raft/storage/test_bit_flips raft/storage/test_crashes raft/storage/test_derived_values raft/storage/test_each_operation \
     raft/storage/test_failing_disk raft/storage/test_lost_power raft/storage/test_snapshot_crashes \
     etcd/test_store_history etcd/test_store_random etcd/test_store_simulated; do
     broad="$broad --ignore=tests/$file.py"
 done
-small="$formats tests/raft/channels/test_asyncio.py tests/raft/api/test_futures.py tests/raft/api/test_loops.py
-       tests/raft/system/test_network.py tests/raft/state/test_program.py tests/raft/links/test_tls.py"
+small="$formats tests/facade/channels/test_asyncio.py tests/facade/test_futures.py tests/facade/test_loops.py
+       tests/raft/system/test_network.py tests/state/test_program.py tests/raft/links/test_tls.py"
 # These long tests run with an older Python (.venv) and with a newer one.
 smallest=$small
 for file in classes/values/test_checksums classes/plain/test_cycles classes/ready_made/test_dictionary classes/store/test_pieces \

@@ -14,7 +14,7 @@ from support.ports import free_addresses
 from support.waiting import HANG_S, run
 from tests.cli.in_process import invoke
 from tests.machinery.nodes import QUICK
-from tests.raft.state.stored.ledgers import SavedLedger
+from tests.state.stored.ledgers import SavedLedger
 from totora import Node
 
 

@@ -4,9 +4,9 @@ import pytest
 
 from support.ports import free_addresses
 from support.waiting import HANG_S, eventually_in_thread, run
+from tests.facade.service.shop import Shop
 from tests.machinery.backups import NOW_NS, copied, restored
 from tests.machinery.nodes import QUICK
-from tests.raft.service.shop import Shop
 from totora import ConfigurationError, DecodeFailed, Node, Replicated, Service, Settings, command
 from totora.objects import Dict
 

@@ -1,7 +1,7 @@
 """`Schema`: a description of how the values of a type are encoded, and of what they mean.
 
 The digest covers only the encoding: kinds, constraints, tags and fields, but no class names, docstrings or defaults.
-It does not depend on the versions of Python and msgspec: `tests/raft/schema/test_schema.py` has known digests, which all
+It does not depend on the versions of Python and msgspec: `tests/schema/test_schema.py` has known digests, which all
 supported versions reproduce.
 """
 

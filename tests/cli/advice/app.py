@@ -7,8 +7,8 @@ from enum import StrEnum
 from pathlib import Path
 from typing import Any
 
-from tests.raft.state.stored.ledgers import Ledger
 from tests.sqlite.words import Words
+from tests.state.stored.ledgers import Ledger
 from totora import Replicated, Service, Settings, SqliteMachine, command, query
 from totora.raft.core import versions
 from totora.state.replica.repairing import replaced

@@ -16,10 +16,10 @@ from typing import Any
 import pytest
 
 import totora.raft.storage
+from tests.offline import test_backup
 from tests.raft.node.simulated.power_failures import append_under_faults
 from tests.raft.node.simulated.witness import Witness
 from tests.raft.storage import (
-    test_backup,
     test_checkpoint_files,
     test_identity,
     test_lost_power,

@@ -1,0 +1,1 @@
+"""Tests of `Node`, `Client`, `Service` and `RaftNode`."""

@@ -1,0 +1,90 @@
+"""What arrives and what returns equals what was sent, in value and type, or the call is refused or reported.
+
+The caller changes each value directly after its call. Values are compared by `repr`, which names their classes.
+"""
+
+import warnings
+from contextlib import ExitStack
+from copy import deepcopy
+from itertools import product
+
+import pytest
+
+from tests.facade.entrances.entrances import CLUSTERS
+from tests.facade.entrances.states import STATES
+from tests.facade.entrances.values import VALUES, Case, change, nested
+from totora import InvalidRequest
+
+SAMPLE = {
+    ("simulated", "tcp", "memory", "str"),
+    ("simulated", "tcp", "memory", "struct"),
+    ("simulated", "udp", "log", "dict"),
+}
+
+
+def rows():
+    for row in product(CLUSTERS, ("tcp", "udp", "own"), STATES, VALUES):
+        cluster, transport, state, annotation = row
+        if cluster == "simulated" and transport == "own":
+            continue  # The simulator has a network of its own.
+        if cluster != "simulated" and transport != "tcp" and annotation not in ("bytes", "dict"):
+            continue  # Each real election takes seconds, and a transport sees only bytes.
+        if cluster != "simulated" and state == "methods" and annotation not in ("dict", "struct"):
+            continue  # Real entrances add only the copies between threads, which mutable values show.
+        if cluster != "channels" or state == "log":  # `RaftNode.start` takes no machine.
+            yield pytest.param(*row, marks=() if row in SAMPLE else pytest.mark.ci)
+
+
+def with_exceptions(case, state, entrance, method):
+    """The differences that "Values and annotations" in the manual names."""
+    if state == "methods":
+        if case.value == nested(200):  # The call is one level itself.
+            return Case(case.value, refusal="200 levels")
+        if case.refusal == "not str":  # The error names the parameter.
+            return case._replace(refusal="`value`: Expected `str`")
+    elif entrance.is_local and method == "query":  # A node does not encode its own queries.
+        return Case(case.value, case.value, case.warning)
+    if case.plain is not None:  # In place of `Any`, only a record is reported.
+        return Case(case.value, case.plain)
+    return case
+
+
+def arrived_and_returned(entrance, method, value):
+    outcome = entrance.call(method, [value] if method == "append" else value, lambda: change(value))
+    if method in ("apply", "query"):
+        return outcome[0], repr(outcome[1])
+    (receipt,) = outcome if method == "append" else [outcome]
+    (entry,) = entrance.call("index_range", receipt.index, lambda: None)
+    return repr(entry.value), repr(receipt.value)
+
+
+def fault_of(entrance, method, case):
+    with warnings.catch_warnings(record=True) as caught:
+        warnings.simplefilter("always")
+        try:
+            found = arrived_and_returned(entrance, method, deepcopy(case.value))
+        except InvalidRequest as error:
+            return None if case.refusal and case.refusal in str(error) else f"refused: {error}"
+    said = {str(each.message) for each in caught}
+    if case.refusal:
+        return "not refused"
+    if [case.warning in text for text in said] != ([True] if case.warning else []):
+        return f"warnings: {said}"
+    expected = repr(case.value if case.becomes is None else case.becomes)
+    return None if found == (expected, expected) else f"arrived and returned: {found}"
+
+
+@pytest.mark.parametrize(("cluster", "transport", "state", "annotation"), list(rows()))
+def test_value_is_kept_refused_or_reported(cluster, transport, state, annotation, tmp_path):
+    hint, cases = VALUES[annotation]
+    machine = STATES[state](hint)
+    entry_type = None if state == "methods" else hint
+    methods = ("propose", "append") if machine is None else ("apply", "query")
+    with ExitStack() as stack:
+        faults = [
+            f"{entrance.name}, {method}({case.value!r:.60}): {fault:.200}"
+            for entrance in CLUSTERS[cluster](stack, entry_type, machine, transport, tmp_path)
+            for method, case in product(entrance.methods or methods, cases)
+            if (fault := fault_of(entrance, method, with_exceptions(case, state, entrance, method)))
+        ]
+    assert not faults, "\n".join(faults)

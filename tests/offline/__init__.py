@@ -1,0 +1,1 @@
+"""Tests of backups, and of the data of a stopped node."""

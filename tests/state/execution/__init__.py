@@ -1,0 +1,1 @@
+"""Tests of the leader's queue and its pacing."""
