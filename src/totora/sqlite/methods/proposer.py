@@ -16,6 +16,7 @@ from collections.abc import Callable, Iterable
 from functools import partial
 from typing import Final, NamedTuple, Protocol
 
+from msgspec import Struct
 from msgspec.structs import replace
 
 from ...raft.core.batch import HEADER_BYTES, Batch, join_payloads
@@ -56,6 +57,28 @@ class _Origin(NamedTuple):
     rules: int
     last_user_index: LogIndex
     restore_count: int
+
+
+class _Idle(Struct, frozen=True):
+    """The stage between two groups."""
+
+    group: None = None
+
+
+class _Executing(Struct, frozen=True):
+    """The stage in which the machine's thread runs a group, or keeps its transaction open for a client."""
+
+    group: Group
+    origin: _Origin
+
+
+class _Appending(Struct, frozen=True):
+    """The stage in which the large record of a group is appended in pieces, which all follow the entry `after_index`."""
+
+    group: Group
+    origin: _Origin
+    pieces: Pieces
+    after_index: LogIndex
 
 
 class Transactions(Protocol):
@@ -103,11 +126,7 @@ class Proposer(Observer):
         self._wakeups: Final = Wakeups(context.clock, context.guard, self._advance)
         self._returned: dict[tuple[int, int], int] = {}
         """When the proposals had arrived that were given back last, by their sessions and sequence numbers."""
-        self._group: Group | None = None
-        """The one in the thread, or whose pieces are being appended."""
-        self._pieces: Pieces | None = None
-        self._index_before_pieces: LogIndex = 0
-        self._group_origin: _Origin | None = None
+        self._stage: _Idle | _Executing | _Appending = _Idle()
         self._began_ns = 0
         self._next_report_ns = 0
         self.usage: Final = Usage(self._state.id)
@@ -122,7 +141,7 @@ class Proposer(Observer):
 
     @property
     def is_appending(self) -> bool:
-        return self._pieces is not None and self._pieces.after > 0
+        return isinstance(stage := self._stage, _Appending) and stage.pieces.after > 0
 
     @property
     def is_busy(self) -> bool:
@@ -133,7 +152,7 @@ class Proposer(Observer):
     def running_ns(self) -> int:
         if self.transactions is not None and self.transactions.is_paused:
             return 0  # A handover may wait for work, but not for a client.
-        return 0 if self._group is None else self._clock.awake_ns() - self._began_ns
+        return 0 if isinstance(self._stage, _Idle) else self._clock.awake_ns() - self._began_ns
 
     @property
     def late_calls(self) -> int:
@@ -150,7 +169,7 @@ class Proposer(Observer):
         return self._waiting.unappended(self._chosen())
 
     def _chosen(self) -> Iterable[Work]:
-        return () if self._group is None else self._group.works
+        return () if isinstance(self._stage, _Idle) else self._stage.group.works
 
     def works(self) -> Iterable[Work]:
         """All proposals that run or wait."""
@@ -188,13 +207,12 @@ class Proposer(Observer):
         now = self._clock.now_ns()
         self._give_back(self._order.take_absent(now))
         # Senders would leave a node that stays silent. They should leave one that has stopped executing.
-        if self._group is not None or self._clock.awake_ns() - self._began_ns < 2 * RUN_NS:
+        if not isinstance(self._stage, _Idle) or self._clock.awake_ns() - self._began_ns < 2 * RUN_NS:
             self._report_executing(now)
         self._wake()
 
     def abandon(self) -> None:
-        group, self._group = self._group, None
-        self._pieces = None
+        group, self._stage = self._stage.group, _Idle()
         if self.transactions is not None:
             self.transactions.abandon()
         if group is not None:
@@ -261,14 +279,14 @@ class Proposer(Observer):
     # -- groups
 
     def _wake(self) -> None:
-        if self._pieces is not None or (self._order.size and self._group is None):
+        if isinstance(self._stage, _Appending) or (isinstance(self._stage, _Idle) and self._order.size):
             self._wakeups.soon()
 
     def _advance(self) -> None:
-        if self._group is None:
+        if isinstance(self._stage, _Idle):
             self._begin()
-        elif self._pieces is not None:
-            self._continue_pieces(self._group, self._pieces)
+        elif isinstance(self._stage, _Appending):
+            self._continue_pieces(self._stage)
 
     def _origin(self) -> _Origin | None:
         """None: this node may not append records now."""
@@ -305,13 +323,13 @@ class Proposer(Observer):
                 self.add(list(retries))
 
     def _submit(self, group: Group, origin: _Origin) -> None:
-        self._group, self._group_origin = group, origin
+        self._stage = _Executing(group, origin)
         job = partial(self._data.run_group, group, self._conditions(group))
         self._jobs.submit(job, partial(self._open_or_end, group, origin))
 
     def _open_or_end(self, group: Group, origin: _Origin, is_complete: bool) -> None:
         end = partial(self._end, group, origin, is_complete)
-        if self._group is group and group.opening is not None and self.transactions is not None:
+        if self._stage.group is group and group.opening is not None and self.transactions is not None:
             self.transactions.open(group, self._conditions(group), lambda: origin == self._origin(), end)
         else:
             end()
@@ -327,15 +345,15 @@ class Proposer(Observer):
             begin=self._watch.begin,
             run=self._watch.run,
             end=self._watch.end,
-            is_unwanted=lambda: self._group is not group,
+            is_unwanted=lambda: self._stage.group is not group,
         )
         return conditions if self.transactions is None else conditions._replace(opens=self.transactions.opens)
 
     def _end(self, group: Group, origin: _Origin, is_complete: bool) -> None:
-        if self._group is not group:
+        if self._stage.group is not group:
             return
         if group.large_steps is not None:
-            self._begin_pieces(group.large_steps.data)
+            self._begin_pieces(group, origin, group.large_steps.data)
             return
         is_current = origin == self._origin()
         if is_current and group.needed_rules > library_of(self._state.log.summary.machine_version):
@@ -351,7 +369,7 @@ class Proposer(Observer):
         self, group: Group, *, is_current: bool, after: LogIndex = 0, pieces: Iterable[bytes] = ()
     ) -> None:
         """Append its entries, or let its calls run again. after, pieces: see `EffectsProposed`."""
-        self._group = self._pieces = None
+        self._stage = _Idle()
         self._charge(group)
         if is_current:
             self._waiting.collect_parts(group.works)
@@ -375,11 +393,13 @@ class Proposer(Observer):
 
         That waits for the handover, because this node answers no query while it cannot apply the entry.
         """
-        group, origin = self._group, self._group_origin
-        if group is not None and origin is not None and (overdue := self._data.overdue_method(group)):
-            self._group = None  # The thread begins no further call.
-            self._group = ended = self._data.ended_at(*overdue)
-            self._end(ended, origin, is_complete=False)
+        stage = self._stage
+        if isinstance(stage, _Executing) and (overdue := self._data.overdue_method(stage.group)):
+            # The method may return at any moment. Its thread must then begin no further call of the group.
+            self._stage = _Idle()
+            ended = self._data.ended_at(*overdue)
+            self._stage = _Executing(ended, stage.origin)
+            self._end(ended, stage.origin, is_complete=False)
 
     def _grow(self, group: Group) -> bool:
         """Add waiting proposals to a complete group, if it has time and room left. Returns whether it has grown."""
@@ -401,22 +421,23 @@ class Proposer(Observer):
 
     # -- large records
 
-    def _begin_pieces(self, steps: bytearray) -> None:
+    def _begin_pieces(self, group: Group, origin: _Origin, steps: bytearray) -> None:
         engine, settings = self._context.engine, self._context.settings
-        self._pieces = Pieces(engine, settings, partial(split, steps, piece_bytes_for(settings), OF_RECORD))
-        self._index_before_pieces = self._state.log.last_index
+        pieces = Pieces(engine, settings, partial(split, steps, piece_bytes_for(settings), OF_RECORD))
+        self._stage = _Appending(group, origin, pieces, self._state.log.last_index)
         self._wake()
 
     def steps_of(self, piece: Batch) -> EncodedSteps | None:
         """All steps of its record, if this node is still appending that. A term and an index identify an entry (§5.3)."""
-        if self._pieces is None or self._group is None or self._group_origin is None:
+        if not isinstance(stage := self._stage, _Appending):
             return None
-        is_own = piece.term == self._group_origin.term and piece.first_index > self._index_before_pieces
-        return self._group.large_steps if is_own else None
+        is_own = piece.term == stage.origin.term and piece.first_index > stage.after_index
+        return stage.group.large_steps if is_own else None
 
-    def _continue_pieces(self, group: Group, pieces: Pieces) -> None:
+    def _continue_pieces(self, stage: _Appending) -> None:
         """Append the next ones, and the entry after the last. If they must wait for a commit, `applied` leads back here."""
-        if self._group_origin != self._origin():
+        group, pieces = stage.group, stage.pieces
+        if stage.origin != self._origin():
             self._finish(group, is_current=False)
         elif library_of(self._state.log.summary.machine_version) < Rule.LARGE_RECORDS:
             # No member may return to a release that cannot apply pieces.
@@ -437,7 +458,10 @@ class Proposer(Observer):
 
     def _void_pieces(self) -> None:
         """Append an entry if the log ends with pieces that were given up, because no node can save its state until then."""
-        if self._pieces is None and 0 < self._last_piece_index == self._state.log.last_index:
+        if (
+            not isinstance(self._stage, _Appending)
+            and 0 < self._last_piece_index == self._state.log.last_index
+        ):
             # An upgrade would refuse that entry, and its trial would wait for it. The upgrade begins again afterwards.
             self._context.engine.upgrade(UpgradeEnded())
             self._context.engine.keep_time()
