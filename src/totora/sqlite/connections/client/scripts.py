@@ -8,7 +8,7 @@ from __future__ import annotations
 import sqlite3
 from collections.abc import Iterator, Sequence
 from itertools import takewhile
-from typing import TYPE_CHECKING, Final
+from typing import Any, Final, Protocol
 
 from ....state.execution.large_records import RECORD_BYTES_MAX
 from ...methods.recording import only_reads
@@ -19,12 +19,20 @@ from ..steps import STATEMENTS_MAX
 from .controls import CONTROL_WORDS
 from .errors import statements_before
 
-if TYPE_CHECKING:
-    from .connection import Connection
-
 _WRITES: Final = COUNTS_ROWS | CHANGES_SCHEMA
 _STEP_BYTES_MIN: Final = 8
 """What a record needs for a statement besides its text."""
+
+
+class ScriptTarget(Protocol):
+    """The members of a `Connection` that a script needs. The underscores keep them out of the interface of `sqlite3`."""
+
+    @property
+    def in_transaction(self) -> bool: ...
+
+    def _execute(self, text: str, parameters: Any) -> Answer: ...
+
+    def _execute_group(self, texts: Sequence[str]) -> list[Answer]: ...
 
 
 def texts_of(script: str) -> Iterator[str]:
@@ -35,7 +43,7 @@ def texts_of(script: str) -> Iterator[str]:
         yield script[start:end].lstrip(" \t\r\n\ufeff")
 
 
-def answers_to(connection: Connection, texts: Sequence[str]) -> Iterator[Answer]:
+def answers_to(connection: ScriptTarget, texts: Sequence[str]) -> Iterator[Answer]:
     """One for each statement. Raises the first error; `statements_before` tells how many it has left without an answer."""
     words = list(map(first_word_of, texts))
     done, count = 0, STATEMENTS_MAX
