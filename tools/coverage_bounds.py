@@ -8,7 +8,13 @@ from pathlib import Path
 from typing import Any, Final
 
 BOUNDS_PERCENT: Final = {"core": 100.0, "session": 95.0, "storage": 95.0}
-PACKAGE: Final = "src/totora/raft/"
+_BACKUP_MODULES: Final = "backup", "backup_format", "frozen", "rescue", "restoring"
+"""These modules of `offline` read and write the formats of the storage, so they share its bound."""
+PATHS: Final = {
+    "core": ("src/totora/raft/core/",),
+    "session": ("src/totora/raft/session/",),
+    "storage": ("src/totora/raft/storage/", *(f"src/totora/offline/{name}.py" for name in _BACKUP_MODULES)),
+}
 
 
 def percent(files: dict[str, Any]) -> float:
@@ -35,7 +41,7 @@ def main(report: str) -> int:
     all_files: dict[str, Any] = json.loads(Path(report).read_text())["files"]
     worst = 0
     for layer, bound in BOUNDS_PERCENT.items():
-        files = {path: file for path, file in all_files.items() if path.startswith(f"{PACKAGE}{layer}/")}
+        files = {path: file for path, file in all_files.items() if path.startswith(PATHS[layer])}
         reached = percent(files)
         short = reached < bound
         print(f"  {layer:<8} {reached:6.2f} %  (bound {bound:g} %){'  too low' if short else ''}")

@@ -43,7 +43,8 @@ def _layer(file: str) -> str:
     parts = Path(file).parts
     if "totora" in parts:
         inside = parts[len(parts) - parts[::-1].index("totora") :]
-        return inside[1] if inside[0] == "raft" and inside[1] in LAYERS else "totora's rest"
+        layer = inside[1] if inside[0] == "raft" else inside[0]
+        return layer if layer in LAYERS else "totora's rest"
     return BUILT_IN if file == "~" else CALLERS
 
 

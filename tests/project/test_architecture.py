@@ -114,6 +114,15 @@ def test_modules_that_the_manual_names_exist():
     """A shorter name, such as `raft.step`, may be relative to a package."""
     pages = OVERVIEW.parent.glob("docs/**/*.md")
     named = {name for page in pages for name in references(read(page))}
-    modules = [name for name in named if re.match(r"(raft|classes)\.[a-z_]+\.", name)]
+    modules = [name for name in named if re.match(r"(raft|state|facade|classes)\.[a-z_]+\.", name)]
     assert modules
     assert [name for name in modules if not exists(name)] == []
+
+
+def test_modules_that_the_source_names_in_strings_exist():
+    """A guard that looks for a moved module on the stack would never find it. Encoded names of classes never move."""
+    texts = (re.sub(r"@encoded_as\([^)]*\)", "", read(path)) for path in SOURCE.rglob("*.py"))
+    named = {name for text in texts for name in re.findall(r'"(totora(?:\.[a-z_]+){2,})[.:"]', text)}
+    named.remove("totora.undo.words")  # A key in the context of click.
+    assert "totora.state.apply" in named
+    assert [name for name in named if not exists(name)] == []

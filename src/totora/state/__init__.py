@@ -3,7 +3,7 @@
 - `apply`: executes committed entries and queries on the state machine.
 - `determinism`: finds the use of clocks and random numbers in commands, for the simulator and for development.
 - `execution`: queues and paces the calls that only the leader executes, for SQLite methods and transactional classes.
-- `fingerprint`: inspects the user's program: its fingerprint, and its use of clocks and random numbers.
+- `fingerprint`: computes a fingerprint of the user's program, to notice edits.
 - `machine`: what a node needs for any state machine.
 - `methods`: methods with `@command` and `@query`, whose calls become requests.
 - `node`: connects a state machine to the node of a log.

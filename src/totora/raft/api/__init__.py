@@ -1,4 +1,4 @@
-"""What `Node` and `Client` share: requests and results with their types, over a `Backend`.
+"""The futures, iterators and calls between threads that `Node` and `Client` share.
 
 - `appends`: encodes the entries of a request within the limits of their size.
 - `backend`: what carries out the requests of `Node` and `Client`: the runtime of a node, or the connection of a client.

@@ -1,4 +1,4 @@
-"""Inspects the user's program: its fingerprint, and its use of clocks and random numbers.
+"""Computes a fingerprint of the user's program, to notice edits.
 
 - `imports`: finds the imports in the source of a module.
 - `program`: the fingerprint of a state machine and of the code that it refers to.

@@ -1,4 +1,4 @@
-"""What a node needs for any state machine. Nothing here knows replicated objects.
+"""What a node needs for any state machine. It reaches replicated objects only through `plugin`.
 
 - `buckets`: a mapping for large states, which a snapshot does not copy.
 - `checksums`: compares the named checksums of two states.
