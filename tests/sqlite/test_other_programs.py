@@ -475,9 +475,12 @@ def test_check_that_cannot_finish_fails_and_hides_no_damage(tmp_path, monkeypatc
         host, _ = await start_with_damaged_index(world, tmp_path)
         found = await check_file(world, host)
         monkeypatch.setattr(damage, "_damage_in", fail)
-        assert await check_file(world, host) == found
+        answer = await check_file(world, host)
+        assert found in answer
+        assert "disk is full" in answer
         assert "disk is full" in await check_file(world, world.hosts[2])
-        assert failing(world) == [1, 2]
+        assert "disk is full" in await compare(world)
+        assert failing(world) == [1]
         monkeypatch.undo()
         assert await check_file(world, world.hosts[2]) is None
         assert failing(world) == [1]

@@ -69,15 +69,16 @@ class FileChecker:
     def _check(self, restore_count: int, number: int, find: Callable[[], str | None] | None) -> None:
         """find: None: the file is being replaced."""
         context, audit = self._context, self._auditor.audit
-        failure = audit.failed_check
+        failure: str | None = None
+        unfinished: str | None = None
 
         def work() -> None:
-            nonlocal failure
+            nonlocal failure, unfinished
             try:
                 failure = None if find is None else find()
             except Exception as error:
                 remedy = f"remove that cause, and run `totora check-file --id {context.raft.id}`"
-                failure = failure or f"the check could not finish ({error!r:.200}): {remedy}"
+                unfinished = f"could not finish the check of its file ({error!r:.200}): {remedy}"
 
         def end(*_: object) -> None:
             if (
@@ -86,6 +87,9 @@ class FileChecker:
                 or context.progress.restore_count != restore_count
             ):
                 self._is_checking = False  # The new file is checked instead.
+                return
+            if unfinished is not None:  # That says nothing about the file, so only the callers learn of it.
+                self._answer(number, unfinished)
                 return
             if failure is not None:
                 context.log("error", "data_check_failed", why=failure)
@@ -96,12 +100,14 @@ class FileChecker:
         elif self._thread.run(work, 0, partial(context.guard, end)):
             end()
 
-    def _answer(self, number: int) -> None:
-        """number: see `FileCheck`."""
+    def _answer(self, number: int, unfinished: str | None = None) -> None:
+        """Answer the callers of a check. number: see `FileCheck`. unfinished: why the check has no result."""
         auditor, failure = self._auditor, self.failure
         words = failure and f"has data that failed its check: {failure}"
+        if unfinished is not None:
+            words = f"{words}. It also {unfinished}" if words else unfinished
         # A problem at the opening alone must not prevent the comparison of the rows.
-        reported = auditor.audit.failed_check and words
+        reported = (auditor.audit.failed_check or unfinished) and words
         auditor.file_check = replace(auditor.file_check, done=number, failure=reported or "")
         answered, self._served = self._served, []
         self._is_checking = False
