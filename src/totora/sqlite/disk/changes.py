@@ -94,6 +94,8 @@ class Changes:
         """Of the file, its WAL and the index of that."""
         self.wal_bytes = 0
         """At the last check."""
+        self.held_bytes = 0
+        """The part of the WAL that a reader has kept the last copy from writing to the file. The `Copier` sets it."""
         self._written = self._look()
         """None: the node may be writing the file."""
         self._wal_bytes_min = 0

@@ -20,6 +20,7 @@
 - `revocable`: the only way from a command's thread to the database.
 - `runtime`: connects these parts to a node.
 - `scratch`: the database of `.direct` in a unit test.
+- `space`: refuses a write that does not fit on the leader's disk, before it is logged.
 - `store`: keeps the leader's transaction open until the log has decided about it.
 - `table_settings`: makes full-text tables forget a setting that was undone.
 """

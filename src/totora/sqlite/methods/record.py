@@ -56,6 +56,10 @@ class Record:
         return text
 
     @property
+    def size_bytes(self) -> int:
+        return self._size_bytes
+
+    @property
     def room_bytes(self) -> int:
         return self.limit_bytes - self._size_bytes
 

@@ -104,3 +104,13 @@ class OwnTables:
 
     def forget_results(self, before_index: int) -> None:
         self.execute("DELETE FROM totora_results WHERE first_index < ?", (before_index,))
+
+
+def count_pages(connection: sqlite3.Connection) -> int:
+    """The size of the database, with the changes of the open transaction."""
+    return int(connection.execute(f"{OWN}PRAGMA page_count").fetchall()[0][0])
+
+
+def count_used_pages(connection: sqlite3.Connection) -> int:
+    """The size of the database without its free pages, which SQLite fills before it adds others."""
+    return count_pages(connection) - int(connection.execute(f"{OWN}PRAGMA freelist_count").fetchall()[0][0])

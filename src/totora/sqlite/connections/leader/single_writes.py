@@ -80,7 +80,7 @@ class SingleWrites:
             )
 
         try:
-            return executing(self._database, partial(self._data._store.run, record, conditions.new_limit))
+            return executing(self._database, partial(self._data.run_command, record, conditions))
         except (TransactionLost, NoRoom, Exception):  # `end_call` reports a failure of the storage.
             if is_late():  # SQLite cannot interrupt every statement. It must not get that time again.
                 raise CommandInterrupted("it did not end within command_timeout_s") from None

@@ -36,7 +36,7 @@ CONFIRM_S: Final = 1.0
 WAL_PAUSE_NS: Final = 5_000_000_000
 """Reads that overlap keep SQLite from reusing the WAL. So they fall back for this time whenever a full one has grown."""
 HELD_WAL_BYTES: Final = 64 << 20
-"""If it grows by this much all the same, a reader holds it."""
+"""A full WAL is reported while a reader keeps this much of it from being copied into the file."""
 _MARK: Final = "reads.used"
 """An empty file, once the node has had a worker. Only such a node reports its WAL, and a worker may outlive its process."""
 
@@ -65,9 +65,7 @@ class Confirmer(Observer):
         self._workers: Final[set[socket.socket]] = set()
         self._asking: Final[dict[socket.socket, LogIndex | None]] = {}
         """With the index that the file must reach, once the leader has told it."""
-        self._wal_bytes = self._paused_until_ns = 0
-        self._full_wal_bytes = 0
-        """Its size when it was first seen above its limit; 0: it is below."""
+        self._wal_bytes = self._held_bytes = self._paused_until_ns = 0
 
     def start(self) -> None:
         """The node runs without a socket if it cannot have one. Its workers then fall back, and log that."""
@@ -98,28 +96,27 @@ class Confirmer(Observer):
         if file is None or file.has_changed or self._context.progress.is_restoring:
             refusal: str | None = "is replacing its file"
         else:
-            refusal = self._review_wal(file.wal_bytes) or self._doubt()
+            refusal = self._review_wal(file.wal_bytes, file.held_bytes) or self._doubt()
         if refusal is not None or file is not self._file:
             self._file = file
             for worker in list(self._workers):
                 self._close(worker)
         return refusal
 
-    def _review_wal(self, size_bytes: int) -> str | None:
+    def _review_wal(self, size_bytes: int, held_bytes: int) -> str | None:
         now_ns, was_held = self._context.clock.now_ns(), self._is_wal_held
         if size_bytes <= WAL_BYTES_MAX:
-            self._full_wal_bytes = self._paused_until_ns = 0
+            self._paused_until_ns = 0
         elif size_bytes > self._wal_bytes:
-            self._full_wal_bytes = self._full_wal_bytes or size_bytes
             self._paused_until_ns = now_ns + WAL_PAUSE_NS
-        self._wal_bytes = size_bytes
+        self._wal_bytes, self._held_bytes = size_bytes, held_bytes
         if self._is_wal_held and not was_held:
             self._context.log("warning", "wal_held", size_bytes=size_bytes)
         return "has a full WAL" if now_ns < self._paused_until_ns else None
 
     @property
     def _is_wal_held(self) -> bool:
-        return self._has_had_worker and 0 < self._full_wal_bytes <= self._wal_bytes - HELD_WAL_BYTES
+        return self._has_had_worker and self._wal_bytes > WAL_BYTES_MAX and self._held_bytes >= HELD_WAL_BYTES
 
     def faults(self) -> Iterator[Fault]:
         if self._is_wal_held:

@@ -1,0 +1,88 @@
+"""`SpaceCheck`: refuses a write that does not fit on the leader's disk, before it is logged.
+
+A node must apply a committed entry, and stops if its disk is full. Nodes usually have equal disks, so one large write
+could stop all of them. After the commit, it needs room in the log, in SQLite's WAL, and in the file.
+"""
+
+from __future__ import annotations
+
+import sqlite3
+from contextlib import suppress
+from math import ceil
+from typing import Final
+
+from ...class_names import encoded_as
+from ...raft.node.node_context import NodeContext
+from ..disk.files import PAGE_BYTES, WRITER_CACHE_KIB
+from ..schema.own_tables import count_pages, count_used_pages
+from .recording import TransactionLost
+from .store import RecordedStore
+
+SMALL_BYTES: Final = 1 << 20
+"""A write that adds less is never refused, so that users can still delete rows."""
+
+BRIEF_NS: Final = 10_000_000
+"""Statements cannot fill SQLite's cache in this time. `sqlite3` has no other sign that they have rewritten many pages."""
+
+_CACHE_BYTES: Final = WRITER_CACHE_KIB << 10
+
+
+@encoded_as("totora.sqlite.methods.space:NoSpace")
+class NoSpace(TransactionLost):
+    """The write does not fit. Giving up its connection also frees what it has added to the WAL."""
+
+
+class SpaceCheck:
+    """Follows one write in the machine's thread. Create it before the first statement. Without a node, it refuses nothing."""
+
+    def __init__(self, store: RecordedStore, node: NodeContext | None) -> None:
+        self._store, self._node = store, node
+        self._first_wal_bytes = store.changes.wal_bytes
+        self._checked_bytes = store.known_pages * PAGE_BYTES
+        """The size of the database plus that of the record, when the files were last looked at."""
+        self._unchecked_ns = 0
+        self._is_large = self._is_near_limit = False
+
+    def require(
+        self, record_bytes: int, spent_ns: int, writer: sqlite3.Connection, *, is_last: bool = True
+    ) -> None:
+        """Raise NoSpace unless the write fits so far. A small and brief write makes no system call here.
+
+        spent_ns: how long its statements have run since the previous call.
+        is_last: whether it is logged next.
+        """
+        if self._node is None or (disk_usage := self._node.ports.disk_usage) is None:
+            return
+        pages = count_pages(writer)
+        size_bytes = pages * PAGE_BYTES + record_bytes
+        self._unchecked_ns += spent_ns
+        has_grown = size_bytes - self._checked_bytes >= SMALL_BYTES or self._unchecked_ns >= BRIEF_NS
+        if has_grown or self._is_near_limit or (is_last and self._is_large):
+            self._checked_bytes, self._unchecked_ns = size_bytes, 0
+            with suppress(OSError):  # The log and the store report a disk that fails.
+                needed_bytes = self._needed_bytes(writer, record_bytes, self._node.settings.segment_bytes)
+                self._is_large = needed_bytes > 0
+                if self._is_large and (disk := disk_usage()).total_bytes:  # Some file systems report no size.
+                    # A commit cannot tell its client why it has failed, so each further statement is checked then.
+                    self._is_near_limit = disk.free_bytes < 2 * (needed_bytes + _CACHE_BYTES)
+                    if disk.free_bytes < needed_bytes:
+                        raise NoSpace(
+                            f"needs at least {ceil(needed_bytes / (1 << 20)):,} MiB more of the leader's disk, which "
+                            f"has only {disk.free_bytes >> 20:,} MiB free (free disk space, or write less at once)"
+                        )
+        if is_last and not self._is_large:  # A large write may yet be undone, and its retry must look large.
+            self._store.known_pages = pages
+
+    def _needed_bytes(self, writer: sqlite3.Connection, record_bytes: int, segment_bytes: int) -> int:
+        """The space that the write still needs after its commit, or 0 if it is small."""
+        store = self._store
+        added_bytes = (count_used_pages(writer) - store.count_committed_pages()) * PAGE_BYTES
+        # SQLite writes to the WAL before a commit only if its cache is full of changed pages.
+        is_cache_full = store.measure_wal() > self._first_wal_bytes
+        wal_bytes = _CACHE_BYTES if is_cache_full else min(_CACHE_BYTES, max(added_bytes, record_bytes))
+        if wal_bytes < SMALL_BYTES:
+            return 0
+        if record_bytes >= SMALL_BYTES:  # The log allocates whole segments.
+            record_bytes = ceil(record_bytes / segment_bytes) * segment_bytes
+        file_bytes = max(0, count_pages(writer) * PAGE_BYTES - store.file.path.stat().st_size)
+        return record_bytes + wal_bytes + file_bytes
