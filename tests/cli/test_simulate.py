@@ -20,7 +20,7 @@ from tests.cli.terminal import terminal
 from tests.machinery.levels import level
 from tests.mutants.example import BREAKS, BROKEN, seeded_bug_environment
 from totora.cli.simulate.view import replay_words
-from totora.sim.faults import FAULTS
+from totora.sim.faults import KINDS
 from totora.sim.simulation import Plan
 from totora.trace.history.linearizability import check_history
 from totora.trace.history.operations import load_history
@@ -207,10 +207,10 @@ def test_kinds_of_faults_are_listed() -> None:
     listed = invoke("simulate", "--list-faults")
     assert listed.exit_code == 0
     names = [line.split()[0] for line in listed.stdout.splitlines() if not line.startswith(" ")]
-    assert names == list(FAULTS)
+    assert names == list(KINDS)
     assert max(map(len, listed.stdout.splitlines())) <= 100
     objects = [json.loads(line) for line in invoke("simulate", "--list-faults", "--json").stdout.splitlines()]
-    assert [record["kind"] for record in objects] == list(FAULTS)
+    assert [record["kind"] for record in objects] == list(KINDS)
     assert all(record["about"] for record in objects)
 
 

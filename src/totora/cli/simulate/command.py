@@ -11,7 +11,7 @@ import click
 from click.core import ParameterSource
 from msgspec.structs import replace
 
-from ...sim.faults import FAULTS
+from ...sim.faults import FAULTS, KINDS
 from ...sim.shrink import Case
 from ...sim.simulation import Plan, WorkloadName
 from ..support.destinations import destination
@@ -215,7 +215,7 @@ def _kinds(faults: str) -> tuple[str, ...]:
     if unknown:
         named = ", ".join(map(repr, unknown))
         raise click.BadParameter(
-            f"{named} does not exist; the kinds are {', '.join(FAULTS)}. --list-faults describes them.",
+            f"{named} does not exist; the kinds are {', '.join(KINDS)}. --list-faults describes them.",
             param_hint="'--faults'",
         )
     return kinds

@@ -14,7 +14,7 @@ import msgspec
 
 from ...player import Failure, make_page
 from ...sim.campaign import Campaign
-from ...sim.faults import FAULTS, Fault
+from ...sim.faults import KINDS, Fault
 from ...sim.ledger import Ledger, Played, source_hash
 from ...sim.recording import Recording, contents
 from ...sim.shrink import Case, dump_case, load_case, shrink
@@ -38,7 +38,7 @@ ENDLESS: Final = sys.maxsize
 def print_faults(*, as_json: bool) -> None:
     """Print all kinds of faults with a description."""
     if as_json:
-        for name, kind in FAULTS.items():
+        for name, kind in KINDS.items():
             print(to_json({"kind": name, "lasts_ms": kind.lasts_ms, "about": kind.about}))
     else:
         print("\n".join(listed_faults()))
@@ -46,7 +46,7 @@ def print_faults(*, as_json: bool) -> None:
 
 def unknown_kinds(kinds: Sequence[str]) -> list[str]:
     """Return the names that are not kinds of faults."""
-    return [kind for kind in kinds if kind not in FAULTS]
+    return [kind for kind in kinds if kind not in KINDS]
 
 
 def run_campaign(

@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from ...sim.campaign import Result, Summary
-from ...sim.faults import FAULTS
+from ...sim.faults import FAULTS, KINDS
 from ...sim.ledger import Failed, Played
 from ...sim.shrink import Case
 from ...sim.simulation import Plan, Report
@@ -27,7 +27,7 @@ SHOWN_MAX: Final = 5
 EVENTS_SHOWN: Final = 12
 WIDTH: Final = 100
 FRAME_S: Final = 0.1
-NAME: Final = max(map(len, FAULTS))
+NAME: Final = max(map(len, KINDS))
 LASTS: Final = len("0.01 to 20 s")
 
 
@@ -78,7 +78,7 @@ def listed_faults() -> list[str]:
     """Describe each kind of fault: its name, duration and effect."""
     rows = {
         f"{name:{NAME}}  {_format_duration(*kind.lasts_ms):{LASTS}}  ": kind.about
-        for name, kind in FAULTS.items()
+        for name, kind in KINDS.items()
     }
     lines: list[str] = []
     for head, about in rows.items():

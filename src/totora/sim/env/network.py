@@ -54,6 +54,7 @@ class Link:
     loss: the share of packets that are lost. For streams, a lost packet only means a delay.
     doubled: the share of datagrams that are duplicated.
     bytes_per_s: the speed limit for each stream. None: no limit.
+    mtu_bytes: larger datagrams are lost, and a stream stalls at a larger write until it times out. None: no limit.
     cut: whether nothing passes.
     held: whether all data waits until the link is released. Datagrams wait in `waiting`.
     """
@@ -66,6 +67,7 @@ class Link:
     cut_number: int = 0
     held: bool = False
     waiting: list[tuple[Address, Address, bytes]] = field(default_factory=list)
+    mtu_bytes: int | None = None
 
 
 class _End:
@@ -87,6 +89,7 @@ class _End:
         self._blocked = 0
         self._first_write: bytes | None = None
         self._delivered_bytes = 0
+        self._is_stalled = False
 
     @property
     def peer_names(self) -> frozenset[str] | None:
@@ -126,7 +129,17 @@ class _End:
     # -- to the other end
 
     def _push(self, item: _Item) -> None:
-        if isinstance(item, bytes) and self._network.link(self.host, self.peer_host).bytes_per_s is not None:
+        if self._is_stalled:
+            return
+        link = self._network.link(self.host, self.peer_host)
+        if link.mtu_bytes is not None and isinstance(item, bytes) and len(item) > link.mtu_bytes:
+            self._is_stalled = True
+            for end in self, self.other:
+                self._network.loop.call_later_ns(
+                    STREAM_TIMEOUT_NS, partial(end.fail, errno.ETIMEDOUT, "timed out")
+                )
+            return
+        if isinstance(item, bytes) and link.bytes_per_s is not None:
             for start in range(0, len(item), SEGMENT_BYTES):
                 part = item[start : start + SEGMENT_BYTES]
                 self._in_flight.append(part)
@@ -346,7 +359,7 @@ class VirtualNetwork:
         """Reset the delay, the losses and the speed of this link to its usual values. A cut remains."""
         link, default = self.link(source, target), self._defaults.get((source, target), Link())
         link.delay_ns, link.bytes_per_s = default.delay_ns, default.bytes_per_s
-        link.loss, link.doubled = default.loss, default.doubled
+        link.loss, link.doubled, link.mtu_bytes = default.loss, default.doubled, default.mtu_bytes
 
     def cut(self, source: str, target: str) -> None:
         """Let nothing pass from `source` to `target` until `heal`."""
@@ -516,6 +529,8 @@ class VirtualNetwork:
 
     def send_datagram(self, sender: _Datagrams, to: Address, data: bytes) -> None:
         link = self.link(sender.port.host, to[0])
+        if link.mtu_bytes is not None and len(data) > link.mtu_bytes:
+            return
         for _ in range(2 if link.doubled and self.random.random() < link.doubled else 1):
             if link.cut or (link.loss and self.random.random() < link.loss):
                 continue

@@ -46,7 +46,7 @@ def schedule(
     rng: random.Random, kinds: Iterable[str], seconds: float, *, rate_per_s: float = 0.5
 ) -> list[Fault]:
     """Draw a schedule for the first `seconds` of a run, sorted by time."""
-    allowed = [kind for kind in sorted(kinds) for _ in range(FAULTS[kind].weight)]
+    allowed = [kind for kind in sorted(kinds) for _ in range(KINDS[kind].weight)]
     faults: list[Fault] = []
     at_ns, end_ns = 0, round(seconds * S)
     while allowed:
@@ -55,7 +55,7 @@ def schedule(
         if at_ns >= end_ns:
             break
         kind = pick(rng, allowed)
-        shortest, longest = FAULTS[kind].lasts_ms
+        shortest, longest = KINDS[kind].lasts_ms
         for_ns = int((shortest + rng.random() ** 2 * (longest - shortest)) * MS)
         faults.append(Fault(kind, at_ns, for_ns, rng.getrandbits(48)))
     return faults
@@ -108,7 +108,7 @@ class Injector:
     def _inject(self, fault: Fault) -> None:
         if self.stopped:
             return
-        undo = FAULTS[fault.kind].inject(self, random.Random(fault.number))
+        undo = KINDS[fault.kind].inject(self, random.Random(fault.number))
         if undo is None:
             return
         self.injected[fault.kind] += 1
@@ -251,19 +251,28 @@ class Kind:
     weight: int = 1
 
 
-FAULTS: Final[dict[str, Kind]] = {}
+KINDS: Final[dict[str, Kind]] = {}
 """All kinds of faults, by name. The other modules of this package register them."""
 
+FAULTS: Final[dict[str, Kind]] = {}
+"""The kinds that happen by default. It does not grow, so that users' tests meet only the new faults that they name."""
 
-def fault(name: str, lasts_ms: tuple[int, int] = (0, 0), *, weight: int = 1) -> Callable[[Inject], Inject]:
+
+def fault(
+    name: str, lasts_ms: tuple[int, int] = (0, 0), *, weight: int = 1, is_default: bool = True
+) -> Callable[[Inject], Inject]:
     def register(inject: Inject) -> Inject:
-        FAULTS[name] = Kind(inject, lasts_ms, (inject.__doc__ or "").strip(), weight)
+        KINDS[name] = Kind(inject, lasts_ms, (inject.__doc__ or "").strip(), weight)
+        if is_default:
+            FAULTS[name] = KINDS[name]
         return inject
 
     return register
 
 
-def node_fault(name: str, lasts_ms: tuple[int, int] = (0, 0)) -> Callable[[InjectAtNode], Inject]:
+def node_fault(
+    name: str, lasts_ms: tuple[int, int] = (0, 0), *, is_default: bool = True
+) -> Callable[[InjectAtNode], Inject]:
     """Register a fault of one random running node, whose host the function receives."""
 
     def register(inject: InjectAtNode) -> Inject:
@@ -272,15 +281,15 @@ def node_fault(name: str, lasts_ms: tuple[int, int] = (0, 0)) -> Callable[[Injec
             host = injector.any_up(rng)
             return None if host is None else inject(injector, host, rng)
 
-        return fault(name, lasts_ms)(at_any_node)
+        return fault(name, lasts_ms, is_default=is_default)(at_any_node)
 
     return register
 
 
 def check_kinds(kinds: Iterable[str]) -> None:
     """Raise ValueError if a kind of fault is unknown."""
-    if unknown := sorted(set(kinds) - set(FAULTS)):
-        raise ValueError(f"no such kind of fault: {', '.join(unknown)}; there are {', '.join(FAULTS)}")
+    if unknown := sorted(set(kinds) - set(KINDS)):
+        raise ValueError(f"no such kind of fault: {', '.join(unknown)}; there are {', '.join(KINDS)}")
 
 
 def request(host: Host, send: Callable[[], asyncio.Future[Any]]) -> None:

@@ -6,6 +6,7 @@
 - `holding`: a simulated workload for locks, queues and barriers.
 - `key_value`: the reference state machine of the simulator: a small key-value store.
 - `kv`: a simulated workload for the reference state machine.
+- `lasting`: steady writes, during which one node has one fault that does not end.
 - `load`: keeps the state machine of the leader busy for a long period, with commands that take simulated time.
 - `log`: a simulated workload of appends, conditional appends and range reads, with checks of all responses.
 - `names`: a simulated workload for indexes: people who compete for a few unique names.
