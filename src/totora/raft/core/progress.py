@@ -48,6 +48,7 @@ class Progress:
     progress_ns: when `match_index` last increased, the follower last worked on its snapshot, or a message was sent while no other
         was in transit.
     small_until_ns: until when it gets small messages, because large datagrams may not fit into the queue of its link.
+    acked_bytes: the size of the messages with entries that it has acknowledged in this term.
     """
 
     next_index: LogIndex
@@ -61,6 +62,7 @@ class Progress:
     progress_ns: int = 0
     small_until_ns: int = 0
     in_flight_bytes: int = 0
+    acked_bytes: int = 0
     _in_flight: deque[tuple[LogIndex, int]] = field(default_factory=deque)
 
     def may_send(self, window_bytes: int) -> bool:
@@ -74,6 +76,11 @@ class Progress:
     @property
     def has_in_flight(self) -> bool:
         return bool(self._in_flight)
+
+    @property
+    def arriving_bytes(self) -> int:
+        """The size of the oldest message in transit. 0: there is none."""
+        return self._in_flight[0][1] if self._in_flight else 0
 
     def sent(self, last_index: LogIndex, size_bytes: int, now: int) -> None:
         """Record that entries up to `last_index` were sent.
@@ -97,6 +104,7 @@ class Progress:
         if self.next_index <= self.match_index:
             self.next_index = self.match_index + 1
         while self._in_flight and self._in_flight[0][0] <= self.match_index:
+            self.acked_bytes += self._in_flight[0][1]
             self.in_flight_bytes -= self._in_flight.popleft()[1]
 
     def confirmed(self) -> None:
