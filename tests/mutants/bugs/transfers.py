@@ -8,6 +8,7 @@ from tests.mutants.bug import Bug
 from totora.raft.core import election, proposals, transfer
 from totora.raft.core.roles import PreCandidate
 from totora.raft.core.state import State
+from totora.raft.node.health.stuck_log import StuckLog
 
 __all__ = ["BUGS"]
 
@@ -18,7 +19,7 @@ BUGS: Final = (
         "thesis 3.10",
         [(transfer.successor, "and peer in state.configuration.voters", "")],
         tests=["test_learner_priority_is_ignored"],
-        unlikely="Nodes have no priorities in random runs, except in one test.",
+        unlikely="The random runs with priorities have no learners.",
     ),
     Bug(
         "preference_without_end",
@@ -32,7 +33,7 @@ BUGS: Final = (
             )
         ],
         tests=["test_failed_priority_transfer_backs_off"],
-        unlikely="Nodes have no priorities in random runs, except in one test.",
+        unlikely="The preferred node must keep up with the log, and yet ignore TimeoutNow.",
     ),
     Bug(
         "transfer_to_whoever_lacks_entries",
@@ -106,5 +107,23 @@ BUGS: Final = (
         ],
         tests=["test_stalled_disk_leader"],
         unlikely="The other nodes commit without its disk, so no answer shows which node led.",
+    ),
+    Bug(
+        "leader_with_a_stuck_log_stays",
+        "A leader steps aside if its log is stuck while a majority without it answers.",
+        "docs/design/failover.md",
+        [(StuckLog.probe, "self._waited_ns += PROBE_NS", "self._waited_ns = PROBE_NS")],
+        violates=["a healthy majority commits"],
+        tests=["test_leader_with_a_bad_line_steps_aside"],
+        workload="lasting",
+    ),
+    Bug(
+        "failing_node_keeps_its_priority",
+        "A preferred node that keeps failing stops taking the leadership back.",
+        "docs/design/failover.md",
+        [(transfer.note_takeover, "if candidate in state.takeovers:", "if False:")],
+        violates=["the elections come to an end"],
+        tests=["test_priority_of_a_failing_server_is_ignored_for_a_time_that_doubles"],
+        workload="lasting",
     ),
 )

@@ -8,6 +8,8 @@ from totora.config import Settings
 from totora.errors import ProtocolError
 from totora.raft.core import effects as fx
 from totora.raft.core import events as ev
+from totora.raft.core import transfer
+from totora.raft.core.backoff import Backoff
 from totora.raft.core.configuration import Change, Wanted
 from totora.raft.core.messages import (
     AppendAccepted,
@@ -475,3 +477,105 @@ def test_unusable_server_stops_waiting_if_the_others_have_older_logs():
     c.crash(1)
     assert c.until_leader(within_ms=SETTINGS.election_max_ns / MS) == 3
     assert c.payloads(2) == [b"x"]
+
+
+def seconds_until_it_leads(c, id):
+    for seconds in range(1_000):
+        if c.leaders() == [id]:
+            return seconds
+        c.advance(1_000)
+    pytest.fail(f"node {id} never leads")
+
+
+def test_priority_of_a_failing_server_is_ignored_for_a_time_that_doubles(monkeypatch):
+    monkeypatch.setattr(transfer, "PRIORITY_PAUSE_MIN", 10)
+    c, waits = preferring({3: 9}), []
+    for _ in range(5):
+        waits.append(seconds_until_it_leads(c, 3))
+        c.crash(3)
+        c.until_leader(within_ms=3_000)
+        c.restart(3)
+    assert waits == pytest.approx([3, 3, 10, 20, 40], abs=1)
+
+
+def test_server_that_hands_over_before_its_restarts_keeps_its_priority():
+    c = preferring({3: 9})
+    for _ in range(4):
+        assert seconds_until_it_leads(c, 3) <= 3
+        ask(c, None, id=3)
+        c.deliver()
+        c.crash(3)
+        c.restart(3)
+
+
+def test_repeated_request_for_votes_is_one_takeover():
+    c = elected_cluster()
+    for _ in range(2):
+        c.receive(3, 2, RequestVote(2, 2, c.nodes[3].log.last_index, 1, True))
+    assert c.nodes[3].state.takeovers[2].until_ns == 0
+
+
+def test_backoff_doubles_up_to_its_limit_and_forgets():
+    backoff, lengths = Backoff(10, 30), []
+    for now_ns, memory_ns in (0, 99), (5, 0), (15, 0), (35, 0), (95, 0), (200, 99):
+        backoff.begin(now_ns, memory_ns)
+        lengths.append(backoff.until_ns - now_ns)
+    assert lengths == [10, 10, 20, 30, 10, 20]
+
+
+# -- stepping aside
+
+
+def stuck_cluster():
+    """Return a cluster whose leader has sent an entry that has reached nobody."""
+    c = elected_cluster()
+    propose(c, 1)
+    c.drop()
+    return c
+
+
+def test_leader_steps_aside_without_sending_its_log():
+    c = stuck_cluster()
+    c.step(1, ev.StepAsideRequested(2))
+    assert refused(propose(c, 2)) == ["transfer"]
+    assert c.step(1, ev.StepAsideRequested(3)) == c.step(3, ev.StepAsideRequested(2)) == []
+    c.deliver()
+    assert c.leaders() == [2]
+    assert c.payloads(1) == []
+
+
+@pytest.mark.parametrize("delay_ms", [0, 1_500])
+def test_leader_that_stepped_aside_returns_only_if_the_others_elect_nobody(delay_ms):
+    """With the delay, TimeoutNow arrives after the transfer was given up."""
+    c = stuck_cluster()
+    c.cut = {(2, 3), (3, 2)}
+    ((_, request),) = sent(c.step(1, ev.StepAsideRequested(2)))
+    for _ in range(delay_ms // 50):
+        c.advance(50, deliver=False)
+        c.drop(lambda e: isinstance(e.message, TimeoutNow))
+        c.deliver()
+    c.receive(2, 1, request)
+    c.deliver()
+    began = c.now
+    assert c.until_leader(within_ms=8_000) == 1
+    assert c.now - began > 2 * SETTINGS.election_max_ns
+
+
+def test_progress_counts_the_bytes_that_a_follower_receives():
+    c = elected_cluster()
+    progress = c.leader(1).progress[2]
+    before = progress.acked_bytes
+    propose(c, 1)
+    assert progress.arriving_bytes == (size_bytes := c.log(1)[-1].size_bytes)
+    c.deliver()
+    assert (progress.arriving_bytes, progress.acked_bytes) == (0, before + size_bytes)
+
+
+@pytest.mark.parametrize(("sender", "role"), [(2, "leader"), ("client", "follower")])
+def test_forwarded_proposal_is_a_sign_of_life(sender, role):
+    c = elected_cluster()
+    c.cut = {(2, 1), (3, 1)}
+    for number in range(5):
+        c.step(1, ev.Proposed((sender, number), 0, 0, 1, 0, b"\1\0\0\0x"))
+        c.advance(500)
+    assert c.role(1) == role
