@@ -105,6 +105,7 @@ def test_reflection_works_with_case_sensitive_like(cluster):
         connection.exec_driver_sql("CREATE VIEW texts AS SELECT text FROM notes")
         (found := MetaData()).reflect(connection, views=True)
         assert sorted(found.tables) == ["notes", "texts"]
+        connection.exec_driver_sql("CREATE TABLE counted (id INTEGER PRIMARY KEY AUTOINCREMENT)")
         assert "sqlite_sequence" in inspect(connection).get_table_names(sqlite_include_internal=True)
 
 

@@ -84,6 +84,8 @@ class Reply(msgspec.Struct, array_like=True, frozen=True):
     position: after a failure: how many statements of the step had succeeded.
     may_violate_keys: a deferred foreign key was violated after any execution within this step. See `CHECK_KEYS`.
     expects_signs: with an answer: this leader understands signs of life, unlike one before 0.11.0.
+    changes: what this step adds to `total_changes`. It is not in the answers, because a repetition must not compare it.
+        A leader before 0.12.0 sends none. A later one also answers a sign of life with 0, so that a client can tell them apart.
     """
 
     token: Token | None = None
@@ -98,6 +100,7 @@ class Reply(msgspec.Struct, array_like=True, frozen=True):
     position: int = 0
     may_violate_keys: bool = False
     expects_signs: bool = False
+    changes: int | None = None
 
     @property
     def answers(self) -> list[tuple[bytes, Stamp | None]]:

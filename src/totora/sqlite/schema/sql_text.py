@@ -51,6 +51,7 @@ COUNTS_ROWS: Final = frozenset(("insert", "replace", "update", "delete"))
 """The first words of the statements for which `sqlite3` counts rows, and begins a transaction."""
 
 _SCHEMA_TABLES: Final = frozenset(("sqlite_master", "sqlite_schema"))
+_SCHEMA_COLUMNS: Final = "type, name, tbl_name, rootpage, sql"
 
 _SINGLE_INSERT: Final = re.compile(
     r"insert (or (abort|fail|ignore) )?into \w+ (\(\) )?(values \(\)|default values)"
@@ -142,12 +143,31 @@ def without_tables(sql: str, tables: Iterable[str]) -> str:
         return sql
     statement = statement_of(sql)
     names = statement.names & _SCHEMA_TABLES
-    # A common table expression has no rowids.
-    if not names or "rowid" in statement.names:
+    if not names:
         return sql
+    # A common table expression takes the place of the table. It has no schema, and has rowids only as a further column.
+    rowids = "".join(f", rowid AS {name}" for name in ("rowid", "_rowid_") if name in statement.names)
+    tokens = [token for token in _TOKEN.finditer(sql) if token.lastgroup != "comment"]
+    # Only names lose their quotes, so that a text such as '*' is not taken for a sign.
+    words = [name if (name := unquoted(token[0])).isidentifier() else token[0] for token in tokens]
+    edited = sql
+    for at, token in reversed(list(enumerate(tokens))):
+        match words[at : at + 4]:
+            case ["main", ".", table, *_] if table in names:
+                edited = f"{edited[: token.start()]} {edited[tokens[at + 2].start() :]}"
+                del words[at : at + 2]
+            case ["*", "from", table, "where" | "order"] if rowids and table in names:
+                edited = f"{edited[: token.start()]} {_SCHEMA_COLUMNS} {edited[token.end() :]}"
+            case ["*", "from" | ",", *_] if rowids:
+                return sql  # This star may stand for several tables, and would show the further column.
+            case _:
+                pass
     listed = ", ".join(f"'{table}'" for table in tables)
-    rows = f"(SELECT * FROM main.sqlite_master WHERE tbl_name NOT IN ({listed}))"
-    return f"WITH {', '.join(f'{name} AS {rows}' for name in sorted(names))} {sql}"
+    shown = f"FROM main.sqlite_master WHERE tbl_name NOT IN ({listed})"
+    # A hidden table makes SQLite create `sqlite_sequence`, which a plain file has only for the user's counters.
+    has_counter = f"EXISTS (SELECT 1 {shown} AND instr(lower(sql), 'autoincrement'))"
+    rows = f"(SELECT *{rowids} {shown} AND (name != 'sqlite_sequence' OR {has_counter}))"
+    return f"WITH {', '.join(f'{name} AS {rows}' for name in sorted(names))} {edited}"
 
 
 def select_of_columns(sql: str) -> str:

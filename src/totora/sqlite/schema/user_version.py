@@ -15,13 +15,14 @@ TABLE: Final = "totora (user_version)"
 
 TABLE_EXISTS: Final = f"SELECT 1 FROM temp.pragma_table_info('{TABLE}') LIMIT 1"
 SELECT_VERSION: Final = f"SELECT user_version FROM {quoted(TABLE)}"
+STORE_VERSION: Final = f"INSERT OR REPLACE INTO {quoted(TABLE)}"
 
 
 def statements_that_store(version: int) -> tuple[str, ...]:
     """They leave `last_insert_rowid()` as it is, because the table has no rowids."""
     return (
         f"CREATE TABLE IF NOT EXISTS {quoted(TABLE)} (id PRIMARY KEY, user_version INTEGER) WITHOUT ROWID",
-        f"INSERT OR REPLACE INTO {quoted(TABLE)} VALUES (1, {version:d})",
+        f"{STORE_VERSION} VALUES (1, {version:d})",
     )
 
 

@@ -11,15 +11,16 @@ from typing import Final
 from msgspec.structs import replace
 
 from ...db.python_functions import Declaration
+from ...methods.recording import only_reads
 from ...schema.sql_text import statement_of
-from ..statements import NULL_IN_TEXT, WITHOUT, Answer, Failure
-from .pragmas import Pragmas
+from ..statements import NULL_IN_TEXT, WITH_FLAG, WITHOUT, Answer, Failure
+from .pragmas import OLD_LEADER, Pragmas
 
 _COLLATIONS: Final = ("binary", "nocase", "rtrim")
 _OF_OTHER_BUILDS: Final = re.compile(
     r"a?(cos|sin|tan)h?|atan2|ceil(ing)?|degrees|exp|floor|ln|log(2|10)?|mod|pi|pow(er)?|radians|sign|sqrt|trunc"
     r"|concat(_ws)?|format|if|jsonb\w*|median|octet_length|percentile\w*|soundex|string_agg|timediff|unhex"
-    r"|unistr\w*|unixepoch"
+    r"|unistr\w*|unixepoch|json_error_position|json_pretty|bm25|highlight|matchinfo|offsets|snippet"
 )
 """The SQLite of the nodes may have these, even if that of this process does not."""
 
@@ -52,7 +53,9 @@ class Functions:
 
     def add_function(self, name: str, arguments: int) -> None:
         counts = (count for known, count in _functions_of_sqlite() if known == name.lower())
-        self._add("function", name, any(count == arguments or min(count, arguments) < 0 for count in counts))
+        is_of_sqlite = any(count == arguments or min(count, arguments) < 0 for count in counts)
+        # Libraries register a function that some builds lack, whether they use it or not. `guarded` refuses each use.
+        self._add("function", name, is_of_sqlite and not _OF_OTHER_BUILDS.fullmatch(name.lower()))
 
     def add_collation(self, name: str) -> None:
         self._add("collation", name, name.lower() in _COLLATIONS)
@@ -66,7 +69,10 @@ class Functions:
 
     def guarded(self, text: str) -> str:
         """The text for `Sql`. It excludes only functions that a node may have, because SQLite itself refuses the others."""
-        own = text.replace(WITHOUT, "\0")  # The node must refuse that, as `sqlite3` does.
+        # The node must refuse a null character, as `sqlite3` does. The space keeps it from beginning a separator.
+        own = text.replace("\0", "\0 ")
+        if self._pragmas.flags and not only_reads(statement_of(text)):
+            own = WITH_FLAG.join((own, *self._pragmas.flags))
         return WITHOUT.join((own, *self._excluded_from(text)))
 
     def _excluded_from(self, text: str) -> list[str]:
@@ -88,6 +94,8 @@ class Functions:
             reason = self._reasons.get((missing[1], missing[2].lower()))
             if reason is None and missing[2].lower() in self._of_nodes.functions:
                 reason = f"{error}, because {self._of_nodes.if_missing}"
+        elif NULL_IN_TEXT in error and "\0" not in text and self._pragmas.flags:
+            reason = OLD_LEADER.format(f"PRAGMA {self._pragmas.flags[0]}")
         elif NULL_IN_TEXT in error and "\0" not in text and (excluded := self._excluded_from(text)):
             reason = _OLD_NODE.format(" or ".join(f"{name}()" for name in excluded))
         return answer if reason is None else replace(answer, failure=Failure("NotSupportedError", reason))

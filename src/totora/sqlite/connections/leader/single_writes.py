@@ -75,9 +75,8 @@ class SingleWrites:
 
         def record(connection: RecordingConnection) -> Entry:
             answer, steps = connection.record(partial(_answer, connection, command.sql), is_long, room_bytes)
-            return fitted(
-                replace(blank, result=encode(Written(command.term, answer)), steps=steps), room_bytes
-            )
+            written = Written(command.term, answer, changes=connection.changes)
+            return fitted(replace(blank, result=encode(written), steps=steps), room_bytes)
 
         try:
             return executing(self._database, partial(self._data.run_command, record, conditions))
@@ -89,6 +88,7 @@ class SingleWrites:
 
 def _answer(connection: RecordingConnection, sql: Sql) -> bytes:
     connection.use_last_rowid(sql.last_rowid)
+    connection.use_flags(sql.flags)
     answer = answer_of(sql, connection.execute_and_read, connection.functions_of)
     if len(answer) > SMALL_BYTES:
         raise sqlite3.DataError("the log would keep this result")
