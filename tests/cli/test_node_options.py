@@ -18,7 +18,9 @@ def test_migration_timeout_comes_from_flag_variable_or_program(words, variable, 
     @click.command()
     @node_options
     def command(**values):
-        found.append(NodeOptions(**values).settings(Settings(migration_timeout_s=7)).migration_timeout_s)
+        found.append(NodeOptions(**values).settings(Settings(migration_timeout_s=7)))
 
     CliRunner().invoke(command, words, env={"TOTORA_MIGRATION_TIMEOUT": variable}, catch_exceptions=False)
-    assert found == [timeout_s]
+    assert found == [
+        Settings(migration_timeout_s=timeout_s, marked_migration_timeout_s=variable and timeout_s)
+    ]

@@ -203,7 +203,10 @@ def test_long_pause_restarts_the_time_limit_or_ends_in_a_repetition(pauses_s, ou
     [
         ({}, False, "migration_timeout_s, which is 3600 s"),
         ({}, True, "migration_timeout_s, which is 3600 s"),
-        ({"migration_timeout_s": 50.0}, True, "migration_timeout_s, which is 50 s"),
+        # These settings equal the defaults, as a pickled copy does.
+        ({"migration_timeout_s": float("50")}, True, "migration_timeout_s, which is 3600 s"),
+        ({"marked_migration_timeout_s": 60}, True, "marked_migration_timeout_s, which is 60 s"),
+        ({"marked_migration_timeout_s": 50}, True, "migration_timeout_s, which is 50 s"),
         ({"migration_timeout_s": 9_000}, False, "migration_timeout_s, which is 9000 s"),
         ({"migration_timeout_s": 10}, True, "migration_timeout_s, which is 10 s"),
         ({"migration_timeout_s": 10}, False, "command_timeout_s, which is 50 s"),

@@ -83,6 +83,7 @@ class NodeOptions:
             hold=defaults.hold or self.hold,
             command_timeout_s=self.command_timeout or defaults.command_timeout_s,
             migration_timeout_s=self.migration_timeout or defaults.migration_timeout_s,
+            marked_migration_timeout_s=self.migration_timeout or defaults.marked_migration_timeout_s,
             **{name: getattr(self, name) for name in names},
         )
 

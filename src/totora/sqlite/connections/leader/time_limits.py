@@ -24,7 +24,7 @@ MIGRATION_PAUSE_NS: Final = 60_000_000_000
 """A migration keeps its turn through such a pause, whoever waits."""
 
 MIGRATION_NS: Final = 3_600_000_000_000
-"""The time limit of a migration, unless the node was given a `migration_timeout_s`."""
+"""The time limit of a marked migration with the default settings."""
 
 
 class TimeLimits:
@@ -64,7 +64,9 @@ class TimeLimits:
         usual = of_schema if self.changes_schema else (settings.command_timeout_ns, "command_timeout_s")
         if self._mode() < Mode.MIGRATION:
             return usual
-        is_default = settings.migration_timeout_s is MIGRATION_TIMEOUT_S
+        if (marked_s := settings.marked_migration_timeout_s) is not None:
+            return max(usual, (round(marked_s * 1e9), "marked_migration_timeout_s"))
+        is_default = settings.migration_timeout_s == MIGRATION_TIMEOUT_S
         return max(usual, (MIGRATION_NS, "migration_timeout_s") if is_default else of_schema)
 
     def describe(self) -> str:
