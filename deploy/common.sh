@@ -88,7 +88,9 @@ fail_with_log() {
 
 check_health() {
     local id code=0
-    for id; do on "$id" "as-service totora health 127.0.0.1:8080 --wait 2" 2>&1 | label "$id" || code=1; done
+    for id; do
+        on "$id" "TOTORA_PRINT_VALUES=1 as-service totora health 127.0.0.1:8080 --wait 2" 2>&1 | label "$id" || code=1
+    done
     return $code
 }
 
@@ -132,9 +134,10 @@ require_options_work() {
         fail "no balancer is known: run ./balance.sh again, or take host$SKIP out of your own and run 'touch balancers'"
     [ -z "$SKIP" ] || on_balancers true
     for id in $IDS; do
+        # Even with --help, totora fails if it does not know an option.
         on "$id" "systemctl is-active --quiet web || exit 0
             grep -qz ^TOTORA_COMMAND_DIR= $NODE_PROCESS/environ
-            $NODE_PROCESS/cwd/.venv/bin/totora run --help | grep -e --command-dir >/dev/null" ||
+            $NODE_PROCESS/cwd/.venv/bin/totora run --command-dir / --help >/dev/null 2>&1" ||
             fail "node $id cannot restart only its web server: it needs totora 0.11.0 and its web.service"
     done
     echo "The nodes keep running, so changes of environment do not reach them or their web servers."

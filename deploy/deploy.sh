@@ -14,8 +14,8 @@ require_originals() {
     local id answer
     [ -z "$WEB_ONLY" ] || return 0 # No node will stop.
     for id in $IDS; do
-        answer=$(on "$id" "as-service totora status --can-stop $id --timeout 10" 2>&1) || true
-        [[ $answer != *"last voter with the original rows"* ]] || fail "$answer"
+        answer=$(on "$id" "TOTORA_PRINT_VALUES=1 as-service totora status --can-stop $id --timeout 10" 2>&1) || true
+        if has_reason last_original "$answer"; then fail "$answer"; fi
     done
 }
 

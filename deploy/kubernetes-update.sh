@@ -87,7 +87,8 @@ can_stop() {
         echo "$asked: $answer" >&2
         case "$code $answer" in
             "0 "*) return 0 ;;
-            *"do not stop"*) return 1 ;;  # The exit code 1 could also be a failure of kubectl.
+            *" [reason="*) return 1 ;;  # The exit code 1 could also be a failure of kubectl.
+            *"do not stop"*) return 1 ;;  # The pod has totora 0.11.0 or earlier, or lacks TOTORA_PRINT_VALUES.
             "2 "*) old_pods=$((old_pods + 1)) ;;  # A release before 0.7.0 lacks the option.
         esac
     done

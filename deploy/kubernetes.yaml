@@ -72,6 +72,9 @@ spec:
             --discover, "raft:7000", --expect, "3", --data, /data/raft, --http, "0.0.0.0:8080",
             --supervised, --probe, "http://127.0.0.1:8000/healthz", --,
             gunicorn, shop.wsgi, --workers, "2", --threads, "4", --graceful-timeout, "55", --bind, "0.0.0.0:8000"]
+          env:
+            # kubernetes-update.sh recognizes a refusal of totora status by these values.
+            - {name: TOTORA_PRINT_VALUES, value: "1"}
           envFrom:
             - configMapRef: {name: raft}
             - secretRef: {name: site, optional: true}

@@ -25,7 +25,7 @@ restore() {
     for suffix in "" -wal -journal; do
         [ ! -e "$path$suffix" ] || on "$1" "as-service tee $new/file$suffix >/dev/null" <"$path$suffix"
     done
-    on "$1" "as-service totora restore $new/file --objects $SERVICE --data $new/data \
+    on "$1" "TOTORA_PRINT_VALUES=1 as-service totora restore $new/file --objects $SERVICE --data $new/data \
         --id $1 --nodes '$TOTORA_NODES' --write" | tee "restore-$1.log"
 }
 
@@ -33,6 +33,13 @@ restore() {
 # at Ctrl-C. They print to descriptor 3, because their output is the pipe.
 restore_all() {
     [ $# = 0 ] || restore "$1" </dev/null 2>&1 | label "$1" >&3 | restore_all "${@:2}"
+}
+
+# restored_rows ID: prints the number of rows that this host has restored, and their checksum.
+# The second pattern is for totora 0.11.0 and earlier, which print no values.
+restored_rows() {
+    sed -nE -e 's/.* \[rows=([0-9]+) checksum=([^ ]+)\]$/\1 \2/p' \
+        -e 's/.* has ([0-9,]+) rows? .* with the checksum ([^ ]+)$/\1 \2/p' "restore-$1.log" | tr -d ,
 }
 
 # A development database has rows too, such as its list of migrations. Only you can tell it from the right one.
@@ -75,8 +82,9 @@ else
     changed="$file has changed meanwhile: stop the old service"
     [ "$(checksum)" = "$source" ] || fail "$changed"
     for id in $IDS; do
-        rows=$(grep 'with the checksum' "restore-$id.log")
-        [[ $rows != *" has 0 rows "* ]] || fail "$file has no rows: is it the right file?"
+        rows=$(restored_rows "$id")
+        [ -n "$rows" ] || fail "host $id has not reported its rows: see restore-$id.log"
+        [[ $rows != "0 "* ]] || fail "$file has no rows: is it the right file?"
         [ "$rows" = "${earlier:=$rows}" ] || fail "$changed"
     done
     rm -f migrated

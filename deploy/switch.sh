@@ -13,7 +13,8 @@ if [ -n "$WEB_ONLY" ]; then restart=restart-server; else restart=restart-web; fi
 
 # It asks the cluster too, because TOTORA_NODES may lack members.
 is_only_host() {
-    [[ $IDS = "$FIRST" && $(on "$FIRST" "as-service totora members list" | grep -c voter) = 1 ]]
+    [ "$IDS" = "$FIRST" ] &&
+        [ "$(on "$FIRST" "as-service totora members list --json" | tr , '\n' | grep -c '"role": *"voter"')" = 1 ]
 }
 
 # The followers repeat a migration after its commit. A restart would make them begin it again.

@@ -1,10 +1,23 @@
 # How the scripts wait for nodes, both on your computer and on the hosts.
 
-# What totora health says while a node does work that grows with its data. A release that you go
-# back to may have an earlier totora, so the scripts rely on these words and not on an option.
-BUSY='it reads and checks its data|entries are not executed yet|the state is being compared'
-# The same of totora status --can-stop.
-BUSY=$BUSY'|entry behind|entries behind|its state is being compared'
+# With this variable, a failed check of totora ends its line with a value, such as [reason=busy].
+# ssh does not pass it on, so a command for a host sets it again.
+export TOTORA_PRINT_VALUES=1
+
+# has_reason REASON OUTPUT: whether a line from totora health or totora status --can-stop has that reason.
+# A release that you go back to may have totora 0.11.0 or earlier. Its lines have no value, so their words count.
+has_reason() {
+    local phrases
+    case $1 in
+        busy) # A node does work that grows with its data.
+            phrases='it reads and checks its data|entries are not executed yet|(the|its) state is being compared'
+            phrases=$phrases'|entry behind|entries behind' ;;
+        restarting) phrases='its command is being restarted' ;;
+        last_original) phrases='last voter with the original rows' ;;
+    esac
+    # sed removes the words from the lines that have a value.
+    printf '%s\n' "$2" | sed 's/.* \[\(reason=[a-z_]*\)\]$/\1/' | grep -E "^reason=$1\$|$phrases" >/dev/null
+}
 
 # wait_for COMMAND...: repeats one of these checks until it succeeds, for WAIT_S seconds.
 # While a node is busy, that time does not count, for at most BUSY_S seconds in total.
@@ -13,7 +26,7 @@ wait_for() {
     local why now_s checked_s="$(date +%s)" failed_s=0 busy_s=0 next_line_s=0
     until why=$("$@" 2>&1); do
         now_s=$(date +%s)
-        if [ "$busy_s" -lt "${BUSY_S:-7200}" ] && echo "$why" | grep -E "$BUSY" >/dev/null; then
+        if [ "$busy_s" -lt "${BUSY_S:-7200}" ] && has_reason busy "$why"; then
             busy_s=$((busy_s + now_s - checked_s))
             if [ "$busy_s" -ge "$next_line_s" ]; then
                 echo "Waiting for a busy node, $busy_s s so far (BUSY_S=0 in environment skips this):"

@@ -23,6 +23,12 @@ LOCAL_DATA: Final = "TOTORA_LOCAL_DATA"
 That node has a socket for local reads only if it gets the variable too. `totora run` sets it for both.
 """
 
+PRINT_VALUES: Final = "TOTORA_PRINT_VALUES"
+"""If it is 1, the lines that the scripts in deploy/ read end with values, such as `[reason=busy]`.
+
+It is not an option, because a script may meet an earlier release, which would refuse an unknown option.
+"""
+
 REPLACED_ARGUMENTS: Final = "TOTORA_REPLACED_ARGUMENTS"
 """The `repr` of the arguments that `totora run` has merged with its options into the other variables.
 
@@ -31,6 +37,15 @@ A `Service` with these arguments uses only the variables. Services of other clus
 
 _TRUE: Final = ("1", "true", "t", "yes", "y", "on")
 _FALSE: Final = ("0", "false", "f", "no", "n", "off", "")
+
+
+def describe_no_cluster(service: str = "MODULE:service") -> str:
+    """Tell the user how to give this service a cluster."""
+    return (
+        "no cluster is configured: set TOTORA_NODES (1=host:port,2=...) or pass nodes= to Service; "
+        f"for development use `totora run {service} --dev -- COMMAND`, and in tests "
+        "`with service.testing():`"
+    )
 
 
 def variable_of(option: str) -> str:

@@ -88,7 +88,7 @@ def test_node_can_stop(id, found):
     ],
 )
 def test_node_is_needed(id, found, words):
-    assert words in why_not_stop(id, found, COMMIT_INDEX)
+    assert words in why_not_stop(id, found, COMMIT_INDEX).text
 
 
 def test_followers_that_cannot_reach_each_other_are_a_problem():

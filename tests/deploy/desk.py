@@ -16,6 +16,7 @@ totora() {
     local problems=() file=problems-${1/health/$host}
     [[ ! -e began || ! -e $file ]] || mapfile -t problems <"$file"
     local problem=${problems[$(<clock) / 20]-}
+    [ -n "${TOTORA_PRINT_VALUES-}" ] || problem=${problem% [*}
     [ -z "$problem" ] || { echo "totora $1: $problem" >&2; return 1; }
 }
 systemctl() { [ "$1" != start ] || [ "$TRIGGER" != "restart of $host" ] || touch began; }
@@ -28,6 +29,8 @@ adopt() {
 }
 ssh() {
     local command=${!#} host=${*: -2:1}
+    local TOTORA_PRINT_VALUES= # Like the real one, it passes on no variables.
+    [[ $command != *TOTORA_PRINT_VALUES=1* ]] || TOTORA_PRINT_VALUES=1
     echo "${host#root@}" >>contacted
     export host=${host##*.}
     echo "$(<clock) $host ${command//$'\n'/ }" >>commands
@@ -46,6 +49,7 @@ ssh() {
         *"echo new"*) echo new ;;
         *--live*) ;;
         *"totora health"*) totora health ;;
+        *--can-stop*) totora status ;;
         *"totora restore"*) adopt ;;
         *"totora sql"*) command=${command##* }; cat "${command%\'}" ;;
         *MIGRATE*) [ ! -e pending ] || mv pending django_migrations ;;

@@ -24,6 +24,7 @@ from totora.cli.commands.serve import serve
 from totora.cli.support.exits import MISCONFIGURED, Failed
 from totora.monitoring import Monitor
 from totora.monitoring.exposition import to_text
+from totora.reasons import Explanation
 
 DEPLOY: Final = ROOT / "deploy"
 
@@ -86,6 +87,7 @@ case "$*" in
     exec*"--container raft -- "*--can-stop*)
         case $(printenv "POD_${2#raft-}") in
             refuses) echo "$REFUSAL" >&2; exit 1 ;;
+            refuses-by-value) echo "no [reason=other]" >&2; exit 1 ;;
             lost) echo "error: unable to upgrade connection" >&2; exit 1 ;;
             old) exit 2 ;;
             hangs) exec sleep 600 ;;
@@ -102,6 +104,7 @@ esac
     [
         ("refuses old old", False),
         ("old refuses agrees", False),
+        ("old refuses-by-value agrees", False),
         ("old lost old", False),
         ("lost old agrees", True),
         ("old old old", True),
@@ -112,7 +115,7 @@ esac
     ],
 )
 def test_update_script_takes_a_refusal_as_final(pods, evicts, tmp_path, monkeypatch):
-    monkeypatch.setattr(status, "ask", lambda *_: "no leader answers")
+    monkeypatch.setattr(status, "ask", lambda *_: Explanation("no leader answers"))
     with pytest.raises(Failed) as refusal:
         status._check_stop(None, 3)
     (tmp_path / "kubectl").write_text(KUBECTL)

@@ -1,5 +1,6 @@
 """Which hosts the scripts restart, and which of them the balancer uses."""
 
+import json
 import re
 
 import pytest
@@ -58,5 +59,8 @@ def test_urgent_release_is_refused_before_its_migration(desk, cause, words):
 @pytest.mark.parametrize(("voters", "code"), [(1, 0), (3, 1)])
 def test_only_a_cluster_of_one_host_restarts_without_a_majority(desk, voters, code):
     desk.write("environment", f"{FOR_DJANGO}TOTORA_NODES=1=10.0.0.1:7000")
-    desk.write("members", "voter\n" * voters)
+    desk.write(
+        "members",
+        json.dumps({"members": [{"role": "voter"}] * voters + [{"host": "voter", "role": "learner"}]}),
+    )
     desk.run("./deploy.sh 2", {"status": ["no majority would remain"] * 5}, code=code)

@@ -1,15 +1,13 @@
 """The scripts wait for work that grows with the data. They run with stand-ins for ssh and the clock."""
 
 import os
-import re
 import signal
 
 import pytest
 
 from support.waiting import eventually_in_thread
 from tests.deploy.desk import output_of
-from tests.deploy.page import DEPLOY, FOR_DJANGO
-from tests.machinery.pages import ROOT
+from tests.deploy.page import FOR_DJANGO
 
 pytestmark = pytest.mark.ci
 
@@ -20,12 +18,17 @@ LEADERLESS = "no leader has answered since the start"
 DOWN = "nothing listens there"
 
 
-def test_nodes_use_the_words_that_mean_busy():
-    words = re.findall(r"^BUSY=.*?'[|]?(.*)'", (DEPLOY / "host/waiting.sh").read_text(), re.MULTILINE)
-    files = "facade/node.py", "monitoring/health.py", "cli/support/stopping.py"
-    source = "".join((ROOT / "src/totora" / name).read_text() for name in files)
-    source = source.replace("{'entry' if missing == 1 else 'entries'} behind", "entry behind, entries behind")
-    assert [each for each in "|".join(words).split("|") if each not in source] == []
+@pytest.mark.parametrize(("asked", "trigger"), [(2, ""), (2, "restart of 2"), ("status", "")])
+def test_scripts_ask_for_the_reason_and_need_no_words(asked, trigger, desk):
+    assert "100 s so far" in desk.run("./switch.sh 1", {asked: ["it works [reason=busy]"] * 8}, trigger)
+
+
+@pytest.mark.parametrize(
+    "refusal", ["it is the last voter with the original rows", "no [reason=last_original]"]
+)
+def test_deploy_does_not_begin_if_one_node_has_the_only_original_rows(refusal, desk):
+    assert refusal in desk.run("./deploy.sh 2", {"status": [refusal]}, code=1)
+    assert not desk.times_of("totora-backup")
 
 
 @pytest.mark.parametrize(

@@ -22,8 +22,9 @@ from django.db.backends.sqlite3 import base, features, operations, schema
 from django.db.models.signals import post_migrate, pre_migrate
 from django.utils.asyncio import async_unsafe
 
-from ..environment import DEV_NODES, ClusterConfig, variable_of
+from ..environment import DEV_NODES, ClusterConfig, describe_no_cluster, variable_of
 from ..errors import ConfigurationError
+from ..reasons import Reason, is_due_to
 from ..sqlite.connections.client.connection import Connection
 from ..sqlite.connections.client.cursor import Cursor
 from ..sqlite.connections.client.pragmas import MIGRATION
@@ -120,8 +121,9 @@ def _oldest_sqlite(database: SqlDatabase, timeout_s: float) -> tuple[int, ...]:
     try:
         return tuple(connection._router.sqlite_version())
     except ConfigurationError as error:  # `makemigrations` needs no database, but tolerates no other error.
-        reason = str(error).replace("MODULE:service", "totora.django:service")
-        raise sqlite3.OperationalError(reason) from error
+        has_no_cluster = is_due_to(error, Reason.NO_CLUSTER)
+        why = describe_no_cluster("totora.django:service") if has_no_cluster else str(error)
+        raise sqlite3.OperationalError(why) from error
     finally:
         connection.close()
 

@@ -37,6 +37,7 @@ from ..raft.wire.entries import AnyEntries, EntryCodec
 from ..raft.wire.exceptions import decode_typed
 from ..raft.wire.recorded import RecordedCalls
 from ..raft.wire.results import KeptOutcome, RecordedFailure, TypedResult, decode_results
+from ..reasons import Explanation, Reason
 from ..schema.copies import copied
 from ..schema.depth import CALL_DEPTH_MAX, TOO_DEEP, is_too_deep
 from ..schema.schema_reader import schema_of
@@ -376,7 +377,7 @@ class MachineApi(LogApi[T], Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
             # A command of a transactional class needs rules and a version of the program. Name the one that is missing.
             missing_rules = refused.library if refused.library > answer.library else 0
             # A node says this if it knows no later release than the other members.
-            if missing_rules and why.startswith("all members know version"):
+            if missing_rules and Explanation(why, answer.reason).means(Reason.NO_LATER_VERSION):
                 why = "the cluster still runs an older one"
             raise VersionTooNew(refused.version, why, missing_rules)
         self._command(command, timeout_s, respond, key)

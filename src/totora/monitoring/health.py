@@ -8,6 +8,7 @@ from typing import Any, Final
 from ..errors import NodeStopped, RaftError
 from ..facade.node import Node
 from ..raft.session.differences import describe_unacknowledged
+from ..reasons import Explanation, Reason
 from ..types import LogIndex
 
 POLL_INTERVAL_S: Final = 0.01
@@ -37,16 +38,20 @@ class Readiness:
         """The commit index in the last answer."""
 
     async def check(self) -> str | None:
+        """Like `explain`, but return only the sentence."""
+        return None if (why := await self.explain()) is None else why.text
+
+    async def explain(self) -> Explanation | None:
         """Ask the leader. Returns the reason why the node is not ready; None: it is ready."""
         try:
             self._index = await self._node.read_index(timeout_s=self._ask_s)
         except NodeStopped as error:
-            return str(error)
+            return Explanation(str(error))
         except RaftError as error:
             if self._index is None:
-                return f"no leader has answered since the start: {error}"
+                return Explanation(f"no leader has answered since the start: {error}")
             if (why := self._why_cut_off()) is not None:
-                return why
+                return Explanation(why)
         assert self._index is not None
         for _ in range(round(ASK_S / POLL_INTERVAL_S)):  # An idle follower executes entries a little later.
             if self._problem() is None:
@@ -61,15 +66,19 @@ class Readiness:
             return None
         return f"it has known no leader for {leaderless_s:.0f} s: {self._node.status().why}"
 
-    def _problem(self) -> str | None:
+    def _problem(self) -> Explanation | None:
         status = self._node.status()
         if status.member is None:  # It gets no more entries, so the last answer of a leader says nothing.
-            return status.why or "this node is not a member of the cluster"
+            return Explanation(status.why or "this node is not a member of the cluster")
         if status.unusable:
-            return status.unusable
+            return Explanation(status.unusable)
         if status.quarantined or status.verifying:
-            return status.diverged or "the state is being compared with that of the other members"
+            if status.diverged:
+                return Explanation(status.diverged)
+            return Explanation("the state is being compared with that of the other members", Reason.BUSY)
         if status.code_disagrees:
-            return status.diverged or describe_unacknowledged(status.id, status.unacknowledged[-1])
+            return Explanation(
+                status.diverged or describe_unacknowledged(status.id, status.unacknowledged[-1])
+            )
         missing = (self._index or 0) - status.applied_index
-        return f"{missing:,} entries are not executed yet" if missing > 0 else None
+        return Explanation(f"{missing:,} entries are not executed yet", Reason.BUSY) if missing > 0 else None

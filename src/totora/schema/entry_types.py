@@ -18,6 +18,7 @@ import msgspec
 
 from ..class_names import FIXED_NAMES
 from ..errors import ConfigurationError
+from ..reasons import Reason, with_reason
 from ..types import Number
 from ..version_numbers import includes, is_undecided, library_of, program_of
 from .additions import LEASES, addable_objects, parts_of_queue, queues_in, shared_parts
@@ -259,7 +260,8 @@ class EntryTypes:
         for found in Upgrade(former, now, version).conflicts():
             # Without a state machine there are no versions, so nothing holds back an entry in the new form.
             order = f"; {READERS_FIRST}" if found.missing and not now.version else ""
-            raise ConfigurationError(f"{source} holds entries of another type: {found.text}{order}")
+            why = f"{source} holds entries of another type: {found.text}{order}"
+            raise with_reason(ConfigurationError(why), Reason.OTHER_STORED_TYPE)
 
     def require_executable(self, source: str, version: int) -> None:
         """Raises ConfigurationError if the program no longer has the code for this version."""

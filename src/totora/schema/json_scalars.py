@@ -27,6 +27,8 @@ import msgspec
 from msgspec import inspect as mi
 from msgspec.msgpack import Ext
 
+from ..reasons import Reason, with_reason
+
 PAIRS: Final = "$pairs"
 MARKS: Final = frozenset((PAIRS, "$float", "$base64", "$datetime", "$ext"))
 TEXT_TYPES: Final = (date, time, timedelta, UUID, Decimal)
@@ -61,9 +63,8 @@ def parse(text: str) -> Any:
     try:
         return _DECODE(text)
     except json.JSONDecodeError as error:
-        raise ValueError(
-            f"it is not JSON: {error.msg.removesuffix(' at')} at column {error.colno:,}"
-        ) from None
+        why = f"it is not JSON: {error.msg.removesuffix(' at')} at column {error.colno:,}"
+        raise with_reason(ValueError(why), Reason.NOT_JSON) from None
     except RecursionError:
         raise ValueError("it is nested too deeply") from None
     except ArithmeticError:

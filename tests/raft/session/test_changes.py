@@ -150,7 +150,7 @@ def test_temporary_refusal_is_retried() -> None:
     """If there is no leader by then, the node waits for the next one, and its deadline does not stay in the past."""
     changes, recorder = table()
     changes.outgoing(0, 1, 1)
-    changes.refused(1, "is handing over", again=True, now=0)
+    changes.refused(1, "is handing over", "", again=True, now=0)
     assert recorder.outcomes == []
     assert changes.deadline() == RETRY_NS
     assert changes.outgoing(RETRY_NS - 1, 1, 1) == []
@@ -164,7 +164,7 @@ def test_change_completes_on_local_commit() -> None:
     changes, recorder = table()
     changes.outgoing(0, 1, 1)
     changes.accepted(1, 7, 6)
-    changes.refused(1, "late", again=False, now=0)
+    changes.refused(1, "late", "", again=False, now=0)
     assert recorder.outcomes == []
     changes.leader_changed()
     assert changes.outgoing(0, 1, 1) == []

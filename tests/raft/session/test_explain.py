@@ -9,12 +9,12 @@ from totora.raft.core.configuration import Change
 from totora.raft.core.messages import AppendAccepted, AppendEntries
 from totora.raft.core.roles import Leader
 from totora.raft.session import explain as module
-from totora.raft.session.explain import explain, explain_version
+from totora.raft.session.explain import explain_version
 
 
 def why(cluster: Cluster, id: int) -> str | None:
     engine = cluster.engine(id)
-    return explain(engine.raft, engine.linked, cluster.clock.now, engine.refusals)
+    return engine.why(cluster.clock.now)
 
 
 def test_healthy_cluster() -> None:
@@ -146,8 +146,8 @@ def test_members_blocking_version_are_listed() -> None:
     cluster.elect(1)
     engine = cluster.engine(1)
     engine.link_up(2, bytes([2]) * 16, machine_version=2)
-    assert explain_version(engine.raft) == "node 1 knows version 1, node 3 knows version 1"
+    assert explain_version(engine.raft).text == "node 1 knows version 1, node 3 knows version 1"
     cluster.unlink(1, 3)
-    assert explain_version(engine.raft) == "node 1 knows version 1, node 3 cannot be reached"
+    assert explain_version(engine.raft).text == "node 1 knows version 1, node 3 cannot be reached"
     cluster.unlink(1, 2)
-    assert explain_version(engine.raft) == "node 2 cannot be reached, node 3 cannot be reached"
+    assert explain_version(engine.raft).text == "node 2 cannot be reached, node 3 cannot be reached"

@@ -101,7 +101,9 @@ def test_running_node_reports_membership_of_requester(asking: Hello, you: str) -
 
 def test_foreign_peer_gets_refusal() -> None:
     assert present_of(local(), hello(types=NodeTypes(b"o" * 16)), None) == Refusal(
-        "entry_type", "node 2 has another entry type than node 1: give all the same"
+        "entry_type",
+        "node 2 has another entry type than node 1: give all the same",
+        reason="other_entry_type",
     )
     refused = check_discovery_hello(hello(), 1, TYPE, frozenset(("node-3",)))
     assert refused is not None

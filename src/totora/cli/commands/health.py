@@ -10,9 +10,11 @@ from typing import Final
 import click
 
 from ...config import is_loopback
+from ...reasons import REASON_HEADER, Explanation, Reason
 from ...types import Address, format_address
 from ..support.exits import Failed
 from ..support.options import Seconds, Security, parse_address, security_options
+from ..support.text import with_values
 
 PAUSE_S: Final = 0.2
 
@@ -49,22 +51,25 @@ def health(address: Address, live: bool, wait: float | None, security: Security)
             click.echo("ok")
             return
         if time.monotonic() >= deadline_s:
-            raise Failed(f"{format_address(address)}: {problem}")
+            reason = next(filter(problem.means, (Reason.BUSY, Reason.RESTARTING)), "other")
+            raise Failed(with_values(f"{format_address(address)}: {problem.text}", reason=reason))
         time.sleep(PAUSE_S)
 
 
-def _problem(address: Address, path: str, security: Security) -> str | None:
+def _problem(address: Address, path: str, security: Security) -> Explanation | None:
     """The reason why the check fails; None: it succeeds."""
     contexts = security.contexts()
     if contexts is not None and is_loopback(address[0]):
         # Only a node that listens on all addresses encrypts its answers on this one.
         problem = _ask(address, path, None)
-        if problem != _ENCRYPTED:
+        if problem != Explanation(_ENCRYPTED):
             return problem
     return _ask(address, path, contexts)
 
 
-def _ask(address: Address, path: str, contexts: tuple[ssl.SSLContext, ssl.SSLContext] | None) -> str | None:
+def _ask(
+    address: Address, path: str, contexts: tuple[ssl.SSLContext, ssl.SSLContext] | None
+) -> Explanation | None:
     host, port = address
     if contexts is None:
         connection = http.client.HTTPConnection(host, port, timeout=5)
@@ -75,13 +80,13 @@ def _ask(address: Address, path: str, contexts: tuple[ssl.SSLContext, ssl.SSLCon
         response = connection.getresponse()
         text = response.read(1_000).decode(errors="replace").strip()
         if response.status not in (200, 503) or not response.headers["content-type"].startswith("text/plain"):
-            return _OTHER
-        return None if response.status == 200 else text
+            return Explanation(_OTHER)
+        return None if response.status == 200 else Explanation(text, response.headers[REASON_HEADER])
     except ConnectionRefusedError:
-        return f"nothing listens there: start the node with --http {format_address(address)}"
+        return Explanation(f"nothing listens there: start the node with --http {format_address(address)}")
     except (http.client.HTTPException, ConnectionResetError, UnicodeError):
-        return _OTHER if contexts is not None else _ENCRYPTED
+        return Explanation(_OTHER if contexts is not None else _ENCRYPTED)
     except (OSError, ssl.SSLError) as error:
-        return error.strerror or str(error) or type(error).__name__
+        return Explanation(error.strerror or str(error) or type(error).__name__)
     finally:
         connection.close()

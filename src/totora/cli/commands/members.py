@@ -14,6 +14,7 @@ from click import ParamType
 from ...errors import ChangeFailed, OutcomeUnknown
 from ...facade.client import Client
 from ...raft.api.members import Members
+from ...reasons import Reason, is_due_to, status_means
 from ...types import Address, Membership, NodeId, NodeStatus, format_address
 from ..support.cluster_options import ClusterOptions, cluster_options
 from ..support.exits import Commands, Failed
@@ -187,7 +188,7 @@ def _change(
         except OutcomeUnknown as error:
             raise Failed(f"not done yet: {error}{finish}") from error
         except ChangeFailed as error:
-            raise Failed(f"{error}{finish if 'stays a learner' in error.why else ''}") from error
+            raise Failed(f"{error}{finish if is_due_to(error, Reason.STAYS_A_LEARNER) else ''}") from error
         finally:
             watching.cancel()
 
@@ -211,7 +212,7 @@ def _progress(status: NodeStatus, new_member: NodeId) -> str | None:
     for peer in status.peers:
         if peer.id == new_member and peer.match_index is not None:
             if peer.refused is not None and not peer.linked:
-                if "belongs to cluster" in peer.refused:
+                if status_means(status, peer.refused, Reason.OTHER_CLUSTER):
                     return f"node {new_member} belongs to another cluster: start it with --join and an empty directory"
                 return escape(peer.refused)
             if not peer.linked:

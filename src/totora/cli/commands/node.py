@@ -16,6 +16,7 @@ from ...ports import Ports
 from ...raft.api.discovery_names import Discovery
 from ...raft.node.health.program import ProgramState
 from ...raft.system.descriptors import raise_limit
+from ...reasons import Reason, is_due_to
 from ...state.machine.listing import Listed
 from ...state.machine.signature import Described
 from .. import extensions
@@ -154,7 +155,7 @@ def own_directory(options: NodeOptions) -> Generator[None]:
     try:
         yield
     except ConfigurationError as error:
-        if "entries of another type" not in str(error):
+        if not is_due_to(error, Reason.OTHER_STORED_TYPE):
             raise
         raise Failed(
             f"{options.data} was not written by totora {click.get_current_context().command.name}: "

@@ -30,13 +30,14 @@ from ...raft.client.diagnosis import (
     why_unreachable,
 )
 from ...raft.system.expiry import expiring_in
+from ...reasons import Explanation
 from ...types import Address, NodeId, NodeStatus, format_address
 from ..support.cluster_options import ClusterOptions, cluster_options
 from ..support.exits import Failed
 from ..support.options import INDEX
 from ..support.running import ask
 from ..support.stopping import why_not_stop
-from ..support.text import escape, is_colorful, table, to_json
+from ..support.text import escape, is_colorful, table, to_json, with_values
 
 COLUMNS: Final = (
     "node",
@@ -130,11 +131,11 @@ def _check_stop(options: ClusterOptions, id: NodeId) -> None:
     """Raises Failed if the cluster needs this node."""
     why = ask(options, lambda client: _why_not_stop(client, id, options.timeout_s))
     if why is not None:
-        raise Failed(f"do not stop node {id}: {why}")
+        raise Failed(with_values(f"do not stop node {id}: {why.text}", reason=why.reason or "other"))
     print(f"node {id} can be stopped")
 
 
-async def _why_not_stop(client: Client[Any], id: NodeId, timeout_s: float) -> str | None:
+async def _why_not_stop(client: Client[Any], id: NodeId, timeout_s: float) -> Explanation | None:
     """Followers are always a little behind a busy leader. So they must reach what was committed at the first answers."""
     found: Statuses = await client.statuses(timeout_s=timeout_s)
     commit_index = max(

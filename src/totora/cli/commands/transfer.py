@@ -9,6 +9,7 @@ import click
 
 from ...errors import TransferFailed
 from ...facade.client import Client
+from ...reasons import Reason, is_due_to
 from ...types import NodeId
 from ..support.cluster_options import ClusterOptions, cluster_options
 from ..support.options import INDEX
@@ -48,6 +49,6 @@ async def _transfer(client: Client[Any], target: NodeId | None, timeout_s: float
             return await client.transfer(target, timeout_s=timeout_s)
         except TransferFailed as error:
             timeout_s = deadline_s - now() - RETRY_S
-            if target is None or timeout_s < RETRY_S or str(error).endswith("is no voter"):
+            if target is None or timeout_s < RETRY_S or is_due_to(error, Reason.NOT_A_VOTER):
                 raise
         await asyncio.sleep(RETRY_S)

@@ -18,7 +18,7 @@ from ...types import Address, NodeId
 from ..support.cluster_copy import exiting_on_sigterm
 from ..support.exits import Failed
 from ..support.progress import Progress
-from ..support.text import count, escape
+from ..support.text import count, escape, with_values
 from ..support.user_code import import_named, machine_in
 
 _WAL_MODE_AT: Final = 18
@@ -70,7 +70,8 @@ def lines_of(file: Path, report: Report) -> list[str]:
     lines += [f"problem: {each}" for each in report.problems]
     if not report.problems:
         rows, tables = count(sum(report.rows.values()), "row"), count(len(report.rows), "table")
-        lines.append(f"{file} has {rows} in {tables}, with the checksum {report.checksum}")
+        summary = f"{file} has {rows} in {tables}, with the checksum {report.checksum}"
+        lines.append(with_values(summary, rows=sum(report.rows.values()), checksum=report.checksum))
         if report.version > 1:
             lines.append(f"the migrations up to version {report.version} have run on a copy of them")
     return list(map(escape, lines))

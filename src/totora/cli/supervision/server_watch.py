@@ -8,7 +8,7 @@ from collections.abc import Callable, Coroutine
 from typing import Any, Final
 
 from ...facade.node import Node
-from ...raft.node.health.program import ProgramState
+from ...raft.node.health.program import RESTARTING, ProgramState
 from ...raft.system.log_messages import log_event
 from ..support import ctrl_c
 from ..support.exits import Failed
@@ -91,8 +91,7 @@ class ServerWatch:
     async def _drain_on_request(self, watching: asyncio.Task[None], drain_s: float) -> None:
         await until_restart_request()
         watching.cancel()
-        # deploy/host/restart-server looks for these words.
-        self.state.problem = "its command is being restarted"
+        self.state.problem = RESTARTING
         await asyncio.sleep(drain_s)
 
     async def _watch(self) -> None:

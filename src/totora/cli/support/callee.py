@@ -7,6 +7,7 @@ from collections.abc import Sequence
 from inspect import BoundArguments, Signature
 from typing import Any, Final, NamedTuple
 
+from ...reasons import Reason, is_due_to
 from ...schema.json_scalars import parse
 from ...schema.json_values import JsonForm
 
@@ -62,7 +63,7 @@ def _value_of(text: str, form: JsonForm) -> Any:
         try:
             return form.from_json(text, validate=True)
         except ValueError as as_text:
-            raise (as_text if "is not JSON" in str(error) else error) from None
+            raise (as_text if is_due_to(error, Reason.NOT_JSON) else error) from None
 
 
 def _is_valid_as_text(text: str, form: JsonForm) -> bool:

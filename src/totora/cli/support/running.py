@@ -20,6 +20,7 @@ from ...raft.client.diagnosis import ASK_S, why_unavailable
 from ...raft.system.loops import new_event_loop
 from ...raft.system.real import real_ports
 from ...raft.wire.handshake import Welcome
+from ...reasons import Reason, is_due_to
 from ...types import Address
 from . import ctrl_c
 from .blocked_loop import count_signal
@@ -164,7 +165,7 @@ def ask(options: ClusterOptions, question: Callable[[Client[Any]], Awaitable[T]]
 
 def is_of_another_type(error: BaseException | None) -> bool:
     """Whether a node has refused a client because of the type of its entries."""
-    return "another entry type" in str(error)
+    return is_due_to(error, Reason.OTHER_ENTRY_TYPE)
 
 
 async def why_failed(options: ClusterOptions, error: RaftError, *, of_objects: bool = False) -> str:

@@ -7,6 +7,7 @@ from enum import IntEnum
 
 from ...errors import RaftError
 from ...raft.client.diagnosis import Statuses, leader_of, why_unreachable
+from ...reasons import Explanation, Reason
 from ...types import LogIndex, NodeId, NodeStatus
 
 
@@ -24,22 +25,24 @@ def _program_of(status: NodeStatus) -> _Program:
     return _Program.SLOW if status.program_is_slow else _Program.DOWN
 
 
-def why_not_stop(id: NodeId, found: Statuses, commit_index: LogIndex) -> str | None:
+def why_not_stop(id: NodeId, found: Statuses, commit_index: LogIndex) -> Explanation | None:
     """Why the cluster needs node `id` now; None: it does not.
 
     commit_index: what the others must have applied. Read it before `found`, so that they can reach it under steady load.
     """
     own = found.get(id)
     if isinstance(own, NodeStatus) and own.directory_lost:
-        return "its data directory was deleted, so a stop destroys its data: run `totora backup`, then replace it"
+        return Explanation(
+            "its data directory was deleted, so a stop destroys its data: run `totora backup`, then replace it"
+        )
     leader = leader_of(found)
     if leader is None:
-        return "no leader answers"
+        return Explanation("no leader answers")
     roles = {leader.id: leader.member} | {peer.id: peer.member for peer in leader.peers}
     if id not in roles:
-        return f"node {id} is not a member"
+        return Explanation(f"node {id} is not a member")
     if "joining" in roles.values():
-        return "the voters are changing"
+        return Explanation("the voters are changing")
     voters = sorted(each for each, role in roles.items() if role == "voter")
     answers = [each for voter in voters if isinstance(each := found.get(voter), NodeStatus)]
     if why := _why_last_original(id, answers):
@@ -48,6 +51,7 @@ def why_not_stop(id: NodeId, found: Statuses, commit_index: LogIndex) -> str | N
     program_min = _program_of(own) if isinstance(own, NodeStatus) else _Program.DOWN
     able: dict[NodeId, NodeStatus] = {}
     reasons: list[str] = []
+    is_busy = False
     for voter in voters:
         if voter == id:
             continue
@@ -57,19 +61,21 @@ def why_not_stop(id: NodeId, found: Statuses, commit_index: LogIndex) -> str | N
         elif isinstance(status, RaftError):
             reasons.append(f"node {voter}: {why_unreachable(status)}")
         elif why := _why_unable(voter, status, leader, commit_index, program_min):
-            reasons.append(f"node {voter}: {why}")
+            reasons.append(f"node {voter}: {why.text}")
+            is_busy |= why.means(Reason.BUSY)
         else:
             able[voter] = status
     majority = len(voters) // 2 + 1
     if len(able) < majority:
-        return "; ".join([f"{len(able)} of the {majority} voters of a majority would remain", *reasons])
+        text = "; ".join([f"{len(able)} of the {majority} voters of a majority would remain", *reasons])
+        return Explanation(text, Reason.BUSY if is_busy else "")
     if _largest_group(able) < majority:
-        return "the other voters are not connected to each other"
+        return Explanation("the other voters are not connected to each other")
     # A voter that lags may have original rows only because it has not repeated the latest statements yet.
     return _why_last_original(id, [each for each in answers if each.id == id or each.id in able])
 
 
-def _why_last_original(id: NodeId, voters: list[NodeStatus]) -> str | None:
+def _why_last_original(id: NodeId, voters: list[NodeStatus]) -> Explanation | None:
     """Without this node, a leader would continue with other values than the acknowledged ones."""
     originals = [
         each.id for each in voters if not (each.has_foreign_values or each.quarantined or each.unusable)
@@ -77,32 +83,36 @@ def _why_last_original(id: NodeId, voters: list[NodeStatus]) -> str | None:
     repairs = [f"`totora repair --id {each.id} --from {id}`" for each in voters if each.has_foreign_values]
     if originals != [id] or not repairs:
         return None
-    # deploy.sh looks for the first words.
-    return (
+    return Explanation(
         "it is the last voter with the original rows, because the others have computed theirs with another SQLite: "
         f"stop the writers, and run `totora compare`. If that fails, run {' and '.join(repairs)}. "
-        "Give all nodes the same SQLite before you write again"
+        "Give all nodes the same SQLite before you write again",
+        Reason.LAST_ORIGINAL,
     )
 
 
 def _why_unable(
     id: NodeId, status: NodeStatus, leader: NodeStatus, commit_index: LogIndex, program_min: _Program
-) -> str | None:
+) -> Explanation | None:
     """Why the voter `id` could not take over the work of another one. status: the answer from its address."""
     if status.id != id or status.cluster_id != leader.cluster_id:
-        return "another node answers at its address"
+        return Explanation("another node answers at its address")
     if status.stopping is not None:
-        return status.stopping
+        return Explanation(status.stopping)
     if status.directory_lost:
-        return "its data directory was deleted"
+        return Explanation("its data directory was deleted")
     if status.leader != leader.id:
-        return status.why or f"it does not follow node {leader.id}"
+        return Explanation(status.why or f"it does not follow node {leader.id}")
     if status.unusable or status.quarantined or status.verifying:
-        return status.unusable or status.diverged or "its state is being compared with that of the others"
+        if fault := status.unusable or status.diverged:
+            return Explanation(fault)
+        return Explanation("its state is being compared with that of the others", Reason.BUSY)
     missing = commit_index - min(status.applied_index, status.durable_index)
     if missing > 0:
-        return f"it is {missing:,} {'entry' if missing == 1 else 'entries'} behind"
-    return status.program_problem if _program_of(status) < program_min else None
+        return Explanation(f"it is {missing:,} {'entry' if missing == 1 else 'entries'} behind", Reason.BUSY)
+    if status.program_problem is not None and _program_of(status) < program_min:
+        return Explanation(status.program_problem)
+    return None
 
 
 def _largest_group(able: Mapping[NodeId, NodeStatus]) -> int:

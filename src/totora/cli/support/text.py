@@ -9,6 +9,7 @@ import sys
 from collections.abc import Container, Sequence
 from typing import Final, TextIO
 
+from ...environment import PRINT_VALUES
 from ...errors import Compacted
 from ...schema.json_scalars import dump
 
@@ -46,6 +47,13 @@ _NOT_ASCII: Final = re.compile(r"[^\x00-\x7f]+")
 def escape(text: str) -> str:
     """Escape control characters, so that the text stays on one line and cannot control the terminal."""
     return text.translate(_ESCAPES)
+
+
+def with_values(line: str, **values: object) -> str:
+    """Append values to a line for people, as in `... [reason=busy]`, if a script has asked for them."""
+    if os.environ.get(PRINT_VALUES) != "1":
+        return line
+    return f"{line} [{' '.join(f'{name}={value}' for name, value in values.items())}]"
 
 
 def to_json(value: object) -> str:

@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING, Any, Final, Generic, Literal, NoReturn, ParamS
 from weakref import WeakSet
 
 from ...config import Settings, checked_nodes, is_loopback, with_execute_on
-from ...environment import DEV_CLOCK, DEV_NODES, LOCAL_DATA, ClusterConfig
+from ...environment import DEV_CLOCK, DEV_NODES, LOCAL_DATA, ClusterConfig, describe_no_cluster
 from ...errors import ConfigurationError, NodeStopped
 from ...ports import Ports, StateMachine
 from ...raft.api.leadership import Leading, no_member
@@ -30,6 +30,7 @@ from ...raft.system.native_threads import uses_gevent
 from ...raft.system.process_identity import this_process
 from ...raft.system.real import real_ports
 from ...raft.wire.exceptions import keeping_tracebacks
+from ...reasons import Reason, with_reason
 from ...state.machine.listing import Listed, plugin_of
 from ...state.machine.signature import Described, signature_of
 from ...state.methods.machines import calls_of
@@ -357,11 +358,7 @@ class Service(Generic[CommandT, ResultT, QueryT, AnswerT]):
     def _configured(self) -> ClusterConfig:
         config = self._cluster_of_node or self.config.completed(os.environ)
         if config.nodes is None:
-            raise ConfigurationError(
-                "no cluster is configured: set TOTORA_NODES (1=host:port,2=...) or pass nodes= to Service; "
-                "for development use `totora run MODULE:service --dev -- COMMAND`, and in tests "
-                "`with service.testing():`"
-            )
+            raise with_reason(ConfigurationError(describe_no_cluster()), Reason.NO_CLUSTER)
         exposed = next((host for host, _ in config.nodes.values() if not is_loopback(host)), None)
         if exposed and not config.tls_files() and not config.insecure_plaintext:
             raise ConfigurationError(

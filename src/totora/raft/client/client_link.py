@@ -26,6 +26,7 @@ from ...errors import (
     Unavailable,
 )
 from ...ports import Ports
+from ...reasons import with_reason
 from ...rules import Rule
 from ...types import FAR_NS, Address, LogIndex, Membership, NodeId, Term
 from ..api.backend import Deliver
@@ -380,7 +381,7 @@ class ClientLink:
     def _or_refusal(self, outcome: R | RaftError) -> R | RaftError:
         """If all nodes have rejected this client, its settings are wrong, and waiting does not help."""
         if isinstance(outcome, Unavailable):
-            return self._connection.refusal or outcome
+            return self._connection.refusal or with_reason(outcome, self._connection.refusal_reason)
         return outcome
 
     def check_open(self) -> None:

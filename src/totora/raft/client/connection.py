@@ -14,6 +14,7 @@ from typing import Any, Final, Literal
 from ...config import Settings
 from ...errors import ConfigurationError
 from ...ports import Ports
+from ...reasons import Reason, with_reason
 from ...rules import RULES, Rule
 from ...types import FAR_NS, Address, LogIndex, NodeId, NodeStatus, Term, format_address
 from ..api.futures import new_future, settle
@@ -436,7 +437,15 @@ class ClusterConnection:
         refusals = [self._failures.get(address) for address in self._addresses]
         if not all(isinstance(refusal, Refusal) and refusal.code in FINAL for refusal in refusals):
             return None
-        return ConfigurationError(f"this client is refused: {self._describe_failures()}")
+        error = ConfigurationError(f"this client is refused: {self._describe_failures()}")
+        return with_reason(error, self.refusal_reason)
+
+    @property
+    def refusal_reason(self) -> str:
+        """The reason for the errors of a client that no node has accepted. One refusal suffices, as others may be down."""
+        refusals = (each.explanation for each in self._failures.values() if isinstance(each, Refusal))
+        has_other_type = any(each.means(Reason.OTHER_ENTRY_TYPE) for each in refusals)
+        return Reason.OTHER_ENTRY_TYPE if has_other_type and not isinstance(self.stage, Accepted) else ""
 
     def _describe_failures(self) -> str:
         reasons = []

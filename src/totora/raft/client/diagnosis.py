@@ -9,9 +9,9 @@ from collections.abc import Iterator, Mapping
 from typing import Final, TypeAlias
 
 from ...errors import RaftError, Unavailable
+from ...reasons import Reason, status_means
 from ...types import BEHIND, SOURCE_CODE, Address, NodeId, NodeStatus, PeerStatus, format_address
-from ..session.differences import CHOOSE_A_STATE, NO_MAJORITY, describe_unacknowledged
-from ..wire.handshake import EMPTY_MEMBER
+from ..session.differences import CHOOSE_A_STATE, describe_unacknowledged
 
 Statuses: TypeAlias = Mapping[NodeId, NodeStatus | RaftError]
 """The status of each node that was asked, or the reason why there is none."""
@@ -21,11 +21,11 @@ USAGE_SHOWN_S: Final = 0.5
 
 _PREFIX: Final = re.compile(r"^(node \d+):")
 
-_FINISHED_CALL: Final = re.compile(r"node \d+ took ")
-"""All releases report a slow call that has ended with these words in `NodeStatus.slow`."""
-
 _SHORTAGES: Final = {"database or disk is full": "free disk space", "MemoryError": "free memory"}
-"""Remedies by the ending of `failed_migration`. A status has only the text of that error."""
+"""Remedies by the ending of `failed_migration`. The log stores only the text of that error.
+
+These are the words of SQLite and of Python, not those of totora.
+"""
 
 ASK_S: Final = 1.0
 """Timeout for the status of a node."""
@@ -57,10 +57,13 @@ def _unreachable(found: Statuses) -> list[str]:
     return [_about(ids, words) for words, ids in reasons.items()]
 
 
-def _about(ids: list[NodeId], words: str) -> str:
-    """Put the nodes before a sentence that does not begin with them."""
+def _about(ids: list[NodeId], words: str, source: str = "") -> str:
+    """Put `source` and the nodes before a sentence that does not begin with the nodes.
+
+    This only avoids a repetition, so the result is right for any wording.
+    """
     named = format_nodes(ids)
-    return words if words.startswith(f"{named} ") else f"{named}: {words}"
+    return words if words.startswith(f"{named} ") else f"{source}{named}: {words}"
 
 
 def _answered(found: Statuses) -> list[NodeStatus]:
@@ -79,12 +82,12 @@ def why_unavailable(found: Statuses) -> str | None:
     if not answered:
         return f"no node answers ({'; '.join(_unreachable(found))})"
     leaders = [status for status in answered if status.role == "leader"]
-    why = next((status.why for status in [*leaders, *answered] if status.why is not None), None)
-    if not leaders:
-        if why is None and any(status.leader is not None for status in answered):
-            return None
-        return f"there is no leader: {why}" if why and "no leader" not in why else why or "there is no leader"
-    return why
+    status = next((each for each in [*leaders, *answered] if each.why is not None), None)
+    if status is None:
+        return None if leaders or any(each.leader is not None for each in answered) else "there is no leader"
+    if leaders or status_means(status, status.why, Reason.NO_LEADER):
+        return status.why
+    return f"there is no leader: {status.why}"
 
 
 def diagnose(found: Statuses, nodes: Mapping[NodeId, Address] | None = None) -> list[str]:
@@ -95,9 +98,9 @@ def diagnose(found: Statuses, nodes: Mapping[NodeId, Address] | None = None) -> 
     answered, leader = _answered(found), leader_of(found)
     lines = [_absent_leader(answered, nodes)] if answered and leader is None else []
     lines += _unreachable(found)
-    overruled = tuple(_overruled(answered, leader))
+    overruled = dict(_overruled(answered, leader))
     for status in answered:
-        lines += (line for line in _problems_of(status) if not line.startswith(overruled))
+        lines += _problems_of(status, overruled)
     lines += _missing_links(answered)
     if leader is not None:
         lines += leader.paused_timers
@@ -116,7 +119,7 @@ def diagnose(found: Statuses, nodes: Mapping[NodeId, Address] | None = None) -> 
         lines.append(
             f"version {leader.upgrade.version_in_force} stays in force, because {leader.upgrade.obstacle}"
         )
-    if any(NO_MAJORITY in (status.diverged or "") for status in answered):
+    if any(status_means(status, status.diverged, Reason.NO_MAJORITY) for status in answered):
         lines.append(CHOOSE_A_STATE)
     if nodes is not None:
         lines += _list_errors(found, nodes)
@@ -146,8 +149,11 @@ def describe_replaced(found: Statuses) -> Iterator[str]:
         )
 
 
-def _problems_of(status: NodeStatus) -> Iterator[str]:
-    if status.why is not None:
+def _problems_of(status: NodeStatus, overruled: Mapping[NodeId, Reason]) -> Iterator[str]:
+    def is_overruled(id: NodeId, sentence: str) -> bool:
+        return id in overruled and status_means(status, sentence, overruled[id])
+
+    if status.why is not None and not is_overruled(status.id, status.why):
         yield _about([status.id], status.why)
     for difference in status.unacknowledged:
         if difference not in (status.diverged or ""):
@@ -158,11 +164,10 @@ def _problems_of(status: NodeStatus) -> Iterator[str]:
         yield _about([status.id], status.program_problem)
     if (unapplied := status.commit_index - status.applied_index) > BEHIND:
         yield f"node {status.id} has {unapplied:,} committed entries left to execute"
-    yield from (line for line in status.slow if not _FINISHED_CALL.match(line))
+    yield from (line for line in status.slow if not status_means(status, line, Reason.FINISHED_CALL))
     for peer in status.peers:
-        if peer.refused:
-            is_named = peer.refused.startswith(f"node {peer.id} ")
-            yield peer.refused if is_named else f"node {status.id}, of node {peer.id}: {peer.refused}"
+        if peer.refused and not is_overruled(peer.id, peer.refused):
+            yield _about([peer.id], peer.refused, source=f"node {status.id}, of ")
         behind = 0 if peer.match_index is None else status.last_index - peer.match_index
         if behind > BEHIND and peer.member != "leaving":  # A removed node needs no more entries.
             yield f"node {peer.id} is {behind:,} entries behind"
@@ -170,17 +175,18 @@ def _problems_of(status: NodeStatus) -> Iterator[str]:
         yield f"node {status.id} keeps its log in memory only"
 
 
-def _overruled(answered: list[NodeStatus], leader: NodeStatus | None) -> Iterator[str]:
-    """The beginnings of sentences that are wrong. An empty node waits to be added, even if a cluster has it as a member.
+def _overruled(answered: list[NodeStatus], leader: NodeStatus | None) -> Iterator[tuple[NodeId, Reason]]:
+    """Yield each empty node about which the statuses disagree, with the reason of the sentences that are wrong.
 
+    An empty node says that it waits to be added, even if a cluster has it as a member.
     After a restore, a node of the former cluster may still claim it, so the leader's members count.
     """
     for id in (each.id for each in answered if each.member is None and not each.last_index):
-        claim = f"node {id} {EMPTY_MEMBER}"
+        refusals = ((each, peer.refused) for each in answered for peer in each.peers if peer.id == id)
         if leader is not None and all(peer.id != id for peer in leader.peers):
-            yield claim
-        elif any((peer.refused or "").startswith(claim) for each in answered for peer in each.peers):
-            yield f"node {id} waits to be added"
+            yield id, Reason.EMPTY_MEMBER
+        elif any(status_means(status, refused, Reason.EMPTY_MEMBER) for status, refused in refusals):
+            yield id, Reason.WAITS_TO_BE_ADDED
 
 
 def _missing_links(answered: list[NodeStatus]) -> Iterator[str]:
@@ -206,7 +212,7 @@ def describe_calls(found: Statuses) -> Iterator[str]:
             yield f"node {status.id} has {count:,} running or waiting {'call' if count == 1 else 'calls'}"
         if status.open_transaction_s is not None:
             yield f"node {status.id} has had the transaction of a connection open for {status.open_transaction_s:.1f} s"
-        yield from filter(_FINISHED_CALL.match, status.slow)
+        yield from (line for line in status.slow if status_means(status, line, Reason.FINISHED_CALL))
         # A program that has always done this must not begin to fail `totora status --check`.
         yield from (f"node {status.id} has lost a change at {each}" for each in status.lost_changes)
 

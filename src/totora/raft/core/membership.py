@@ -13,6 +13,7 @@ from typing import Final
 
 import msgspec
 
+from ...reasons import Reason
 from ...rules import Rule
 from ...types import NodeId, format_address
 from . import transfer
@@ -241,14 +242,14 @@ def _complete(state: State, leader: Leader, configuration: Configuration) -> Non
         record_stores(state, leader)
 
 
-def _give_up(state: State, leader: Leader, why: str) -> None:
+def _give_up(state: State, leader: Leader, why: str, reason: str = "") -> None:
     """Give up the change: no member becomes a voter, and no member is removed."""
     leader.quorum_check = None
     leader.catching_up.clear()
     if leader.change is not None:
         keys, leader.change = leader.change.keys, None
         for key in keys:
-            state.emit(ChangeRefused(key, why))
+            state.emit(ChangeRefused(key, why, reason=reason))
     if state.configuration.joining:
         _append(state, leader, state.configuration.abandoned())
 
@@ -301,6 +302,7 @@ def _end_rounds(state: State, leader: Leader, configuration: Configuration) -> N
                     leader,
                     f"node {joiner} is too slow: after {ROUNDS_MAX} rounds it still lacks {behind:,} entries; it stays a "
                     "learner: promote it when it has caught up, or remove it",
+                    Reason.STAYS_A_LEARNER,
                 )
                 return
             if not catch_up.done:
@@ -315,7 +317,8 @@ def check_change(state: State, leader: Leader) -> None:
     advance_change(state, leader)
     for joiner, catch_up in leader.catching_up.items() if _may_step(state, leader) else ():
         if not catch_up.done and (why := _why_stuck(state, leader, joiner, catch_up)) is not None:
-            _give_up(state, leader, f"{why}; it stays a learner: promote it later, or remove it")
+            why += "; it stays a learner: promote it later, or remove it"
+            _give_up(state, leader, why, Reason.STAYS_A_LEARNER)
             break
     for peer, notice in list(leader.removal_notices.items()):
         if state.now >= notice.deadline_ns:

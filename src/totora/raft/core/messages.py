@@ -223,12 +223,13 @@ class RequestTransfer(msgspec.Struct, frozen=True, array_like=True, tag=7):
 
 @encoded_as("totora.core.messages:TransferRejected")
 class TransferRejected(msgspec.Struct, frozen=True, array_like=True, tag=26):
-    """The leader keeps its leadership. why: the reason, as a sentence."""
+    """The leader keeps its leadership. why: the reason, as a sentence. reason: see `totora.reasons`."""
 
     term: Term
     current_leader: NodeId | None
     request_id: int
     why: str
+    reason: str | None = None
 
 
 @encoded_as("totora.core.messages:RequestChange")
@@ -256,7 +257,7 @@ class ChangeAccepted(msgspec.Struct, frozen=True, array_like=True, tag=27):
 class ChangeRejected(msgspec.Struct, frozen=True, array_like=True, tag=28):
     """The members were not changed.
 
-    why: the reason, as a sentence. again: the same request may succeed a moment later.
+    why: the reason, as a sentence. again: the same request may succeed a moment later. reason: see `totora.reasons`.
     """
 
     term: Term
@@ -264,6 +265,7 @@ class ChangeRejected(msgspec.Struct, frozen=True, array_like=True, tag=28):
     request_id: int
     why: str
     again: bool
+    reason: str | None = None
 
 
 @encoded_as("totora.core.messages:InstallSnapshot")

@@ -11,6 +11,7 @@ from typing import Any, Final
 
 from ...errors import ConfigurationError
 from ...ports import Ports
+from ...reasons import Reason, with_reason
 from ...schema.entry_types import EntryTypes, NodeTypes
 from ...types import Address, LogIndex
 from ..client.client_stream import ClientIdentity, probe
@@ -52,10 +53,11 @@ def require_decodable(
             try:
                 entries.decode(payload)
             except ValueError as error:
-                raise ConfigurationError(
+                why = (
                     f"{path} holds entries of another type: entry {index}: "
                     f"{entries.explain_payload(payload, error)}: {entries.types.remedy}"
-                ) from error
+                )
+                raise with_reason(ConfigurationError(why), Reason.OTHER_STORED_TYPE) from error
 
 
 def batches_after(store: WriteAheadLog, index: LogIndex, recovered: Recovered) -> Iterator[Batch]:

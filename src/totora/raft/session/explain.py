@@ -6,6 +6,7 @@ from collections.abc import Iterator, Mapping
 from collections.abc import Set as AbstractSet
 from typing import Final
 
+from ...reasons import Explanation, Reason
 from ...types import BEHIND, NodeId
 from ...version_numbers import program_of
 from ..core.quorum import has_quorum
@@ -17,12 +18,14 @@ LATE_S: Final = 1.0
 """A write or an answer that takes longer than this is reported as a problem."""
 
 
-def explain(raft: Raft, linked: AbstractSet[NodeId], now: int, refusals: Mapping[NodeId, str]) -> str | None:
+def explain(
+    raft: Raft, linked: AbstractSet[NodeId], now: int, refusals: Mapping[NodeId, Explanation]
+) -> Explanation | None:
     """Why requests cannot be answered, as far as this node knows; None: no reason is known."""
     why, disk = _explain_cluster(raft, linked, now, refusals), _stalled_disk(raft, now)
-    if why is None or disk is None or disk in why:
-        return why or disk
-    return f"{why}; {disk}"
+    if why is None:
+        return None if disk is None else Explanation(disk)
+    return why if disk is None or disk in why.text else Explanation(f"{why.text}; {disk}", why.reason)
 
 
 def _stalled_disk(raft: Raft, now: int) -> str | None:
@@ -33,13 +36,13 @@ def _stalled_disk(raft: Raft, now: int) -> str | None:
 
 
 def _explain_cluster(
-    raft: Raft, linked: AbstractSet[NodeId], now: int, refusals: Mapping[NodeId, str]
-) -> str | None:
+    raft: Raft, linked: AbstractSet[NodeId], now: int, refusals: Mapping[NodeId, Explanation]
+) -> Explanation | None:
     configuration = raft.configuration
     if not configuration.voters or (raft.state.is_joining and configuration.member(raft.id) is None):
-        return f"node {raft.id} waits to be added to a cluster"
+        return Explanation(f"node {raft.id} waits to be added to a cluster", Reason.WAITS_TO_BE_ADDED)
     if configuration.member(raft.id) is None and raft.id in configuration.removed:
-        return f"node {raft.id} was removed from the cluster: stop it, or add it again"
+        return Explanation(f"node {raft.id} was removed from the cluster: stop it, or add it again")
     voters = configuration.voters | configuration.voters_old
     reachable = {voter for voter in voters if voter == raft.id or voter in linked}
     missing = ", ".join(str(voter) for voter in sorted(voters - reachable))
@@ -54,35 +57,45 @@ def _explain_cluster(
                 f"; the voters are changing from {old} to {new}, and meanwhile a majority of each is needed"
             )
         if refused := sorted((voters - reachable) & refusals.keys()):
-            why += f"; a connection to node {refused[0]} was refused: {refusals[refused[0]]}"
-        return why
+            why += f"; a connection to node {refused[0]} was refused: {refusals[refused[0]].text}"
+        return Explanation(why)
     match raft.role:
         case Leader() as leader if raft.commit_index < leader.first_index:
-            return f"node {raft.id} was just elected and has not committed an entry of term {raft.current_term} yet"
+            return Explanation(
+                f"node {raft.id} was just elected and has not committed an entry of term {raft.current_term} yet"
+            )
         case Leader(transfer=transfer) if transfer is not None:
-            return f"node {raft.id} is handing over to node {transfer.target}"
+            return Explanation(f"node {raft.id} is handing over to node {transfer.target}")
         case Leader(upgrade=batch, allows_reads=allows_reads) if batch is not None and needs_migration(
             raft.state, batch.machine_version
         ):
             version = program_of(batch.machine_version)
             waiting = "commands" if allows_reads else "calls"
-            return f"{waiting} wait while node {raft.id} tries the migrations to version {version}"
+            return Explanation(
+                f"{waiting} wait while node {raft.id} tries the migrations to version {version}"
+            )
         case Leader() as leader:
             held_up = (
                 list(_commit_blockers(raft, leader, now)) if raft.commit_index < raft.log.last_index else []
             )
-            return f"commit waits at {raft.commit_index}: {', '.join(held_up)}" if held_up else None
+            return (
+                Explanation(f"commit waits at {raft.commit_index}: {', '.join(held_up)}") if held_up else None
+            )
         case PreCandidate() | Candidate():
-            return f"no leader: node {raft.id} is asking for votes in term {raft.current_term}"
+            return Explanation(
+                f"no leader: node {raft.id} is asking for votes in term {raft.current_term}", Reason.NO_LEADER
+            )
         case _ if raft.leader_id is None:
-            return f"no leader is known in term {raft.current_term}: an election is due"
+            return Explanation(
+                f"no leader is known in term {raft.current_term}: an election is due", Reason.NO_LEADER
+            )
         case _ if raft.leader_id not in linked:
-            return f"node {raft.leader_id} leads but cannot be reached from node {raft.id}"
+            return Explanation(f"node {raft.leader_id} leads but cannot be reached from node {raft.id}")
         case _:
             return None
 
 
-def explain_version(raft: Raft) -> str:
+def explain_version(raft: Raft) -> Explanation:
     """Why no later version of the state machine is in use, as far as this node knows."""
     ids = sorted(member.id for member in raft.configuration.members)
     missing = [id for id in ids if id not in raft.machine_versions]
@@ -94,12 +107,14 @@ def explain_version(raft: Raft) -> str:
     ]
     reasons += [f"node {id} cannot be reached" for id in missing]
     if not reasons and is_held(raft.state):
-        return "the release is held until `totora finalize`"
+        return Explanation("the release is held until `totora finalize`")
     if not reasons and needs_migration(raft.state, final_version(raft.state)):
-        return "its migrations have not succeeded yet, see `totora status`"
+        return Explanation("its migrations have not succeeded yet, see `totora status`")
     if not reasons and is_comparison_due(raft.state):
-        return "the members have not confirmed yet that their states agree, see `totora status`"
-    return ", ".join(reasons) or f"all members know version {latest}"
+        return Explanation("the members have not confirmed yet that their states agree, see `totora status`")
+    if reasons:
+        return Explanation(", ".join(reasons))
+    return Explanation(f"all members know version {latest}", Reason.NO_LATER_VERSION)
 
 
 def _commit_blockers(raft: Raft, leader: Leader, now: int) -> Iterator[str]:

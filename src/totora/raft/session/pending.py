@@ -23,6 +23,7 @@ from ...errors import (
     TransferFailed,
     Unavailable,
 )
+from ...reasons import with_reason
 from ...types import FAR_NS, LogIndex, NodeId, Term
 from ..core.configuration import Change
 from ..core.messages import Message, RequestChange, RequestTransfer
@@ -152,11 +153,11 @@ class TransferRequests(LeaderRequests[TransferRequest]):
 
     what = "transfers"
 
-    def refused(self, request_id: int, term: Term, why: str) -> None:
+    def refused(self, request_id: int, term: Term, why: str, reason: str | None) -> None:
         """In a later term, the first copy of a repeated request may have succeeded. Then `led` decides."""
         request = self.in_flight.get(request_id)
         if request is not None and not (request.sent > 1 and term > request.term):
-            self.end(request_id, TransferFailed(why))
+            self.end(request_id, with_reason(TransferFailed(why), reason))
 
     def led(self, leader_id: NodeId, term: Term) -> None:
         """This node has learned that `leader_id` leads in `term`."""
@@ -199,7 +200,7 @@ class ChangeRequests(LeaderRequests[ChangeRequest]):
             if request.index is not None and request.index <= commit_index:
                 self.end(request_id, request.index)
 
-    def refused(self, request_id: int, why: str, *, again: bool, now: int) -> None:
+    def refused(self, request_id: int, why: str, reason: str | None, *, again: bool, now: int) -> None:
         """The leader rejects the change. again: it cannot decide yet."""
         request = self.in_flight.get(request_id)
         if request is None or request.index is not None:
@@ -207,7 +208,7 @@ class ChangeRequests(LeaderRequests[ChangeRequest]):
         if again:
             request.again_ns = now + RETRY_NS
         else:
-            self.end(request_id, ChangeFailed(why))
+            self.end(request_id, with_reason(ChangeFailed(why), reason))
 
     def _timeout_error(self, request: ChangeRequest, why: Callable[[], str]) -> RaftError:
         if request.sent:

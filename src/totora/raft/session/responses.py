@@ -80,11 +80,11 @@ class Responder:
                 reason: Final = "overloaded" if effect.overloaded else "not_leader"
                 self._reply(key, m.ReadRejected(*signed, reason))
             case fx.TransferRefused():
-                self._reply(key, m.TransferRejected(*signed, effect.why))
+                self._reply(key, m.TransferRejected(*signed, effect.why, effect.reason))
             case fx.Changed():
                 self._reply(key, m.ChangeAccepted(*signed, effect.index))
             case fx.ChangeRefused():
-                self._reply(key, m.ChangeRejected(*signed, effect.why, effect.again))
+                self._reply(key, m.ChangeRejected(*signed, effect.why, effect.again, effect.reason))
 
     def _signed(self, key: RequestKey) -> tuple[Term, NodeId | None, int]:
         """The first fields of every response."""

@@ -19,6 +19,7 @@ import msgspec
 
 from ...errors import ConfigurationError, RaftError
 from ...ports import Disk, Lock
+from ...reasons import Reason, with_reason
 from ...schema.catalog import Catalog, Command, Release
 from ...schema.entry_types import EntryTypes, NodeTypes
 from ...types import NodeId, Random
@@ -143,9 +144,8 @@ class DataDirectory:
         catalog = self.identity.catalog
         self.types.require_compatible(path, catalog, version, may_add=may_add)
         if catalog is None and not self.types.may_have(bytes.fromhex(self.identity.fingerprint)):
-            raise ConfigurationError(
-                f"{path} holds entries of another type: start the node with the entry_type it was made with"
-            )
+            why = f"{path} holds entries of another type: start the node with the entry_type it was made with"
+            raise with_reason(ConfigurationError(why), Reason.OTHER_STORED_TYPE)
 
     def check_without_version(self) -> None:
         """`check_commands`, where it needs no version in force, so that it can precede the recovery of the log."""

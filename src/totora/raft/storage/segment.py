@@ -26,6 +26,7 @@ import msgspec
 
 from ...errors import ConfigurationError, StorageError
 from ...ports import Disk, File
+from ...reasons import Reason, with_reason
 from ...types import LogIndex, Term
 from ..core.effects import HardState
 from .record import Record, RecordType, read_record
@@ -83,7 +84,8 @@ def storage_error(
         why, ends = f"{error.strerror or error}: check the disk", True
     if ends:
         why += " and start the node again"
-    return StorageError(f"{disk.path}/{name}" if name else disk.path, offset, why)
+    failure = StorageError(f"{disk.path}/{name}" if name else disk.path, offset, why)
+    return with_reason(failure, Reason.NEEDS_RESTART if ends else "")
 
 
 @contextmanager

@@ -25,6 +25,7 @@ from ...errors import (
     TransferFailed,
     Unavailable,
 )
+from ...reasons import reason_of, with_reason
 from ...types import (
     LogIndex,
     Membership,
@@ -365,12 +366,13 @@ class VersionAnswer(msgspec.Struct, frozen=True, array_like=True):
     """The current version of the state machine.
 
     version: the version of the program. why: the reason why no later version is in use. library: the rules of totora that all
-        members know (`raft.core.versions`).
+        members know (`raft.core.versions`). reason: see `totora.reasons`.
     """
 
     version: int
     why: str
     library: Number = 0
+    reason: str | None = None
 
 
 class MachineAnswered(msgspec.Struct, frozen=True, array_like=True, tag=54):
@@ -384,6 +386,7 @@ class RequestFailed(msgspec.Struct, frozen=True, array_like=True, tag=37):
     """A request failed. `error_of` converts this message to an exception.
 
     count: the number of ranges, from the first one, that failed with this error.
+    reason: see `totora.reasons`.
     """
 
     request_id: int
@@ -392,6 +395,7 @@ class RequestFailed(msgspec.Struct, frozen=True, array_like=True, tag=37):
     first: int = 0
     last: int = 0
     count: int = 1
+    reason: str | None = None
 
 
 ClientMessage: TypeAlias = (
@@ -437,7 +441,7 @@ CLIENT_MESSAGES: Final = frozenset(get_args(ClientMessage))
 def failure(request_id: int, error: RaftError, count: int = 1) -> RequestFailed:
     """Create the message for an error. count: see `RequestFailed`."""
     kind, text, first, last = _described(error)
-    return RequestFailed(request_id, kind, text, first, last, count)
+    return RequestFailed(request_id, kind, text, first, last, count, reason_of(error))
 
 
 def _described(error: RaftError) -> tuple[FailureKind, str, int, int]:
@@ -477,6 +481,10 @@ def _described(error: RaftError) -> tuple[FailureKind, str, int, int]:
 
 def error_of(message: RequestFailed) -> RaftError:
     """Create the exception for a message."""
+    return with_reason(_bare_error_of(message), message.reason)
+
+
+def _bare_error_of(message: RequestFailed) -> RaftError:
     match message.error:
         case "out_of_range":
             return OutOfRange(message.first, message.last)

@@ -16,6 +16,7 @@ from typing import Annotated, Final, Literal, TypeAlias
 import msgspec
 
 from ...errors import ProtocolError
+from ...reasons import Explanation, Reason
 from ...schema.declarations import Declarations
 from ...schema.entry_types import CommandDigests, NodeTypes
 from ...schema.migration_history import MigrationHistory
@@ -165,11 +166,17 @@ class Refusal(msgspec.Struct, frozen=True, array_like=True, tag=66):
     text: the reason and the remedy, for users.
     has_other_cluster: its log has a cluster, and the list of the dialler differs from its first list or from the current voters.
         None: it does not say.
+    reason: see `totora.reasons`. It tells apart the cases of one code, because earlier releases cannot decode new codes.
     """
 
     code: RefusalCode
     text: str
     has_other_cluster: bool | None = None
+    reason: str | None = None
+
+    @property
+    def explanation(self) -> Explanation:
+        return Explanation(self.text, self.reason)
 
 
 @dataclass(frozen=True, slots=True)
@@ -295,7 +302,7 @@ def check_hello(hello: Hello, local: Local, certified: frozenset[str] | None) ->
     if refusal is None and hello.role != "client":
         refusal = _check_peer(hello, local, certified)
     if refusal is not None:
-        return Refusal(refusal.code, refusal.text, _has_other_cluster(hello, local))
+        return Refusal(refusal.code, refusal.text, _has_other_cluster(hello, local), refusal.reason or "")
     return local.welcome(min(VERSION_MAX, hello.version_max), is_for_peer=hello.role != "client")
 
 
@@ -336,6 +343,7 @@ def _check_cluster(hello: Hello, local: Local) -> Refusal | None:
             f"{_dialler(hello)} belongs to cluster {hello.cluster_id.hex()}, node {local.node_id} to {cluster_id.hex()}: "
             "two clusters share an address: correct the addresses in nodes; if they are right, an edited list has "
             "started a second cluster, or the nodes were restored from different data",
+            reason=Reason.OTHER_CLUSTER,
         )
     is_founded = cluster_id is not None or hello.cluster_id is not None
     in_force = _in_force(local) if is_founded else None
@@ -442,13 +450,16 @@ def type_refusal(
                 "entry_type",
                 f"the client has another entry type than node {node_id}, whose objects are "
                 f"{program.describe_objects()}: check the names and the commands of the client's objects",
+                reason=Reason.OTHER_ENTRY_TYPE,
             )
         differs = found
     elif types.accepts(hello.fingerprint, is_client=is_client):
         return None
     advice = "give it the cluster's objects or entry_type" if is_client else "give all the same"
     return Refusal(
-        "entry_type", f"{_dialler(hello)} has another entry type than node {node_id}{differs}: {advice}"
+        "entry_type",
+        f"{_dialler(hello)} has another entry type than node {node_id}{differs}: {advice}",
+        reason=Reason.OTHER_ENTRY_TYPE,
     )
 
 
@@ -497,7 +508,8 @@ def _check_peer(hello: Hello, local: Local, certified: frozenset[str] | None) ->
         return certificate_refusal(hello.node_id, certified)
     member = local.member(hello.node_id)
     if member is None:
-        return Refusal("member", _no_member(hello, local))
+        why = _no_member(hello, local)
+        return Refusal("member", why.text, reason=why.reason)
     if member.store_id is not None and member.store_id != hello.store_id:
         return Refusal(
             "store",
@@ -528,19 +540,25 @@ def _has_newer_configuration(membership: int, cluster_id: bytes | None, local: L
     return membership > local.configuration.version and local.cluster_id in (None, cluster_id)
 
 
-def _no_member(hello: Hello, local: Local) -> str:
+def _no_member(hello: Hello, local: Local) -> Explanation:
     id = hello.node_id
     if not local.configuration.voters and hello.cluster_id is not None and hello.to is not None:
         # A node dials only the members of its cluster.
-        return (
+        return Explanation(
             f"node {local.node_id} {EMPTY_MEMBER}: {_ADD_AGAIN}; if it was left out of a restore with --nodes, "
-            "stop it, delete that directory, and restore the same file there"
+            "stop it, delete that directory, and restore the same file there",
+            Reason.EMPTY_MEMBER,
         )
     if not local.configuration.voters:
-        return f"node {local.node_id} waits to be added to a cluster, and that of node {id} has not added it"
+        return Explanation(
+            f"node {local.node_id} waits to be added to a cluster, and that of node {id} has not added it",
+            Reason.WAITS_TO_BE_ADDED,
+        )
     if id in local.configuration.removed:
-        return f"node {id} was removed from the cluster of node {local.node_id}: stop it, or add it again"
-    return f"node {id} is not a member of the cluster of node {local.node_id}: add it there"
+        return Explanation(
+            f"node {id} was removed from the cluster of node {local.node_id}: stop it, or add it again"
+        )
+    return Explanation(f"node {id} is not a member of the cluster of node {local.node_id}: add it there")
 
 
 def certificate_refusal(node_id: NodeId, certified: frozenset[str] | None) -> Refusal | None:

@@ -73,6 +73,7 @@ class _Refusal(msgspec.Struct, frozen=True, omit_defaults=True):
     code: RefusalCode
     text: Annotated[str, msgspec.Meta(max_length=500)]
     has_other_cluster: bool | None = None
+    reason: str | None = None
 
 
 _FIELD_FORMS: Final[dict[Any, Any]] = {
@@ -184,7 +185,7 @@ class Datagram:
             raise ProtocolError(self.sender, str(error)) from error
         if not refusal.text.isprintable():
             raise ProtocolError(self.sender, "control characters in a refusal")
-        return Refusal(refusal.code, refusal.text, refusal.has_other_cluster)
+        return Refusal(refusal.code, refusal.text, refusal.has_other_cluster, refusal.reason)
 
 
 def encode_datagram(hello: Hello, hears: bool, content: Message | Refusal | None) -> bytes:
@@ -195,7 +196,7 @@ def encode_datagram(hello: Hello, hears: bool, content: Message | Refusal | None
     message, refusal, commands = _NULL, _NULL, hello.commands
     if isinstance(content, Refusal):
         refusal = msgspec.Raw(
-            _ENCODER.encode(_Refusal(content.code, content.text, content.has_other_cluster))
+            _ENCODER.encode(_Refusal(content.code, content.text, content.has_other_cluster, content.reason))
         )
     elif content is not None:
         values = msgspec.structs.astuple(content)

@@ -20,6 +20,7 @@ from ...classes.declaring.waiting import not_yet, wake
 from ...classes.objects import Objects
 from ...errors import NodeStopped, NotAppended, NotYet, OutcomeUnknown, Unavailable
 from ...objects.events import Events
+from ...reasons import Reason, is_due_to
 from ...state.methods.method import command, query
 from ...types import Entry, NodeId
 from ..env.clock import MS, S
@@ -148,7 +149,8 @@ class ReportsWorkload(CallersWorkload[_Machine]):
         try:
             lines = await call()
         except (NotAppended, OutcomeUnknown, NodeStopped, NotYet, Unavailable) as error:
-            self.counts["interrupted" if "within its timeout" in str(error) else type(error).__name__] += 1
+            was_interrupted = is_due_to(error, Reason.QUERY_TIMEOUT)
+            self.counts["interrupted" if was_interrupted else type(error).__name__] += 1
             return
         assert lines >= before, f"a call sees all acknowledged lines: {lines} instead of {before}"
         self._acknowledged = max(self._acknowledged, lines)

@@ -24,7 +24,7 @@ from ...offline import restoring
 from ...offline.backup import BackupWriter, open_backup
 from ...offline.download import back_up
 from ...raft.wire.client import Agreement
-from ...state.stored.auditor import NO_VOTE
+from ...reasons import Reason, status_means
 from ...types import LogIndex
 from ..env.clock import EPOCH_NS, MS
 from ..env.disk import MemoryDisk
@@ -285,7 +285,9 @@ class EditedCluster:
         def is_original(host: Host) -> bool:
             status = host.running.status()
             return _stamps(host).query(None) == self._acknowledged and not (
-                status.diverged or status.verifying or NO_VOTE in str(status.why)
+                status.diverged
+                or status.verifying
+                or status_means(status, status.why, Reason.NO_VOTE_IN_COMPARISONS)
             )
 
         with suppress(AssertionError):

@@ -16,6 +16,7 @@ from ...errors import RaftError, RepairFailed
 from ...raft.client.diagnosis import format_nodes
 from ...raft.core.batch import Batch
 from ...raft.core.messages import Halt, StateReport, StateView
+from ...reasons import Explanation
 from ...rules import Rule
 from ...state.apply.checksum_entries import ChecksumEntry
 from ...state.replica.judging.replay_judge import Contradicted
@@ -78,9 +79,9 @@ class RecordedAuditor(StoredAuditor):
         return self.last_halt if is_halted else None
 
     @property
-    def warning(self) -> str | None:
+    def warning(self) -> Explanation | None:
         """`EngineCheck` reports another build."""
-        return self._unconfirmed_warning
+        return Explanation(text) if (text := self._unconfirmed_warning) else None
 
     # -- no member has original data
 

@@ -9,6 +9,7 @@ from typing import Any, Protocol
 
 from ...errors import CommandInterrupted, RaftError
 from ...raft.session.deadlines import Deadlines
+from ...reasons import Reason, with_reason
 from ...types import FAR_NS, LogIndex
 from ..machine.waiters import Topic
 
@@ -81,9 +82,10 @@ class Query:
         """The read of a connection may run as long as a statement in a transaction. Then no other node is asked."""
         if self.caller is None or self.caller.awaits_statement:
             self.deadline_ns = max(self.deadline_ns, began_ns + limit_ns)
-            self.refusal = CommandInterrupted(
+            error = CommandInterrupted(
                 f"the statement is too slow: it did not end within command_timeout_s, which is {limit_ns / 1e9:g} s"
             )
+            self.refusal = with_reason(error, Reason.STATEMENT_TIMEOUT)
 
     def end_attempt(self) -> None:
         """If it now waits for a change, its client expects an answer at the former deadline."""

@@ -33,6 +33,7 @@ from ...ports import CallInterrupted
 from ...raft.system.rate_limit import RateLimiter
 from ...raft.wire.client import error_of, failure
 from ...raft.wire.results import EncodedAnswer, encode_answer
+from ...reasons import Reason, with_reason
 from ...types import LogIndex
 from ..machine.view import View
 from ..machine.waiters import Wakes, topic_of
@@ -341,7 +342,8 @@ class ThreadedQueries:
             duration_s = (now_ns - slow.began_ns) / 1e9
             self._host.log("warning", "query_interrupted", call=name, duration_s=duration_s, place=place)
         self._calls.parked.unsubscribe(query.number)
-        query.respond(query.refusal or Unavailable(f"{name} did not end within its timeout: {place}"))
+        late = Unavailable(f"{name} did not end within its timeout: {place}")
+        query.respond(query.refusal or with_reason(late, Reason.QUERY_TIMEOUT))
 
     def _abandon(self, slow: _Slow) -> None:
         slow.wakes.stop()

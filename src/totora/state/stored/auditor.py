@@ -19,6 +19,7 @@ from ...raft.core.messages import DataReport, FileCheck, Message, StateReport
 from ...raft.node.directory.opening import Opened
 from ...raft.node.directory.restoring import index_of
 from ...raft.storage.audit import Contradiction, Found, MismatchCause
+from ...reasons import Explanation, Reason
 from ...types import FAR_NS, NUMBER_MAX, LogIndex, NodeId, RepairStatus
 from ..replica.context import Context
 from ..replica.evidence.checksum_writer import QUIET_NS
@@ -149,13 +150,14 @@ class StoredAuditor(Auditor):
         return self._admission.index if isinstance(self._admission, _Blocked) and not index else index
 
     @property
-    def warning(self) -> str | None:
+    def warning(self) -> Explanation | None:
         """A sentence about a replay of code that may have changed."""
         history = self._history
         if not (history.unconfirmed_index and (self._comparer.is_changed or history.is_inherited)):
-            return self._unconfirmed_warning
+            return Explanation(text) if (text := self._unconfirmed_warning) else None
         replay = f"edited code may have executed the commands from entry {history.unconfirmed_index:,} on"
-        return f"{self._unconfirmed_warning or replay}; {NO_VOTE} until {self._awaited_evidence}"
+        text = f"{self._unconfirmed_warning or replay}; {NO_VOTE} until {self._awaited_evidence}"
+        return Explanation(text, Reason.NO_VOTE_IN_COMPARISONS)
 
     @property
     def _awaited_evidence(self) -> str:

@@ -3,6 +3,10 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
+from typing import Final
+
+RESTARTING: Final = "its command is being restarted"
+"""The value of `ProgramState.problem` from a request for a restart until the former command has ended."""
 
 
 @dataclass(slots=True)

@@ -6,6 +6,7 @@ from typing import Final
 
 from ....class_names import encoded_as
 from ....errors import NotAppended
+from ....reasons import reason_of, with_reason
 from ..statements import operational_error
 
 
@@ -16,6 +17,7 @@ class Lost(Exception):
     def __init__(self, why: object = "", has_vanished: bool = False) -> None:
         super().__init__(why)
         self.has_vanished: Final = has_vanished
+        with_reason(self, reason_of(why))
 
 
 @encoded_as("totora.sqlite.connections.transaction:_Differs")
@@ -30,8 +32,8 @@ def locked(detail: str = "") -> Exception:
 def error_for(what: str, cause: object) -> Exception:
     """The error of a request without an effect. Programs repeat only a locked database, so that is each cause that may pass."""
     if isinstance(cause, NotAppended | Lost):
-        return locked(f": {what}: {cause}")
-    return operational_error(f"{what}: {cause}")
+        return with_reason(locked(f": {what}: {cause}"), reason_of(cause))
+    return with_reason(operational_error(f"{what}: {cause}"), reason_of(cause))
 
 
 def without_effect(cause: object) -> Exception:

@@ -185,6 +185,13 @@ class Auditor:
         return self.replay.difference or self.majority.difference
 
     @property
+    def lacks_majority(self) -> bool:
+        """Whether `difference` remains because no majority agrees on a state."""
+        if self.majority.is_outvoted:
+            return False
+        return self.repair.rounds.is_disputed if self.replay.difference else bool(self.majority.dispute)
+
+    @property
     def announced_difference(self) -> str | None:
         """`difference`, for the status. A quarantine appears there only after an attempt to record it."""
         return None if self.majority.is_recording else self.difference

@@ -1,0 +1,129 @@
+"""The reasons for errors and problems, as values by which code and scripts can decide.
+
+A sentence of totora is for people, and may be improved at any time. If code must tell one case from the others, the
+writer of the sentence adds a `Reason`. Messages carry it as a string, so that a later release can add reasons:
+
+* The value of a `Reason` names the case.
+* An empty or unknown string means a case that this release does not treat specially.
+* None means that the sentence comes from release 0.11.0 or earlier. Only then is it read, with `EARLIER_PHRASES`.
+"""
+
+from __future__ import annotations
+
+import re
+from enum import StrEnum
+from typing import Final, NamedTuple, TypeVar
+
+from msgspec.structs import replace
+
+from .types import NodeStatus
+
+ErrorT = TypeVar("ErrorT", bound=BaseException)
+
+REASON_HEADER: Final = "totora-reason"
+"""The HTTP header with the reason why a node is not ready."""
+
+_ATTRIBUTE: Final = "_totora_reason"
+
+
+class Reason(StrEnum):
+    """The cases that some code or script treats specially. Other processes read the values, so these never change."""
+
+    # Why a request has failed.
+    NOT_A_VOTER = "not_a_voter"  # The target of a transfer cannot lead, so a retry does not help.
+    STAYS_A_LEARNER = "stays_a_learner"  # A new member has not caught up.
+    NO_LATER_VERSION = "no_later_version"  # No member knows a later version than the others.
+    STATEMENT_TIMEOUT = "statement_timeout"  # A SQL read has reached `Settings.command_timeout_s`.
+    QUERY_TIMEOUT = "query_timeout"  # A running query has reached the timeout of its caller.
+
+    # Why a connection was refused.
+    OTHER_CLUSTER = "other_cluster"
+    OTHER_ENTRY_TYPE = "other_entry_type"
+    EMPTY_MEMBER = "empty_member"  # The refusing node has no data, although the dialler has it as a member.
+
+    # What a sentence in a status is about.
+    WAITS_TO_BE_ADDED = "waits_to_be_added"
+    NO_LEADER = "no_leader"
+    NO_MAJORITY = "no_majority"  # The states differ, and an operator must choose one.
+    NO_VOTE_IN_COMPARISONS = "no_vote_in_comparisons"
+    FINISHED_CALL = "finished_call"  # A slow call has ended, so it is no longer a problem.
+
+    # Why `totora health` or `totora status --can-stop` fails. The scripts in deploy/ read these.
+    BUSY = "busy"  # A node does work that grows with its data, and that ends by itself.
+    RESTARTING = "restarting"  # `totora run` is restarting its command.
+    LAST_ORIGINAL = "last_original"  # All other voters have computed their rows with another SQLite.
+
+    # Errors that stay within one process.
+    OTHER_STORED_TYPE = "other_stored_type"  # A data directory has entries of another type.
+    NO_CLUSTER = "no_cluster"  # A service has no addresses of nodes.
+    NOT_JSON = "not_json"
+    NEEDS_RESTART = "needs_restart"  # The node can start again once an operator has removed the cause.
+
+
+EARLIER_PHRASES: Final = {
+    Reason.NOT_A_VOTER: "is no voter$",
+    Reason.STAYS_A_LEARNER: "stays a learner",
+    Reason.NO_LATER_VERSION: "^all members know version",
+    Reason.STATEMENT_TIMEOUT: "command_timeout_s",
+    Reason.OTHER_CLUSTER: "belongs to cluster",
+    Reason.OTHER_ENTRY_TYPE: "another entry type",
+    Reason.EMPTY_MEMBER: r"^node \d+ has an empty data directory, but is a member already",
+    Reason.WAITS_TO_BE_ADDED: r"^node \d+ waits to be added",
+    Reason.NO_LEADER: "no leader",
+    Reason.NO_MAJORITY: "no majority agrees",
+    Reason.FINISHED_CALL: r"^node \d+ took ",
+    Reason.BUSY: "it reads and checks its data|entries are not executed yet|the state is being compared",
+    Reason.RESTARTING: "its command is being restarted",
+}
+"""A regular expression for each reason that nodes up to 0.11.0 give only in words.
+
+The clients and scripts of those releases look for the same phrases, so today's sentences must keep them too.
+`tests/released/test_phrases.py` checks that.
+"""
+
+
+class Explanation(NamedTuple):
+    """A sentence for people, with its reason for code."""
+
+    text: str
+    reason: str | None = ""
+
+    def means(self, reason: Reason) -> bool:
+        """Whether the sentence has this reason, whichever release has written it."""
+        if self.reason is None and reason in EARLIER_PHRASES:
+            return re.search(EARLIER_PHRASES[reason], self.text) is not None
+        return self.reason == reason
+
+
+def with_reason(error: ErrorT, reason: str | None) -> ErrorT:
+    """Give an error its reason, and return it.
+
+    Do not use it for the outcome of a command: replicas of different releases compare the attributes of such errors.
+    """
+    if reason != "":
+        setattr(error, _ATTRIBUTE, reason and str(reason))  # A pickled error then needs no `Reason`.
+    return error
+
+
+def reason_of(error: object) -> str | None:
+    """Return the reason of an error, to pass it on in a message or in another error."""
+    return getattr(error, _ATTRIBUTE, "")
+
+
+def is_due_to(error: BaseException | None, reason: Reason) -> bool:
+    """Whether an error has this reason."""
+    return Explanation(str(error), reason_of(error)).means(reason)
+
+
+def status_means(status: NodeStatus, sentence: str | None, reason: Reason) -> bool:
+    """Whether a sentence in this status, such as `status.why`, has this reason."""
+    if sentence is None:
+        return False
+    given = None if status.reasons is None else dict(status.reasons).get(sentence, "")
+    return Explanation(sentence, given).means(reason)
+
+
+def with_reasons(status: NodeStatus, *explanations: Explanation | None) -> NodeStatus:
+    """Return a status that also has the reasons of these sentences."""
+    added = ((text, reason and str(reason)) for text, reason in filter(None, explanations) if reason != "")
+    return replace(status, reasons=(*(status.reasons or ()), *added))
