@@ -18,6 +18,8 @@ from support.ports import free_addresses
 from support.waiting import run
 from totora import Node
 from totora.raft.system.log_messages import EVENTS, message_of
+from totora.sim import Cluster
+from totora.types import format_address
 
 LEVELS: Final = {"debug", "info", "warning", "error"}
 
@@ -101,3 +103,10 @@ def test_joining_node_logs_how_to_add_it(caplog: pytest.LogCaptureFixture) -> No
     assert (
         "node 4 waits: it is no member yet: add it with `totora members add 4 HOST:PORT`" in caplog.messages
     )
+
+
+def test_each_record_of_a_node_has_its_address() -> None:
+    with Cluster(2) as cluster:
+        cluster.start().leader()
+        named = {(fields["node"], fields["node_address"]) for *_, fields in cluster.world.log}
+        assert named == {(id, format_address(address)) for id, address in cluster.world.nodes.items()}

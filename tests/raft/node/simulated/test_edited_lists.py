@@ -47,7 +47,9 @@ def test_edited_list_starts_no_second_cluster(settings, seed):
 def test_nodes_of_a_longer_list_say_how_to_join(settings):
     async def scenario(world):
         await extend_list(world)
-        assert logged(world, "listed_not_members") == [{"node": 1, "nodes": [2, 3]}]
+        assert [(each["node"], each["nodes"]) for each in logged(world, "listed_not_members")] == [
+            (1, [2, 3])
+        ]
         assert sorted(fields["node"] for fields in logged(world, "not_founding")) == [2, 3]
         assert "totora members add 3" in world.hosts[3].running.status().why
 
