@@ -170,6 +170,17 @@ async def member_stops_applying(site, monkeypatch):
     applier.resume()
 
 
+@causes("LateWrites", says="node 2 has had mostly late writes")
+async def proposals_do_not_reach_the_leader(site, monkeypatch):
+    monkeypatch.setattr("totora.raft.node.health.late_writes.WINDOW_NS", 2_000_000_000)
+    with monkeypatch.context() as patch:
+        patch.setattr(probe.engine(site.nodes[1]), "_propose", lambda *_: None)
+        write = asyncio.ensure_future(site.objects[2][0].put.using(timeout_s=HANG_S)(2))
+        yield
+    await site.objects[2][0].put(3)  # The leader notices the gap, so the first write is sent again.
+    await write
+
+
 @causes("ManyElections", says="changes of the leader in ten minutes")
 async def leader_changes_often(site, _):
     await site.start(SHOP, 1, priority=0)

@@ -35,6 +35,8 @@ ALERTS = {
     "StuckCall": "still_running",
     "NoProgress": "no_progress snapshot_not_kept",
     "SlowEventLoop": "slow handing_over",
+    "LateWrites": "late_writes",
+    "SlowDisk": "disk_causes_elections",
     "SlowExecution": "slow_call",
     "RequestsRefused": "http_refused http_paused",
     "FailedTimers": "timer_failed",

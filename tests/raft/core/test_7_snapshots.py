@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
+from types import SimpleNamespace
+
 import msgspec
 import pytest
 
 from totora.errors import ProtocolError
 from totora.raft.core import effects as fx
 from totora.raft.core import events as ev
-from totora.raft.core import progress
+from totora.raft.core import membership, progress
 from totora.raft.core.batch import Batch, Kind, join_payloads
 from totora.raft.core.effects import HardState
 from totora.raft.core.messages import (
@@ -289,7 +291,7 @@ def test_7_snapshot_is_offered_once_despite_appends(
 def test_7_log_is_kept_for_a_follower_that_receives_a_snapshot() -> None:
     """The follower needs the entries after the snapshot next (consul#9609, etcd#2698).
 
-    They are kept as long as it requests pieces of the snapshot.
+    They are kept as long as it requests further chunks of the snapshot.
     """
     c = left_behind()
     c.deliver()
@@ -297,7 +299,7 @@ def test_7_log_is_kept_for_a_follower_that_receives_a_snapshot() -> None:
     timeout_ms = STALL_TIMEOUTS * c.settings.election_max_s * 1_000
     for n in range(4):
         c.advance(timeout_ms / 2)
-        call = RequestChunk(n, wanted, 0, 100)
+        call = RequestChunk(n, wanted, 100 * n, 100)
         assert c.step(1, ev.ChunkRequested(3, call)) == [fx.SendChunk(3, call)]
         fill(c)
         c.take_snapshot(1)
@@ -307,6 +309,44 @@ def test_7_log_is_kept_for_a_follower_that_receives_a_snapshot() -> None:
     c.advance(2 * c.settings.heartbeat_s * 1_000)
     assert c.nodes[3].commit_index == c.nodes[1].commit_index
     assert c.nodes[1].offered == set()
+
+
+@pytest.mark.parametrize(
+    ("requests", "is_kept"),
+    [
+        pytest.param(lambda n: [(0, 100), (1 + n, 0)], True, id="its steps advance"),
+        pytest.param(lambda n: [(0, 100), (1, 0)], False, id="it receives nothing"),
+        pytest.param(lambda n: [(1, 0)], False, id="it writes nothing"),
+        pytest.param(lambda n: [(0, 0)], True, id="0.11.0 verifies"),
+        pytest.param(lambda n: [(0, 100), (0, 0)], False, id="0.11.0 receives nothing"),
+    ],
+)
+def test_7_log_is_kept_only_while_a_download_advances(requests, is_kept) -> None:
+    c = left_behind()
+    c.deliver()
+    wanted = c.found(3, fx.Fetch)[-1].snapshot
+    for n in range(4):
+        c.advance(STALL_TIMEOUTS * c.settings.election_max_s * 500)
+        for offset, size_bytes in requests(n):
+            c.step(1, ev.ChunkRequested(3, RequestChunk(n, wanted, offset, size_bytes)))
+        fill(c)
+        c.take_snapshot(1)
+    state = c.nodes[1].state
+    assert (state.log.base_index <= wanted.last_included_index) == is_kept
+    c.step(1, ev.CompactionLimited(state.compaction_limit, spares_followers=False))
+    assert state.log.base_index == state.removable_index > wanted.last_included_index
+
+
+def test_7_promotion_ends_if_the_download_does_not_advance() -> None:
+    c = left_behind()
+    c.deliver()
+    wanted = c.found(3, fx.Fetch)[-1].snapshot
+    state, leader = c.nodes[1].state, c.leader(1)
+    catch_up = SimpleNamespace(moved_ns=state.now)
+    for steps, is_stuck in (1, False), (2, False), (2, True):
+        c.advance(STALL_TIMEOUTS * c.settings.election_min_s * 1_500)
+        c.step(1, ev.ChunkRequested(3, RequestChunk(1, wanted, steps, 0)))
+        assert (membership._why_stuck(state, leader, 3, catch_up) is not None) == is_stuck
 
 
 def test_7_follower_that_verifies_a_file_asks_for_no_bytes() -> None:

@@ -90,7 +90,8 @@ def status(options: ClusterOptions, explain: bool, check: bool, stopping: NodeId
     stuck, waiting_calls, abandoned_threads, release, lacks, faults, program_problem, program_is_slow, stopping,
     oldest_taken_job_s, open_transaction_s, busiest_clients, busiest_commands, paused_timers, possible_copies, lost_changes,
     unacknowledged, first_index (the first entry that is kept) and snapshot_index (the last entry in the newest snapshot; 0: there
-    is none), history_index, history_time_s, has_foreign_values, and spare_voters (the failures that the cluster survives).
+    is none), history_index, history_time_s, has_foreign_values, download, and spare_voters (the failures that the cluster
+    survives).
     With --explain one object with sentences.
     """
     if stopping is not None:

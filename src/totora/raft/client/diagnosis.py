@@ -160,6 +160,8 @@ def _problems_of(status: NodeStatus, overruled: Mapping[NodeId, Reason]) -> Iter
             yield describe_unacknowledged(status.id, difference)
     yield from status.stuck
     yield from status.faults
+    if status.download is not None:
+        yield "node {} has downloaded {:,} of {:,} bytes of a snapshot".format(status.id, *status.download)
     if status.program_problem is not None:
         yield _about([status.id], status.program_problem)
     if (unapplied := status.commit_index - status.applied_index) > BEHIND:

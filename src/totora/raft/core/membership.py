@@ -23,9 +23,10 @@ from .effects import Changed, ChangeRefused
 from .events import ChangeRequested
 from .heartbeat import broadcast_heartbeat, is_confirmed
 from .messages import AppendAccepted
-from .progress import Progress
+from .progress import SLOWEST_BYTES_PER_S, Progress
 from .replication import append_own
 from .roles import CatchUp, Leader, PendingChange, QuorumCheck, RemovalNotice
+from .snapshots import chunk_ns
 from .state import State
 
 ROUNDS_MAX: Final = 10
@@ -33,12 +34,6 @@ ROUNDS_MAX: Final = 10
 
 STALL_TIMEOUTS: Final = 10
 """The maximum number of election timeouts without progress of a new voter."""
-
-SLOWEST_BYTES_PER_S: Final = 16 << 10
-"""The lowest supported transfer rate to a new voter.
-
-The leader waits longer if the messages in transit need more time at this rate.
-"""
 
 CHANGE_KEYS_MAX: Final = 64
 """The maximum number of requests that wait for the same change."""
@@ -335,8 +330,11 @@ def _why_stuck(state: State, leader: Leader, joiner: NodeId, catch_up: CatchUp) 
         where = f"is a node that joins started at {format_address(member.address)}?"
         return f"node {joiner} has not answered for {silent_ns / 1e9:.1f} s ({where})"
     # A node that downloads a snapshot, or receives a large message slowly, sends no acknowledgements meanwhile.
-    moved_ns = max(catch_up.moved_ns, progress.progress_ns if progress.snapshot is not None else 0)
+    moved_ns = catch_up.moved_ns
     arrives_ns = progress.in_flight_bytes * 1_000_000_000 // SLOWEST_BYTES_PER_S
+    if progress.snapshot is not None:
+        moved_ns = max(moved_ns, progress.download.advanced_ns)
+        arrives_ns = chunk_ns(state, progress.snapshot)
     stuck_ns = state.now - moved_ns
     if stuck_ns > timeout_ns + arrives_ns:
         return f"node {joiner} has made no progress for {stuck_ns / 1e9:.1f} s"

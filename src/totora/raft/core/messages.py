@@ -286,7 +286,8 @@ class InstallSnapshot(msgspec.Struct, frozen=True, array_like=True, tag=9):
 class RequestChunk(msgspec.Struct, frozen=True, array_like=True, tag=10):
     """A request for `size_bytes` of a snapshot file, starting at `offset`. Any node that has the file can respond.
 
-    size_bytes: 0: no data is requested. The sender only tells the leader that it is still working on a file.
+    size_bytes: 0: no data is requested. The sender only tells the leader that it is still working on a file. Then
+        `offset` is a positive number that changes with each step of that work. Releases up to 0.11.0 send 0, and ignore it.
     """
 
     request_id: int

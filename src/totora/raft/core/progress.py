@@ -14,12 +14,19 @@ from dataclasses import dataclass, field
 from typing import Final, Literal, TypeAlias
 
 from ...types import LogIndex
+from .messages import RequestChunk
 from .summary import Snapshot
 
 APPEND_BYTES_MAX: Final = 1 << 20
 """The maximum size of the batches in one AppendEntries message. A single larger batch is allowed."""
 
 IN_FLIGHT_MESSAGES_MAX: Final = 256
+
+SLOWEST_BYTES_PER_S: Final = 16 << 10
+"""The lowest supported transfer rate to a follower that catches up.
+
+The leader waits longer for progress if the messages in transit need more time at this rate.
+"""
 
 SMALL_MESSAGES_NS: Final = 10_000_000_000
 """How long a follower gets small messages after a loss. Trying large ones again may cost one retransmission."""
@@ -35,17 +42,45 @@ snapshot: nothing, while the follower downloads a snapshot.
 
 
 @dataclass(slots=True)
+class DownloadProgress:
+    """Tells a download that advances from one that only repeats its requests.
+
+    advanced_ns: when it last advanced. The offer of another file does not count, or a stuck download would look new each time.
+    steps: the follower's last count of its work, see `RequestChunk`.
+    offset: the highest one that it has requested of this file.
+    is_repeating: whether its last request for a chunk had no higher offset.
+    """
+
+    advanced_ns: int = 0
+    steps: int = 0
+    offset: int = -1
+    is_repeating: bool = False
+
+    def requested(self, call: RequestChunk, now: int) -> None:
+        """Record a request for the offered file."""
+        if call.size_bytes:
+            self.is_repeating = call.offset <= self.offset
+            self.offset = max(self.offset, call.offset)
+        elif call.offset != self.steps:
+            self.steps, self.advanced_ns = call.offset, now
+        # Releases up to 0.11.0 count no steps. They repeat their requests if nothing arrives.
+        if not self.steps and not self.is_repeating:
+            self.advanced_ns = now
+
+
+@dataclass(slots=True)
 class Progress:
     """The state of one follower, as its leader knows it.
 
     next_index: the next entry to send (Figure 2).
     match_index: the last entry that is known to be durable on the follower (Figure 2).
     snapshot: the snapshot that the follower downloads. None in other phases, and while the leader has none.
+    download: how its download advances, while it has a `snapshot`.
     reading: entries for the follower are being read from storage.
     matched_round: the leader's round of heartbeats when `match_index` last increased.
     acked_round: the highest round of heartbeats that it has responded to.
     contact_ns: when the leader last heard from it in this term.
-    progress_ns: when `match_index` last increased, the follower last worked on its snapshot, or a message was sent while no other
+    progress_ns: when `match_index` last increased, the follower last asked for its snapshot, or a message was sent while no other
         was in transit.
     small_until_ns: until when it gets small messages, because large datagrams may not fit into the queue of its link.
     acked_bytes: the size of the messages with entries that it has acknowledged in this term.
@@ -62,6 +97,7 @@ class Progress:
     progress_ns: int = 0
     small_until_ns: int = 0
     in_flight_bytes: int = 0
+    download: DownloadProgress = field(default_factory=DownloadProgress)
     acked_bytes: int = 0
     _in_flight: deque[tuple[LogIndex, int]] = field(default_factory=deque)
 
@@ -123,6 +159,7 @@ class Progress:
         """Record that the follower is to install this snapshot. It gets the following entries afterwards."""
         self._begin("snapshot", snapshot.last_included_index + 1)
         self.snapshot = snapshot
+        self.download.offset = -1
 
     def await_snapshot(self) -> None:
         """Record that the follower needs a snapshot, and that none is chosen yet."""

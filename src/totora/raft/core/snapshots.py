@@ -25,9 +25,9 @@ from .effects import (
     SnapshotRefused,
     SnapshotUpToDate,
 )
-from .events import ChunkRequested, SnapshotFetched, Snapshotted
+from .events import ChunkRequested, CompactionLimited, SnapshotFetched, Snapshotted
 from .messages import AppendAccepted, AppendRejected, InstallSnapshot
-from .progress import Progress
+from .progress import SLOWEST_BYTES_PER_S, Progress
 from .roles import Leader
 from .state import State
 from .summary import Snapshot
@@ -77,10 +77,10 @@ def snapshot_lost(state: State, snapshot: Snapshot) -> None:
         state.retention.remove(snapshot)
 
 
-def limit_compaction(state: State, index: LogIndex) -> None:
+def limit_compaction(state: State, event: CompactionLimited) -> None:
     """Keep the entries after this index. A compaction that the former limit has prevented happens now."""
-    state.compaction_limit = index
-    compact(state)
+    state.compaction_limit = event.index
+    compact(state, spares_followers=event.spares_followers)
 
 
 def snapshot_requested(state: State, key: RequestKey) -> None:
@@ -104,18 +104,18 @@ def _take_snapshot(state: State) -> None:
     state.request_snapshot(SnapshotDue(index, term, state.log.summary.upto(index)))
 
 
-def compact(state: State) -> None:
+def compact(state: State, *, spares_followers: bool = True) -> None:
     """Compact the log up to the last snapshot that allows it, or less if a follower still needs the entries.
 
     The newest snapshot never allows it, so that nothing is lost if its file is damaged.
     """
     retention = state.retention
     if retention is None:
-        _compact_to(state, _unneeded(state, list(state.snapshots)[:-1]))
+        _compact_to(state, _unneeded(state, list(state.snapshots)[:-1], spares_followers))
         return
     committed_bytes = state.log.summary.settled_bytes
     allowed = [each for each in retention.snapshots[:-1] if retention.allows(each, committed_bytes)]
-    unneeded = _unneeded(state, allowed)
+    unneeded = _unneeded(state, allowed, spares_followers)
     # A new follower could not get the entries before the next snapshot, so the log begins exactly at one.
     indexes = (each.last_included_index for each in allowed)
     _compact_to(state, max((index for index in indexes if index <= unneeded), default=0))
@@ -123,23 +123,38 @@ def compact(state: State) -> None:
     state.compaction_due_bytes = retention.due_bytes(committed_bytes)
 
 
-def _unneeded(state: State, allowed: list[Snapshot]) -> LogIndex:
+def _unneeded(state: State, allowed: list[Snapshot], spares_followers: bool) -> LogIndex:
     """Return the last entry of these snapshots, or an earlier one if a connected follower needs the entries after it.
 
     The log is kept for a slow follower only if it has the entries of the last snapshot but one, which limits the size of the log.
+    A download has no such limit. So the node watches its disk while the log begins before `State.removable_index`.
     """
     indexes = [snapshot.last_included_index for snapshot in allowed[-2:]] or [0]
-    needed = indexes[-1]
+    needed = state.removable_index = indexes[-1]
     role = state.role
-    if isinstance(role, Leader):
+    if spares_followers and isinstance(role, Leader):
         for peer, progress in role.progress.items():
             if peer not in state.linked:
                 continue
-            if progress.snapshot is not None and state.now - progress.progress_ns < _stall_timeout_ns(state):
+            if progress.snapshot is not None and _is_advancing(state, progress, progress.snapshot):
                 needed = min(needed, progress.snapshot.last_included_index)
             elif progress.match_index >= indexes[0]:
                 needed = min(needed, progress.match_index)
     return needed
+
+
+def _is_advancing(state: State, progress: Progress, snapshot: Snapshot) -> bool:
+    """Return whether a follower still asks for this snapshot, and receives or verifies it."""
+    due_ns = min(progress.progress_ns, progress.download.advanced_ns + chunk_ns(state, snapshot))
+    return state.now - due_ns < _stall_timeout_ns(state)
+
+
+def chunk_ns(state: State, snapshot: Snapshot) -> int:
+    """Return how long one chunk of this snapshot may take to arrive. A download shows no progress meanwhile."""
+    settings = state.settings
+    # All followers share the configured rate.
+    rate = min(SLOWEST_BYTES_PER_S, settings.snapshot_rate_bytes / len(state.link_peers))
+    return round(min(settings.chunk_bytes, snapshot.size_bytes) * 1e9 / rate)
 
 
 def _compact_to(state: State, index: LogIndex) -> None:
@@ -167,6 +182,8 @@ def offer_snapshot(state: State, peer: NodeId, progress: Progress) -> None:
         if snapshot is None or snapshot.last_included_index < state.log.base_index:
             _await_snapshot(state, progress)
             return
+        if progress.snapshot is None:
+            progress.download.advanced_ns = state.now
         progress.offer(snapshot)
         progress.progress_ns = state.now
     state.send(peer, InstallSnapshot(state.current_term, state.id, snapshot))
@@ -197,6 +214,7 @@ def chunk_requested(state: State, event: ChunkRequested) -> None:
         progress = role.progress.get(event.peer)
         if progress is not None and progress.snapshot == event.call.snapshot:
             progress.progress_ns = state.now
+            progress.download.requested(event.call, state.now)
     if event.call.size_bytes:
         state.emit(SendChunk(event.peer, event.call))
 

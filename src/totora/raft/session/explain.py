@@ -120,12 +120,19 @@ def explain_version(raft: Raft) -> Explanation:
 def _commit_blockers(raft: Raft, leader: Leader, now: int) -> Iterator[str]:
     if disk := _stalled_disk(raft, now):
         yield disk
+    late = dict(_late_followers(raft, leader, now))
+    # Followers that the majority does not need hold up no commit.
+    if disk or not has_quorum(raft.configuration, lambda voter: voter not in late):
+        yield from late.values()
+
+
+def _late_followers(raft: Raft, leader: Leader, now: int) -> Iterator[tuple[NodeId, str]]:
     for peer, progress in sorted(leader.progress.items()):
         silent_s = (now - progress.contact_ns) / 1e9
         behind = raft.log.last_index - progress.match_index
         if progress.snapshot is not None and silent_s <= LATE_S:
-            yield f"node {peer} is {behind:,} entries behind and receives a snapshot"
+            yield peer, f"node {peer} is {behind:,} entries behind and receives a snapshot"
         elif silent_s > LATE_S:
-            yield f"node {peer} has not answered for {silent_s:.1f} s"
+            yield peer, f"node {peer} has not answered for {silent_s:.1f} s"
         elif behind > BEHIND:
-            yield f"node {peer} is {behind:,} entries behind"
+            yield peer, f"node {peer} is {behind:,} entries behind"

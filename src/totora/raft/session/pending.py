@@ -241,4 +241,6 @@ class SnapshotRequests(PendingRequests[SnapshotRequest]):
             self.end(request_id, SnapshotFailed(why))
 
     def _timeout_error(self, request: SnapshotRequest, why: Callable[[], str]) -> RaftError:
-        return SnapshotFailed("it is not complete in time, and continues")
+        return SnapshotFailed(
+            "it is not complete in time, and continues; pass a longer timeout to wait for it"
+        )

@@ -84,12 +84,14 @@ class Download:
             asked.asked_ns = -1  # To be asked again.
         self.snapshot, self.peer, self._moved_ns = snapshot, peer, now
 
+    @property
+    def is_whole(self) -> bool:
+        """Whether the file is complete, and is being verified."""
+        return self.snapshot is not None and self.kept_bytes == self.snapshot.size_bytes
+
     def is_working(self, now: int) -> bool:
         """Whether a file is arriving, however slowly, or is complete and being verified."""
-        if self.snapshot is None:
-            return False
-        is_whole = self.kept_bytes == self.snapshot.size_bytes
-        return is_whole or (self.peer is not None and now - self._moved_ns < self._stuck_ns)
+        return self.is_whole or (self.peer is not None and now - self._moved_ns < self._stuck_ns)
 
     def end(self) -> None:
         """The download has ended, successfully or not."""
@@ -258,6 +260,8 @@ class SnapshotTransfers:
             retransmit_ns=settings.retransmit_ns,
         )
         self._sending = ChunkQueue(settings.snapshot_rate_bytes)
+        self._steps = 1
+        """Rises while a download advances, see `RequestChunk`."""
         self.active = False
         """Whether a transfer may be in progress. If not, `deadline` and `expire` need not be called."""
 
@@ -272,7 +276,8 @@ class SnapshotTransfers:
     def fetch(self, peer: NodeId, snapshot: Snapshot) -> None:
         """A leader offers this file, and repeats the offer until it is installed.
 
-        While this node is busy with a file, it answers each offer by requesting nothing. So the leader knows that it has to wait.
+        While this node is busy with a file, it answers each offer by requesting nothing. So the leader knows that it has to wait,
+        and whether the download advances.
         """
         if peer not in self._linked:
             return  # The offer may be the last one of a dead leader. Waiting for it would keep out the next leader's file.
@@ -281,7 +286,8 @@ class SnapshotTransfers:
         self._fetching.begin(peer, snapshot, now)
         self._advance()
         if self._fetching.is_working(now):
-            self._handler.send(peer, RequestChunk(self._next_request_id(), snapshot, 0, 0))
+            self._steps += self._fetching.is_whole  # A verification has no steps that could be counted.
+            self._handler.send(peer, RequestChunk(self._next_request_id(), snapshot, self._steps, 0))
 
     def accepted(self, request_id: int, data: bytes) -> None:
         self._fetching.accepted(request_id, data, self._clock.now_ns())
@@ -293,6 +299,7 @@ class SnapshotTransfers:
 
     def chunk_kept(self, snapshot: Snapshot, end: int) -> None:
         """The chunk from `SnapshotHandler.keep_chunk` is written, up to `end`."""
+        self._steps += 1
         if self._fetching.kept(snapshot, end, self._clock.now_ns()):
             self._handler.keep_snapshot(snapshot)
         else:

@@ -68,6 +68,11 @@ EVENTS: Final[Mapping[str, str]] = {
     "disk_low": "{why}",
     "disk_short": "is short of disk space or file descriptors, and tries again: {cause}",
     "slow": "has a slow {part}, with repeated delays of {delay_s:.2f} s",
+    "disk_causes_elections": (
+        "has a disk that is too slow for its election timeout, which causes needless elections: use a faster disk, or give "
+        "all nodes an election_min_s of at least {timeout_s}, and twice that as election_max_s"
+    ),
+    "late_writes": "{why}",
     "slow_ended": "no longer has a slow {part}",
     "slow_call": "took {duration_s:.2f} s to execute {call}",
     "no_progress": "makes no progress in {work} at entry {index}: {remedy}",

@@ -1,0 +1,102 @@
+"""`LateWrites`: notices that writes keep waiting for the network or the disks, although there is a leader.
+
+One node cannot tell whose line is at fault. So this only raises an alarm, and never moves the leadership.
+"""
+
+from __future__ import annotations
+
+import math
+from collections import deque
+from typing import Final, NamedTuple
+
+from ....types import LogIndex
+from ...core.roles import Leader
+from ..node_context import NodeContext
+from .delays import SECOND_NS, Delays
+from .state_health import StateHealth, StateSample
+
+WINDOW_NS: Final = 30 * SECOND_NS
+"""Writes must be late for this time. That is longer than a failover or a leader's step aside takes."""
+
+LATE_WRITES: Final = (
+    "has had mostly late writes for 30 s: compare the network lines of the hosts, and stop the leader if its line is the "
+    "bad one. If all are good, check the disks and the load"
+)
+
+
+class _Marks(NamedTuple):
+    """How far the writes had come at one sample: in the log, and on their way to the leader (see `Engine.sent_id`)."""
+
+    last_index: LogIndex
+    commit_index: LogIndex
+    sent_id: int
+    answered_id: int
+
+
+class LateWrites:
+    """Judges the writes of each second. They are late if they wait for longer than `election_max_s`.
+
+    Writes keep their order, so two numbers show whether all that had begun at an earlier sample have ended. No write is
+    timed, because that would slow down all of them.
+
+    is_found: whether the node has the fault. Any thread may read it.
+    """
+
+    def __init__(self, node: NodeContext, delays: Delays, health: StateHealth) -> None:
+        self._engine, self._log = node.engine, node.log
+        self._delays, self._health = delays, health
+        self._late_ns = node.settings.election_max_ns
+        self._marks = deque([_Marks(0, 0, 0, 0)], math.ceil(self._late_ns / SECOND_NS))
+        self._verdicts: deque[tuple[int, bool]] = deque()
+        """The samples of the window that had writes, and whether those were late."""
+        self._was_late = False
+        self._since_ns: int | None = None
+        """Since when most verdicts have been late."""
+        self.is_found = False
+
+    def sample(self, state: StateSample, now_ns: int) -> None:
+        """Call this once a second."""
+        engine, verdicts = self._engine, self._verdicts
+        marks = _Marks(
+            engine.raft.log.last_index, engine.raft.commit_index, engine.sent_id, engine.answered_id
+        )
+        is_late = self._judge(marks, state, now_ns)
+        self._marks.append(marks)
+        self._was_late = bool(is_late)
+        if is_late is not None:
+            verdicts.append((now_ns, is_late))
+        while verdicts and verdicts[0][0] < now_ns - WINDOW_NS:
+            verdicts.popleft()
+        if 2 * sum(late for _, late in verdicts) <= len(verdicts):
+            verdicts.clear()  # The good times before a fault must not delay its alarm.
+            self._since_ns, self.is_found = None, False
+        elif self._since_ns is None:
+            self._since_ns = now_ns
+        elif is_late and not self.is_found and now_ns - self._since_ns >= WINDOW_NS:
+            self.is_found = True
+            self._log("warning", "late_writes", why=LATE_WRITES)
+
+    def _judge(self, marks: _Marks, state: StateSample, now_ns: int) -> bool | None:
+        """Return whether the writes are late now, or None if this sample shows neither."""
+        engine, earlier, previous = self._engine, self._marks[0], self._marks[-1]
+        if engine.raft.leader_id is None:
+            return None  # That has its own alarm.
+        # A long command or migration blocks the event loop or the state on all nodes, and the leader is then silent.
+        is_applying = state.next_index is not None and state.next_index <= earlier.commit_index
+        if is_applying or "event_loop" in self._delays.slow:
+            return False
+        if isinstance(engine.raft.role, Leader):
+            if marks.commit_index < earlier.last_index:
+                return True
+            if any(0 < each.arrived_ns < now_ns - self._late_ns for each in engine.unappended()):
+                # A queue counts only while it waits for a commit, and not for a command or for the write lock.
+                return marks.commit_index < marks.last_index and not self._health.fitness().is_busy
+            has_advanced = marks.commit_index > previous.commit_index
+        else:
+            # A lost proposal never gets an answer, so it counts only while callers wait or send further ones.
+            is_writing = engine.awaits_leader or marks.sent_id > previous.sent_id
+            if is_writing and marks.answered_id < earlier.sent_id:
+                return True
+            has_advanced = marks.answered_id > previous.answered_id
+        # What has ended since a late sample is probably the late write itself.
+        return False if has_advanced and not self._was_late else None

@@ -1,0 +1,139 @@
+"""Where a bad leader stays, a node reports late writes. Calls that only wait for other calls raise no such alarm."""
+
+import sqlite3
+from contextlib import suppress
+
+import pytest
+
+from totora import RaftError, Settings
+from totora.sim.sqlite_connections import execute
+from totora.sim.world import World
+from totora.sqlite import SqlDatabase
+from totora.sqlite.connections.client.transaction import Transaction
+
+pytestmark = pytest.mark.ci
+
+MS = 1_000_000
+
+
+def play(scenario, machine=None, **settings):
+    async def begin(world):
+        await world.start_all()
+        await world.sleep(3)
+        leader = await world.elected()
+        if machine is SqlDatabase:
+            await transact(leader, "CREATE TABLE notes (size)")
+        await scenario(world, leader, [host for host in world.hosts.values() if host is not leader])
+
+    state = {"entry_type": str} if machine is None else {"machine": machine}
+    World(1, size=3, settings=Settings(segment_bytes=256 << 10, heartbeat_s=0.25, **settings), **state).run(
+        begin
+    )
+
+
+async def transact(host, *statement, hold_s=0):
+    transaction = Transaction(host.machine, has_foreign_keys=False, timeout_s=5.0)
+    await execute(transaction, *statement)
+    await host.world.sleep(hold_s)
+    await transaction.commit()
+
+
+async def load(world, write, seconds, step_s=0.25):
+    async def attempt():
+        with suppress(RaftError, sqlite3.Error):
+            await write()
+
+    for _ in range(round(seconds / step_s)):
+        world.task(attempt())
+        await world.sleep(step_s)
+
+
+def alarmed(world):
+    return [
+        host
+        for host in world.hosts.values()
+        if host.up and "late writes" in str(host.running.status().faults)
+    ]
+
+
+def logged(world, name):
+    return [fields for _, _, event, fields in world.log if event == name]
+
+
+@pytest.mark.parametrize(
+    ("field", "value", "transport", "step_s", "timeout_s"),
+    [
+        ("bytes_per_s", 15_000, "tcp", 0.25, 5),
+        ("mtu_bytes", 1_300, "tcp", 0.25, 5),
+        ("mtu_bytes", 1_300, "udp", 1, 0.5),
+        ("mtu_bytes", 1_300, "udp", 10, 5),
+    ],
+)
+def test_bad_line_to_the_leader_is_reported_until_it_is_stopped(field, value, transport, step_s, timeout_s):
+    async def scenario(world, leader, others):
+        def write():
+            return others[0].running.propose("x" * 10_000, timeout_s=timeout_s)
+
+        for host in others:
+            setattr(world.network.link(host.name, leader.name), field, value)
+        await load(world, write, 30, step_s)
+        assert not alarmed(world)
+        await load(world, write, 10, step_s)
+        assert alarmed(world) == others[:1]
+        await leader.stop()
+        await load(world, write, 30, max(1, step_s))
+        assert not alarmed(world)
+        assert len(logged(world, "late_writes")) == 1
+        await write()
+
+    play(scenario, transport=transport)
+
+
+def test_transactions_that_queue_for_commits_are_reported_until_they_end():
+    async def scenario(world, leader, others):
+        for host in others:
+            world.network.link(leader.name, host.name).bytes_per_s = 10_000
+        value = world.fork().randbytes(10_000)
+        await load(world, lambda: transact(leader, "INSERT INTO notes VALUES (length(?))", value), 40, 0.5)
+        assert alarmed(world) == [leader]
+        await world.until(lambda: not alarmed(world), within_s=40, step_s=1)
+
+    play(scenario, SqlDatabase)
+
+
+def test_transactions_that_queue_for_the_write_lock_are_not_reported():
+    async def scenario(world, leader, others):
+        await load(world, lambda: transact(others[0], "INSERT INTO notes VALUES (1)", hold_s=0.9), 45, 0.5)
+        assert leader.running.status().waiting_calls > 5
+        assert not logged(world, "late_writes")
+
+    play(scenario, SqlDatabase)
+
+
+def test_distant_nodes_are_not_reported():
+    async def scenario(world, leader, others):
+        for host in others:
+            world.network.set_distance(leader.name, host.name, 400 * MS, None)
+            world.network.set_distance(host.name, leader.name, 400 * MS, None)
+        await load(world, lambda: others[0].running.propose("x"), 40)
+        assert not logged(world, "late_writes")
+
+    play(scenario)
+
+
+def test_log_names_the_election_timeout_that_slow_disks_need():
+    outcomes = []
+
+    async def scenario(world, leader, others):
+        term = leader.raft.current_term
+        for host in world.hosts.values():
+            host.writer.delay_ns = 500 * MS, 700 * MS
+        await load(world, lambda: others[0].running.propose("x" * 10_000), 30)
+        advice = [fields["timeout_s"] for fields in logged(world, "disk_causes_elections")]
+        outcomes.append((leader.raft.current_term - term, advice))
+
+    play(scenario)
+    terms, advice = outcomes.pop()
+    assert terms > 0
+    play(scenario, election_min_s=min(advice), election_max_s=2 * min(advice))
+    assert outcomes.pop()[0] == 0
