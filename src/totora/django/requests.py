@@ -4,12 +4,19 @@
 
 from __future__ import annotations
 
+import sys
 import threading
+from traceback import walk_stack
+from types import FrameType
 from typing import Any, Final
 
 from django.core.signals import request_finished, request_started
+from django.http import HttpRequest
 
 from ..sqlite.connections.local.freshness import Request
+
+_HANDLERS: Final = ("django.core.handlers.", "asgiref.")
+"""The modules that call middleware and views. With ASGI, the stack of a view's thread may have only the second."""
 
 
 class _Current(threading.local):
@@ -21,6 +28,28 @@ _current: Final = _Current()
 
 def current_request() -> Request | None:
     return _current.request
+
+
+def place_of_block() -> int:
+    """Identify the block that is beginning by a hash of its route and of the calls that lead to it from Django's handler.
+
+    One line would not be enough, because decorators and helpers such as `update_or_create` begin many different blocks.
+    """
+    stack = list(walk_stack(sys._getframe(1)))[::-1]
+    # The server's own calls are left out, because they may differ between requests.
+    modules = (frame.f_globals.get("__name__", "") for frame, _ in stack)
+    del stack[: next((at for at, name in enumerate(modules) if name.startswith(_HANDLERS)), 0)]
+    request = next(filter(None, (_request_in(frame) for frame, _ in stack)), None)
+    match = request and request.resolver_match  # Middleware may run before Django has resolved the path.
+    return hash((match and match.route, *[(frame.f_code.co_filename, line) for frame, line in stack]))
+
+
+def _request_in(frame: FrameType) -> Any:
+    """Find Django's request among the variables of a call, because no signal passes it. A decorator has it in `args`."""
+    arguments = frame.f_locals.get("args")
+    candidates = (frame.f_locals.get("request"), *(arguments if type(arguments) is tuple else ()))
+    # `isinstance` would evaluate a lazy object, such as a user.
+    return next((each for each in candidates if issubclass(type(each), HttpRequest)), None)
 
 
 def _begin(environ: Any = None, scope: Any = None, **_: object) -> None:

@@ -101,6 +101,12 @@ def names_in(sql: str) -> frozenset[str]:
     return frozenset(map(unquoted, tokens_of(sql)))
 
 
+def replace_calls(sql: str, name: str, template: str) -> str:
+    """Replace each `name()` outside of quotes and comments. In the template, `{}` stands for the call as it was written."""
+    pattern = re.compile(rf"(?P<call> (?i:{name}) [ ]* \( [ ]* \) ) | {_TOKEN.pattern}", _TOKEN.flags)
+    return pattern.sub(lambda token: template.format(token[0]) if token["call"] else token[0], sql)
+
+
 def calls_in(sql: str) -> set[str]:
     """All names that may be called as a function, in lower case. The operator REGEXP calls one that SQLite lacks."""
     pairs = pairwise(tokens_of(sql))

@@ -39,7 +39,7 @@ def test_only_get_requests_of_django_read_a_snapshot(server, tmp_path):
         )
         try:
             eventually_in_thread("a page is local", lambda: number_at("GET") == 0, every_s=0.1)
-            eventually_in_thread("only rand() needs the turn", lambda: number_at("GET", "/?random=1") == 1)
+            eventually_in_thread("only the rowid needs the turn", lambda: number_at("GET", "/?rowid=1") == 1)
             assert number_at("POST") == 2
             # The guide's remedy for a GET that writes lets none of them fail.
             with ThreadPoolExecutor(4) as threads:

@@ -31,7 +31,7 @@ def page(request):
     router._send = lambda *arguments: sent.append(1) or Router._send(router, *arguments)
     with connection.cursor() as cursor:
         cursor.execute("SELECT count(*), md5('a') FROM t")
-        cursor.execute("SELECT rand()" if request.GET else "SELECT 1")
+        cursor.execute("SELECT last_insert_rowid()" if request.GET else "SELECT rand()")
     return HttpResponse(str(len(sent)))
 
 

@@ -13,6 +13,7 @@ from ..steps import Mode
 from .transaction import Transaction
 
 if TYPE_CHECKING:
+    from ..local.blocks import Block
     from ..local.route import Snapshot
 
 T = TypeVar("T")
@@ -23,7 +24,8 @@ class InTransaction:
     """savepoints: their names, in lower case. None stands for BEGIN.
 
     transaction: it exists from the first statement on.
-    snapshot: it answers the statements until one needs the turn.
+    snapshot: it answers the statements until the leader has answered one.
+    block: where Django has begun it in a GET or HEAD request. It learns at the end whether this run `tries_to_write`.
     doubt: why it cannot go on, if `transaction` does not know. Each use raises that until the rollback.
     """
 
@@ -32,6 +34,8 @@ class InTransaction:
     doubt: Exception | None = None
     mode: Mode = Mode.DEFERRED
     snapshot: Snapshot | None = None
+    block: Block | None = None
+    tries_to_write: bool = False
     _process: int = field(default_factory=this_process)
 
     @property
@@ -64,6 +68,8 @@ class InTransaction:
         if self.transaction is not None and self._process == this_process():
             self.transaction.rollback()
             self.end_snapshot()
+        if self.block is not None:
+            self.block.wrote_last_time = self.tries_to_write
 
     def end_snapshot(self) -> None:
         snapshot, self.snapshot = self.snapshot, None

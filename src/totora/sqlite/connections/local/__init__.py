@@ -3,6 +3,7 @@
 A *worker* is any process with such a connection. A *confirmation* is the node's answer that its file has every entry that was
 committed before the question. A read that *falls back* takes the way that it would take without the option.
 
+- `blocks`: which blocks of GET requests have tried to write in their last run.
 - `confirmer`: the node's side, which gives or refuses confirmations. A client never loads it.
 - `freshness`: which confirmation a read needs.
 - `node_socket`: the worker's end of the socket.

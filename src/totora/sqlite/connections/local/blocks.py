@@ -1,0 +1,26 @@
+"""Remembers which blocks of GET requests have tried to write, so that their next run takes the write lock first.
+
+A block that reads a busy row and then writes it would otherwise fail whenever another run of it has committed in between.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from functools import lru_cache
+from typing import Final
+
+BLOCKS_MAX: Final = 4_096
+"""The number of blocks that a process remembers. It forgets the one that has not run for the longest time."""
+
+
+@dataclass(slots=True)
+class Block:
+    """A place in the program where a transaction begins. All threads share it, and the run that ends last decides."""
+
+    wrote_last_time: bool = False
+
+
+@lru_cache(BLOCKS_MAX)
+def block_at(_place: int) -> Block:
+    """Return the same object for the same hash of a place."""
+    return Block()

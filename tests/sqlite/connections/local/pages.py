@@ -1,0 +1,332 @@
+"""The programs of `test_pages`: `NAME FOLDER [SEED]`. They need a process of their own, because they configure Django."""
+
+import asyncio
+import os
+import sqlite3
+import sys
+import threading
+import warnings
+from collections import Counter
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, closing, contextmanager, suppress
+from itertools import product
+from pathlib import Path
+from random import Random
+from unittest.mock import patch
+
+import django
+from django.conf import settings
+from django.contrib.sessions.backends.db import SessionStore
+from django.core.cache import cache
+from django.core.management import call_command
+from django.db import OperationalError, connection, connections, models
+from django.db.backends.sqlite3.base import DatabaseWrapper as FileWrapper
+from django.db.models.functions import Now
+from django.db.transaction import atomic, non_atomic_requests
+from django.http import HttpResponse
+from django.test import AsyncClient, Client
+from django.urls import path
+
+from support.waiting import HANG_S, eventually_in_thread
+from tests.machinery import probe
+from tests.sqlite.connections.local.hosts import running_host
+from totora import TransferFailed
+from totora.django import SqlDatabase, base
+from totora.sqlite.connections.local import node_socket
+
+DATABASE = {
+    "ENGINE": "totora.django",
+    "ATOMIC_REQUESTS": True,
+    "OPTIONS": {"read": "local", "timeout": HANG_S},
+}
+settings.configure(
+    ALLOWED_HOSTS=["*"],
+    CACHES={"default": {"BACKEND": "django.core.cache.backends.db.DatabaseCache", "LOCATION": "cache"}},
+    DATABASES={"default": DATABASE},
+    INSTALLED_APPS=["django.contrib.sessions"],
+    ROOT_URLCONF=__name__,
+    SECRET_KEY="unused",
+)
+django.setup()
+
+
+class Topic(models.Model):
+    views = models.IntegerField(default=0)
+    made = models.DateTimeField(auto_now_add=True)
+
+    class Meta:
+        app_label, db_table = "pages", "topics"
+
+
+bodies = {}
+"""The code of each page, by its path."""
+
+
+def view(request, **_):
+    bodies[request.path]()
+    return HttpResponse()
+
+
+def middleware(get_response):
+    return lambda request: atomic(view)(request) if request.path == "/middleware" else get_response(request)
+
+
+urlpatterns = [
+    *(path(f"{name}/<id>", view) for name in "abc"),
+    path("plain", non_atomic_requests(lambda request: view(request))),  # noqa: PLW0108
+]
+
+
+def get(path, body, *, is_asgi=False):
+    bodies[path] = body
+    response = asyncio.run(AsyncClient().get(path)) if is_asgi else Client().get(path)
+    assert response.status_code == 200
+
+
+def rows(sql):
+    with connection.cursor() as cursor:
+        return cursor.execute(sql).fetchall()
+
+
+def create_tables():
+    call_command("migrate", verbosity=0)
+    call_command("createcachetable")
+    with connection.schema_editor() as editor:
+        editor.create_model(Topic)
+    Topic.objects.bulk_create(Topic() for _ in range(18))
+
+
+@contextmanager
+def site(folder, count):
+    with running_host(Path(folder), count, SqlDatabase) as host:
+        base.database_of_process = lambda: host.database
+        create_tables()
+        host.far = host.database.connect(timeout=HANG_S, isolation_level=None, check_same_thread=False)
+        await_local(host)
+        yield host
+
+
+def await_local(host):
+    host.local.clear()
+    eventually_in_thread("reads are local", lambda: views() and host.local)
+
+
+# -- the steps of a page
+
+
+def views():
+    return list(Topic.objects.order_by("id").values_list("views", flat=True))
+
+
+def count_view():
+    return Topic.objects.filter(id=1).update(views=views()[0] + 1)
+
+
+def wrong_read():
+    try:
+        with atomic():
+            rows("SELECT * FROM missing")
+    except OperationalError as error:
+        return str(error)
+
+
+def new_session():
+    (session := SessionStore())["user"] = 7
+    session.save()
+    return SessionStore(session.session_key)["user"]
+
+
+def optional_write():
+    with suppress(OperationalError), atomic():
+        count_view()
+
+
+STEPS = {
+    "read": views,
+    "clock": lambda: len(Topic.objects.filter(made__lte=Now()).annotate(now=Now())),
+    "random": lambda: sorted(each.id for each in Topic.objects.order_by("?")),
+    "large": lambda: len(rows("SELECT views, zeroblob(1000000) FROM topics")),
+    "wrong": wrong_read,
+    "cache": lambda: cache.get_or_set(os.urandom(8).hex(), views),
+    "optional": optional_write,
+    "session": new_session,
+    "update_or_create": lambda: Topic.objects.update_or_create(id=2, defaults={"views": views()[0]})[1],
+}
+
+
+# -- what happens meanwhile
+
+WRITE = "UPDATE topics SET views = views + 1 WHERE id = 1"
+
+
+def elect(host, id):
+    while host.nodes[id].status().role != "leader":
+        with suppress(TransferFailed):
+            host.nodes[id].wait(host.nodes[id].transfer, id)
+
+
+def election(host):
+    elect(host, 3 if host.nodes[2].status().role == "leader" else 2)
+
+
+def slow_write(host):
+    """The thread of the local node is busy, so the confirmation of another connection is late."""
+    thread = probe.runtime(host.nodes[1]).state.machine._node.ports.machine_thread
+    thread.submit((may_apply := threading.Event()).wait, lambda *_: None)
+    try:
+        host.far.execute(WRITE)
+        with patch.object(node_socket, "ANSWER_S", 0.01):
+            host.database.connect(read="local", timeout=HANG_S).execute("SELECT * FROM topics")
+    finally:
+        may_apply.set()
+
+
+def fork(_host):
+    with warnings.catch_warnings(action="ignore"):  # Python warns because the process has threads.
+        os.waitpid(os.fork() or os._exit(0), 0)
+
+
+EVENTS = {
+    "write": lambda host: host.far.execute(WRITE),
+    "slow": slow_write,
+    "election": election,
+    "fork": fork,
+}
+
+
+def holds_lock():
+    """Whether the transaction of this thread has its turn."""
+    transaction = connection.connection._state.transaction
+    return transaction._attempt is not None and transaction._attempt.had_turn
+
+
+def compare(folder, seed):
+    """Run each step after each event, and then random steps. What succeeds with a file must have the same results."""
+    random, counts, differences = Random(seed), Counter(), []
+    cases = list(product(EVENTS, STEPS))
+    random.shuffle(cases)
+
+    def outcome(wrapper, other, happen, route, events, steps):
+        def body():
+            found.append(views())
+            for each in events:
+                happen(each)
+            found.extend(STEPS[each]() for each in steps)
+
+        found, connections["default"] = [], wrapper
+        other.execute("UPDATE topics SET views = 0")
+        try:
+            get(route, body)
+        except Exception as error:
+            return repr(error)
+        return found, views()
+
+    def at_file(event):
+        if event in ("write", "slow"):
+            writer.execute(WRITE)
+
+    def at_cluster(event):
+        # A writer gets past a block that has taken the lock early only if the block loses it.
+        if event in ("write", "slow") and holds_lock():
+            counts["early locks"] += 1
+            election(host)
+        EVENTS[event](host)
+
+    with ExitStack() as stack:
+        host, ours, name = stack.enter_context(site(folder, 3)), connections["default"], f"{folder}/plain"
+        elect(host, 2)
+        writer = stack.enter_context(closing(sqlite3.connect(name, isolation_level=None)))
+        writer.execute("PRAGMA journal_mode = WAL")
+        file = connections["default"] = FileWrapper(ours.settings_dict | {"NAME": name, "OPTIONS": {}})
+        create_tables()
+        for event, step in cases:
+            events = [event, *random.sample(sorted(EVENTS), random.randrange(2))]
+            steps = [step, *random.sample(sorted(STEPS.keys() - {"large"}), random.randrange(3))]
+            page = f"/{random.choice('abc')}/1", events, steps
+            if not isinstance(expected := outcome(file, writer, at_file, *page), str):
+                counts["pages"] += 1
+                connections["default"] = ours
+                await_local(host)
+                if (found := outcome(ours, host.far, at_cluster, *page)) != expected:
+                    differences.append(f"{page}: {found!s:.200}")
+    assert not differences, f"{len(differences)} of {counts['pages']} differ:\n" + "\n".join(differences)
+    assert counts["pages"] >= len(cases) // 2, counts
+    assert counts["early locks"], counts
+
+
+def remember(folder):
+    """A block takes the lock before its reads exactly if its last run has tried to write."""
+
+    def is_early(path, *steps):
+        def body():
+            views()
+            found.append(holds_lock())
+            for step in steps:
+                step()
+
+        found = []
+        with suppress(ZeroDivisionError):
+            get(path, body, is_asgi=is_asgi)
+        return found.pop()
+
+    @atomic
+    def helper(step):
+        views()
+        locks.append(holds_lock())
+        step()
+
+    def two_blocks():
+        helper(views)
+        helper(count_view)
+
+    with site(folder, 1) as host:
+        for settings.MIDDLEWARE, is_asgi in product([[], [f"{__name__}.middleware"]], [False, True]):
+            assert not is_early("/a/1", lambda: host.far.execute(WRITE), optional_write)
+            assert not is_early("/b/1"), "it has another route"
+            assert is_early("/a/2", count_view), "a refused write counts"
+            assert is_early("/a/3", lambda: 1 / 0)
+            assert not is_early("/a/1", wrong_read, lambda: rows("SELECT * FROM sqlite_master"))
+            assert not is_early("/a/1"), "a savepoint or a read at the leader is no write"
+            if settings.MIDDLEWARE:
+                found = [is_early("/middleware", step) for step in (count_view, views, views)]
+                assert found == [False, True, False]
+            locks = []
+            get("/plain", two_blocks, is_asgi=is_asgi)
+            get("/plain", two_blocks, is_asgi=is_asgi)
+            assert locks == [False, False, False, True]
+
+        is_asgi, before = False, views()[0]
+        get("/c/1", count_view)
+        with ThreadPoolExecutor(4) as threads:
+            list(threads.map(get, ["/c/1"] * 20, [count_view] * 20))
+        assert views()[0] == before + 21
+
+        host.far.executescript("PRAGMA totora_migration = ON; BEGIN IMMEDIATE")
+        rows("PRAGMA busy_timeout = 0")
+        assert not is_early("/c/1", optional_write, views), "it reads although it does not get the lock"
+        host.far.rollback()
+
+
+def draw(folder):
+    """Django's random functions keep their names and ranges, and a write can follow them."""
+
+    def body():
+        views()
+        with connection.cursor() as cursor:
+            found = cursor.execute(
+                "SELECT RAND(), 'rand()', 0 * rand( ) /* ' */ AS rand FROM topics"
+            ).fetchall()
+            assert [each[0] for each in cursor.description] == ["RAND()", "'rand()'", "rand"]
+        assert len({number for number, *rest in found if 0 <= number < 1 and rest == ["rand()", 0]}) == 18
+        assert not holds_lock()
+        rows("SELECT * FROM dice")
+        assert holds_lock(), "the leader could not repeat the function of a view"
+        count_view()
+
+    with site(folder, 1):
+        rows("CREATE VIEW dice AS SELECT rand()")
+        get("/a/1", body)
+
+
+if __name__ == "__main__":
+    globals()[sys.argv[1]](*sys.argv[2:])
