@@ -120,7 +120,7 @@ class Proposer(Observer):
         self._watch: Final = watch
         self._executors: Final = executors
         self._limit_bytes: Final = context.settings.batch_limit_bytes - HEADER_BYTES
-        self._order: Final = CallOrder(self._state, GROUP_MAX)
+        self._order: Final = CallOrder(self._state, GROUP_MAX, self._may_open)
         self._waiting: Final = Waiting(self._order, context.clock)
         self._refusals: Final = EarlyRefusals(context.clock, context.guard, self.works, self._report_refusal)
         self._wakeups: Final = Wakeups(context.clock, context.guard, self._advance)
@@ -128,9 +128,13 @@ class Proposer(Observer):
         """When the proposals had arrived that were given back last, by their sessions and sequence numbers."""
         self._stage: _Idle | _Executing | _Appending = _Idle()
         self._began_ns = 0
+        self._lock_times: tuple[int, int | None] = 0, None
+        """For how long earlier groups have held the write lock, and since when it is held. One value, for other threads."""
         self._next_report_ns = 0
         self.usage: Final = Usage(self._state.id)
         self.transactions: Transactions | None = None
+        self.opening_command: str | None = None
+        """The name of the calls that `transactions` serves."""
         context.supervisor.on_stuck_handover.append(self._give_up)
 
     # -- questions
@@ -153,6 +157,12 @@ class Proposer(Observer):
         if self.transactions is not None and self.transactions.is_paused:
             return 0  # A handover may wait for work, but not for a client.
         return 0 if isinstance(self._stage, _Idle) else self._clock.awake_ns() - self._began_ns
+
+    @property
+    def locked_ns(self) -> int:
+        """The total time for which the write lock was held. A group holds it until its entries are applied."""
+        total_ns, since_ns = self._lock_times
+        return total_ns if since_ns is None else total_ns + self._clock.awake_ns() - since_ns
 
     @property
     def late_calls(self) -> int:
@@ -213,6 +223,7 @@ class Proposer(Observer):
 
     def abandon(self) -> None:
         group, self._stage = self._stage.group, _Idle()
+        self._lock_times = self.locked_ns, None
         if self.transactions is not None:
             self.transactions.abandon()
         if group is not None:
@@ -224,6 +235,9 @@ class Proposer(Observer):
         self._refusals.stop()
 
     # -- the queue
+
+    def _may_open(self, work: Work) -> bool:
+        return self.opening_command in work.names
 
     def _enqueue(self, proposal: Proposed) -> None:
         work = Work(proposal)
@@ -279,6 +293,9 @@ class Proposer(Observer):
     # -- groups
 
     def _wake(self) -> None:
+        may_release = isinstance(self._stage, _Idle) and self._lock_times[1] is not None
+        if may_release and self._context.progress.applied_index >= self._state.log.last_index:
+            self._lock_times = self.locked_ns, None
         if isinstance(self._stage, _Appending) or (isinstance(self._stage, _Idle) and self._order.size):
             self._wakeups.soon()
 
@@ -311,9 +328,10 @@ class Proposer(Observer):
             return
         if context.progress.applied_index < self._state.log.last_index:
             return
-        while self._order.line:
+        while self._order.has_line:
             if works := self._order.take_group():
                 self._began_ns = self._clock.awake_ns()
+                self._lock_times = self.locked_ns, self._began_ns
                 self._submit(Group(works, self._limit_bytes), origin)
                 return
             if (work := self._order.take_next()) is not None:

@@ -105,22 +105,34 @@ class CallOrder:
     That would discard a command whose caller has timed out, and whose retry waits for its result.
 
     group_max: the largest number of proposals in a group.
+    ends_group: whether a proposal usually runs alone, as a SQL transaction does. A group takes none after it, because each
+        would only be put back. None: there are no such proposals, and `line` has all clients that wait for a turn.
     line: a heap of the clients that wait for a turn, by `due_ns` and then by the arrival of their first proposals.
         Other modules only ask if it is empty.
     size: the number of proposals.
     """
 
-    def __init__(self, raft: State, group_max: int) -> None:
+    def __init__(self, raft: State, group_max: int, ends_group: Callable[[Work], bool] | None = None) -> None:
         self._raft: Final = raft
         self._group_max: Final = group_max
         self._clients: Final[dict[int, _Client]] = {}
         self.line: Final[list[tuple[int, int, int, _Client]]] = []
+        self._ends_group: Final = ends_group
+        self._is_group_ended = False
+        self._overdue: Final[list[tuple[int, int, int, _Client]]] = []
+        """The clients that were due at the previous group already. They come before `line`, in the order of their proposals."""
+        self._previous_share_ns = 0
         self._chosen: Final[list[_Client]] = []
         self._paused: Final[dict[int, _Client]] = {}
         self._numbers: Final = count()
         self._share_ns = 0
         """The time that a client would have got so far if it had always waited, and all had got equal shares."""
         self.size = 0
+
+    @property
+    def has_line(self) -> bool:
+        """Whether a client waits for a turn."""
+        return bool(self._overdue or self.line)
 
     def queued(self) -> Iterator[Work]:
         """All proposals. Those of each client are in their order."""
@@ -168,15 +180,20 @@ class CallOrder:
         return len(group) > size_before
 
     def _take_in_turn(self, group: deque[Work], next_sequences: dict[int, int]) -> None:
-        while self.line:
-            client = self.line[0][-1]
+        if self._ends_group is not None:
+            # No client saves up time, so all overdue ones are equal. Each moves here once, however long it waits.
+            while self.line and self.line[0][0] <= self._previous_share_ns:
+                heappush(self._overdue, (0, *heappop(self.line)[1:]))
+            self._previous_share_ns, self._is_group_ended = self._share_ns, False
+        while line := self._overdue or self.line:
+            client = line[0][-1]
             if group and client.due_ns > self._share_ns + TURN_NS:
                 break  # It has had more than its share, so clients that arrive meanwhile go before it.
             size_before = len(group)
             self._take_from(client, group, next_sequences)
             if len(group) == size_before:
                 break
-            heappop(self.line)
+            heappop(line)
             self._chosen.append(client)
             # A client saves up no time while it waits. If it is early, no other one wants the time before its turn.
             if client.due_ns > self._share_ns + TURN_NS:
@@ -186,22 +203,24 @@ class CallOrder:
 
     def _take_from(self, client: _Client, group: deque[Work], next_sequences: dict[int, int]) -> None:
         works = client.works
-        while works and len(group) < self._group_max:
+        while works and len(group) < self._group_max and not self._is_group_ended:
             proposal = works[0].rest
             if group and proposal.condition is not None:
                 return  # Its condition is about the end of the log, which the group will move.
             if not is_new(self._raft, proposal, next_sequences):
                 return  # The core's response to it may depend on the group.
             group.append(works.popleft())
+            self._is_group_ended = self._ends_group is not None and self._ends_group(group[-1])
             next_sequences[proposal.session] = proposal.sequence + proposal.count
 
     def take_next(self) -> Work | None:
         """Take the proposal before which `take_group` has stopped. None: those of the next client have left early."""
-        client = self.line[0][-1]
+        line = self._overdue or self.line
+        client = line[0][-1]
         if client.works:
             self.size -= 1
             return client.works.popleft()
-        heappop(self.line)
+        heappop(line)
         del self._clients[client.id]
         return None
 
@@ -328,6 +347,7 @@ class CallOrder:
         works = list(self.queued())
         self._clients.clear()
         self.line.clear()
+        self._overdue.clear()
         self._paused.clear()
         self.size = 0
         return works
