@@ -101,7 +101,7 @@ def snapshot_requested(state: State, key: RequestKey) -> None:
 def _take_snapshot(state: State) -> None:
     index, term = state.commit_index, state.log.term_at(state.commit_index)
     assert term is not None, "committed entries stay in the log until they are compacted"
-    state.request_snapshot(SnapshotDue(index, term, state.log.summary.upto(index)))
+    state.request_snapshot(SnapshotDue(index, term, state.log.summary.upto(index), is_awaited=True))
 
 
 def compact(state: State, *, spares_followers: bool = True) -> None:

@@ -6,6 +6,7 @@
 - `full_comparison`: lets a leader find out that every member has its results and its state, before a version rises.
 - `judging`: decides from the evidence what a node may do with its state, and whether it needs a repair.
 - `repairing`: replaces a wrong state with that of another member, and keeps the former one.
+- `pacing`: decides whether saving the state gives way to commands.
 - `replica`: runs the checkpoints, the checksum entries and the auditor of a node, from its start to its stop.
 - `saver`: writes the state to a snapshot or a checkpoint, one at a time.
 - `saving`: writes checkpoints and the state for backups, and reaches a checkpoint again after a start.

@@ -124,6 +124,7 @@ class StoredData:
         self.problem: str | None = None
         self.has_own_file: Final = self._hooks is not NO_HOOKS
         self.scripts: Final = self._hooks.scripts
+        self.is_wal_large: Final = self._hooks.is_wal_large
         self.query_threads: Final = self._hooks.query_threads
         self.scripts_file: ScriptsFile | None = None
         self.takes_directory: Final = isinstance(machine, stored.Openable)

@@ -11,7 +11,7 @@ from ...raft.node.node_context import NodeContext
 from ...raft.system.worker import ignore
 from ..apply.applier import Applier
 from ..apply.parts import Piece
-from ..replica.saver import GROUPS_IN_FLIGHT_MAX, SaveJob, StateSaver
+from ..replica.saver import SaveJob, StateSaver
 from .failures import FileChanged
 from .local import LocalStored
 
@@ -35,6 +35,7 @@ class StoredSaver(StateSaver):
     def __init__(self, node: NodeContext, applier: Applier, local: LocalStored) -> None:
         super().__init__(node, applier)
         self._progress, self._data, self._state = applier.progress, local.data, local.stored_state
+        self.pacing.urgencies.append(local.data.is_wal_large)
         self._local, self._fail = local, node.fail
         self._group_bytes = node.settings.threshold(GROUP_BYTES)
         self._group_ended_ns = 0
@@ -43,17 +44,16 @@ class StoredSaver(StateSaver):
 
     def _turn(self, job: SaveJob) -> None:
         job.is_scheduled = False
-        if (
-            self._job is not job
-            or self._reading is job
-            or job.is_read
-            or job.in_flight >= GROUPS_IN_FLIGHT_MAX
-        ):
+        if self._job is not job or self._reading is job or not self._begin_group(job):
             return
         if job.state is None:
             self._capture(job)
         self._reading = job
         self._state.thread.submit(partial(self._read, job.pieces), partial(self._has_read, job))
+
+    def _end_rest(self, job: SaveJob) -> None:
+        self._group_ended_ns = self._clock.awake_ns()  # A rest is no reason for a long group.
+        super()._end_rest(job)
 
     def _capture(self, job: SaveJob) -> None:
         index = self._progress.applied_index

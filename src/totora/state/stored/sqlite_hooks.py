@@ -23,6 +23,7 @@ class SqliteHooks(NamedTuple):
     check_file: raises FileChanged if another program has changed the file. So does each write and each reading of all rows.
     new_damage_check: returns a function for any thread, which checks the whole file, and describes any damage.
     reopen: after FileChanged, set the file aside, and continue with an empty one.
+    is_wal_large: whether a save must hurry, because SQLite cannot reuse its WAL meanwhile. Any thread may call this one.
     """
 
     scripts: dict[int, str]
@@ -36,6 +37,7 @@ class SqliteHooks(NamedTuple):
     check_file: Callable[[], None]
     new_damage_check: Callable[[], Callable[[], str | None]]
     reopen: Callable[[], None]
+    is_wal_large: Callable[[], bool]
 
 
 NO_HOOKS: Final = SqliteHooks(
@@ -50,6 +52,7 @@ NO_HOOKS: Final = SqliteHooks(
     check_file=lambda: None,
     new_damage_check=lambda: lambda: None,
     reopen=lambda: None,
+    is_wal_large=lambda: False,
 )
 """Those of every other stored machine."""
 

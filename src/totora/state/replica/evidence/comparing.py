@@ -48,7 +48,7 @@ class Comparer:
     has_loss: that state allows no checkpoints.
     failed_point_index: the last comparison point at which the state could not be encoded, or not in the leader's way.
     confirmed_index: the last entry at which the state was equal to the leader's.
-    duration_ns: the time that the last checksums of the state have taken.
+    duration_ns: the time that the last checksums of the state have taken, without rests.
     warning: a sentence about a replay whose results cannot be compared, if no state can be either. None: there is none.
     """
 
@@ -196,7 +196,7 @@ class Comparer:
         self._is_computing = True
 
         def taken(job: SaveJob) -> None:
-            self.duration_ns = self._context.clock.now_ns() - began_ns
+            self.duration_ns = self._context.clock.now_ns() - began_ns - job.rested_ns
             self._is_computing = False
             if must_wait:
                 applier.resume()

@@ -127,6 +127,7 @@ class Reports:
 
     def ask_all(self, own: StateReport, source: NodeId | None) -> None:
         """source: the only member that gets the `wanted_index`."""
+        self._context.saver.pacing.note_comparison()
         for peer in self.peers:
             wanted_index = own.wanted_index if peer == source else 0
             self._send_to(peer, msgspec.structs.replace(own, wants_answer=True, wanted_index=wanted_index))
@@ -134,6 +135,7 @@ class Reports:
     def received(self, peer: NodeId, report: StateReport, own: StateReport) -> None:
         self._received[peer] = self.polled[peer] = report
         if report.wants_answer:
+            self._context.saver.pacing.note_comparison()
             self._prepare_offer(peer, report.wanted_index if own.can_supply else 0)
             self._send_to(peer, own)
 

@@ -101,6 +101,7 @@ class Checkpoints:
         self._recent_indexes = deque([0], maxlen=RESULTS_CHECKPOINTS)
         self._pinned: dict[Snapshot, int] = {}
         self._requests = deque[_Request]()
+        context.saver.pacing.urgencies.append(lambda: bool(self._requests))
         self._after_request: Callable[[], None] | None = None
         self._changed_ns = FAR_NS
         self._batches = self._retry_ns = 0

@@ -1,0 +1,55 @@
+"""`Pacing`: decides whether saving the state gives way to commands.
+
+Both share the interpreter, so a save at full speed delays every write. A paced one rests after each group of pieces.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Final
+
+from ...ports import Clock
+from ..apply.progress import Progress
+
+REST_FACTOR: Final = 2
+REST_NS_MAX: Final = 100_000_000
+"""A save rests so many times as long as its last group has taken, but at most for this time."""
+
+IDLE_NS: Final = 100_000_000
+"""A node counts as idle after this time without a command."""
+
+ASKED_NS: Final = 2_000_000_000
+"""A member that awaits a comparison asks for reports more often than this."""
+
+DISPLACED_MAX: Final = 2
+"""A snapshot cancels a checkpoint or a comparison. After so many in a row, nothing rests until one has finished."""
+
+
+class Pacing:
+    """The decision for all saves of one node.
+
+    urgencies: each tells whether a save must now run at full speed. The parts that await one add theirs.
+    displaced_count: see `DISPLACED_MAX`.
+    """
+
+    def __init__(self, clock: Clock, progress: Progress) -> None:
+        self._clock, self._progress = clock, progress
+        self.urgencies: Final[list[Callable[[], bool]]] = []
+        self.displaced_count = self._index = self._busy_until_ns = self._asked_until_ns = 0
+
+    def begin(self) -> None:
+        """Forget the commands before a new save, because later ones may have to wait for its end."""
+        self._index, self._busy_until_ns = self._progress.applied_index, 0
+
+    def note_comparison(self) -> None:
+        """Save at full speed for a while, because this member or another one awaits a comparison."""
+        self._asked_until_ns = self._clock.now_ns() + ASKED_NS
+
+    def gives_way(self) -> bool:
+        """Return whether the present save should rest before its next group."""
+        progress, now_ns = self._progress, self._clock.now_ns()
+        if (index := max(progress.command_index, progress.changed_index)) > self._index:
+            self._index, self._busy_until_ns = index, now_ns + IDLE_NS
+        if now_ns >= self._busy_until_ns or now_ns < self._asked_until_ns:
+            return False
+        return self.displaced_count < DISPLACED_MAX and not any(is_urgent() for is_urgent in self.urgencies)
