@@ -20,6 +20,9 @@ STATEMENTS_MAX: Final = 256
 MORE_BYTES_MAX: Final = 32 << 10
 """The limits for the statements that share a step, and for their answers. A follower may forward them as a datagram."""
 
+SAVEPOINTS_MAX: Final = 16
+"""So many savepoint statements may travel before another one. Their answers fit into a frame beside the largest answer."""
+
 CHECK_KEYS: Final = Sql("COMMIT", [])
 """Its answer has the failure that deferred foreign keys would give a commit now. The transaction stays open."""
 

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Literal, TypeAlias, TypeVar
 
 from ....errors import ConfigurationError, OutcomeUnknown
 from ....raft.system.process_identity import this_process
+from ..statements import Sql
 from ..steps import Mode
 from .transaction import Transaction
 
@@ -26,6 +27,7 @@ class InTransaction:
     transaction: it exists from the first statement on.
     snapshot: it answers the statements until the leader has answered one.
     block: where Django has begun it in a GET or HEAD request. It learns at the end whether this run `tries_to_write`.
+    unsent: savepoint statements that travel with the next statement. A commit does not need them.
     doubt: why it cannot go on, if `transaction` does not know. Each use raises that until the rollback.
     """
 
@@ -36,6 +38,7 @@ class InTransaction:
     snapshot: Snapshot | None = None
     block: Block | None = None
     tries_to_write: bool = False
+    unsent: list[Sql] = field(default_factory=list[Sql])
     _process: int = field(default_factory=this_process)
 
     @property
