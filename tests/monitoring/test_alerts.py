@@ -328,7 +328,7 @@ async def client_asks_too_much(site, monkeypatch):
     objects = objects_of(SHOP)
     async with Client(site.addresses, objects=objects, settings=QUICK):
         await objects[0].count()
-        monkeypatch.setattr("totora.raft.node.requests.requests.QUERIES_BYTES_MAX", -1)
+        monkeypatch.setattr("totora.state.node.requests.QUERIES_BYTES_MAX", -1)
         with pytest.raises(Overloaded):
             await objects[0].count()
 

@@ -39,5 +39,6 @@ def test_states_extend_only_the_documented_classes(classes):
 
 @pytest.mark.parametrize("base", BASES)
 def test_subclass_shares_no_private_name_with_the_log(classes, base):
-    (subclass,) = (each for each in classes if base in each.__mro__)
-    assert not private_names(subclass) & private_names(base)
+    subclasses = [each for each in classes if base in each.__mro__]
+    assert subclasses
+    assert not [each for each in subclasses if private_names(each) & private_names(base)]
