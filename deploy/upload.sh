@@ -16,6 +16,12 @@ if [ -n "$project" ]; then
     [ -f "$project/requirements.txt" ] || fail "name the folder that has your requirements.txt"
     omitted=$(in_project omitted_files)
     [ -z "$omitted" ] || { echo "The file omit leaves out:"; summary "$omitted"; }
+    # These are only warnings, because a file may exist only on another computer.
+    while IFS= read -r line; do
+        [[ -z $line || -n $(matching "$line" <<<"$omitted") ]] ||
+            echo "The line '${line#./}' of omit leaves out nothing: write only the path from the top of the project." >&2
+    done <<<"$OMIT"
+    ! grep -qs $'\r.' omit || echo "A comment of omit hides lines that end in a carriage return: save it with LF." >&2
     # Of the names and the contents, because times and owners may differ.
     checksum=$({ in_project pack "$omitted" | tar -tf -; in_project pack "$omitted" | tar -xOf -; } | cksum)
 fi

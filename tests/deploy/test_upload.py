@@ -154,3 +154,12 @@ def test_only_a_hidden_file_is_no_static_source(desk, tracked, code):
     create_project(desk, [f"static/{tracked}", "static/a.css"])
     desk.run(f"cd ../shop; git add -f static/{tracked}")
     assert ("    static/a.css\n" in desk.run(UPLOAD, code=code)) == bool(code)
+
+
+def test_line_of_omit_that_leaves_out_nothing_is_named(desk):
+    create_project(desk, [".env", "shop/local.py", "media/a.png", "a.log"], [])
+    missing = ["local.py", "**/.env", ".env  # keys", ".env\N{NO-BREAK SPACE}"]
+    desk.write("omit", "\n".join(["# private\r.env", "", "/media/", "*.log", *missing]))
+    printed = desk.run(UPLOAD)
+    assert [line.split("'")[1] for line in printed.splitlines() if "leaves out nothing" in line] == missing
+    assert "carriage return" in printed
