@@ -17,10 +17,10 @@ refuse_line() {
     fail "line ${lines%%:*} of $1 $3"
 }
 
-for name in environment crontab ship omit; do
+for name in environment ship omit; do
     refuse_line $name $'\r' "has a carriage return: save the file with LF, not with the CRLF of Windows"
     refuse_line $name $'^\xef\xbb\xbf' "begins with a byte order mark: save the file as UTF-8 without BOM"
-    [ $name = crontab ] || refuse_line $name '^[[:blank:]]|[[:blank:]]$' "begins or ends with a space or a tab"
+    refuse_line $name '^[[:blank:]]|[[:blank:]]$' "begins or ends with a space or a tab"
 done
 # Within quotes, the values of your application may have any character.
 invisible=$'(\xc2[\xa0\xad]|\xe2\x80[\x80-\x8f\xa8-\xaf]|\xe2\x81\xa0|\xe3\x80\x80|\xef\xbb\xbf|[\x01-\x08\x0b-\x1f\x7f])'
@@ -173,13 +173,29 @@ enable_if_skipped() {
     echo "Host $1 may serve again."
 }
 
+# Names the wrong and the doubtful lines of crontab, once for a script and those that it calls. It fails after a wrong one.
+check_crontab() {
+    if [ -z "${CRONTAB_STATUS-}" ]; then
+        touch crontab
+        export CRONTAB_STATUS=0
+        LC_ALL=C awk -f crontab.awk crontab >&2 || {
+            CRONTAB_STATUS=1
+            echo "cron would ignore this crontab, so the hosts keep their present jobs until you correct it." >&2
+        }
+    fi
+    return "$CRONTAB_STATUS"
+}
+
+require_crontab() { check_crontab || fail "correct crontab first: no host was changed"; }
+
 # configure ID...: gives these hosts their variables, certificates, units, scripts and cron jobs. It restarts no node.
 configure() {
-    local id
-    touch crontab
+    local id jobs=crontab
+    # A wrong line must neither block a rollback or a replacement, nor stop the jobs that a host has.
+    check_crontab || jobs=
     for id; do
         [ -f "certs/node-$id.key" ] || fail "run totora certs node-$id first"
-        tar -cf - environment crontab web.service host certs/ca.pem "certs/node-$id".{pem,key} |
+        tar -cf - environment $jobs web.service host certs/ca.pem "certs/node-$id".{pem,key} |
             on "$id" "cd \$(mktemp -d); trap 'rm -r \$PWD' EXIT; tar -x; sh host/install.sh $id"
     done
 }

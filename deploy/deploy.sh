@@ -6,6 +6,7 @@ set -euo pipefail
 . ./common.sh
 read_arguments 1 "$@"
 release=${ARGUMENTS[0]-}
+require_crontab
 require_release "$release"
 require_options_work
 

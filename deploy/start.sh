@@ -7,6 +7,7 @@ file=${1-} earlier=
 new=/var/lib/totora/new
 discard="Only if it was a trial, run 'systemctl stop web; rm -r /var/lib/totora/data' on each host, and 'rm started' here."
 [ "$file" = --empty ] || [[ -f $file && -s $file ]] || fail "name a SQLite file that has your rows, or give --empty"
+[ -e started ] || require_crontab
 
 # The header has 100 bytes, and counters in it differ between copies of the same rows.
 checksum() { { tail -c +101 "$path"; [ ! -e "$path-wal" ] || cat "$path-wal"; } | cksum; }

@@ -35,10 +35,13 @@ install -C -D -m 644 host/waiting.sh /usr/local/lib/totora/waiting.sh
 install -C -m 755 host/as-service host/restart-web host/restart-server host/totora-backup host/totora-nightly /usr/local/sbin
 install -C -m 644 host/totora.sh /etc/profile.d
 install -C -m 644 web.service host/*.service host/*.timer /etc/systemd/system
-# cron ignores a file whose last line is incomplete, and its own PATH lacks as-service.
 mkdir -p /etc/cron.d
-{ echo PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/bin; cat crontab; echo; } >jobs
-install -C -m 600 jobs /etc/cron.d/totora-jobs
+# The scripts do not send a crontab with a wrong line.
+if [ -e crontab ]; then
+    # cron ignores a file whose last line is incomplete, and its own PATH lacks as-service.
+    { echo PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/bin; cat crontab; echo; } >jobs
+    install -C -m 600 jobs /etc/cron.d/totora-jobs
+fi
 # cron compares the time of that folder in whole seconds, so it could miss a file that came just after its installation.
 [ ! -s crontab ] || add_packages cron
 systemctl daemon-reload
