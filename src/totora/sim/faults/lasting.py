@@ -66,6 +66,12 @@ def _power(injector: Injector, host: Host) -> Undo:
     return partial(injector.start, host)
 
 
+def _stuck_download(injector: Injector, host: Host) -> Undo:
+    """The node is cut off until it needs a snapshot, and then gets only small messages."""
+    host.world.loop.call_later_ns(12_000 * MS, injector.isolate(host))
+    return host.world.network.stall_bulk(host.name)
+
+
 STEADY: Final[dict[str, Impair]] = {
     "narrow-upload": _lines(_outward, "bytes_per_s", NARROW_BYTES_PER_S),
     "narrow-download": _lines(_inward, "bytes_per_s", NARROW_BYTES_PER_S),
@@ -79,6 +85,7 @@ STEADY: Final[dict[str, Impair]] = {
     "cut": lambda injector, host: injector.cut(_both(host)[:2]),
     "reaches-one": lambda injector, host: injector.cut(_both(host)[2:]),
     "ping-only": lambda injector, host: host.world.network.stall_bulk(host.name),
+    "stuck-download": _stuck_download,
     "slow-disk": _slow_disk,
     "stalled-disk": _stalled_disk,
 }

@@ -32,6 +32,9 @@ CHECKED_S: Final = 60.0
 TERMS_MAX: Final = 3
 """The number of terms that may begin in that time. It allows for a last failed takeover, and the election after it."""
 
+COMPACTION_S: Final = 40.0
+"""From this time after the fault began, the leader must no longer keep its log for a stuck download."""
+
 STEP_S: Final = 0.2
 WRITE_BYTES: Final = 2_000
 """Such a write exceeds a wrong MTU, and one for each step is more than a narrow line carries."""
@@ -55,8 +58,8 @@ class LastingWorkload:
         self.world = world
         self.counts: Counter[str] = Counter()
         self._rng = rng = world.fork()
-        # The faults that should move the leadership are the most frequent ones.
-        self.kind = pick(rng, [*STEADY, *2 * ("narrow-upload", "mtu-upload", *RECURRING)])
+        # The faults that need a reaction of the leader are the most frequent ones.
+        self.kind = pick(rng, [*STEADY, *2 * ("narrow-upload", "mtu-upload", "stuck-download", *RECURRING)])
         self.hits_leader = rng.random() < 0.65
         self.victim: Host | None = None
         self._until_ns = 0
@@ -87,12 +90,24 @@ class LastingWorkload:
         followers = [host for host in world.hosts.values() if host is not leader]
         self.victim = leader if self.hits_leader else pick(self._rng, followers)
         injector.injected[self.kind] += 1
+        if self.kind == "stuck-download":
+            _ = world.task(self._check_compaction())
         bad_s, good_s = pick(self._rng, ((0.8, 0.2), (1.6, 1.6), (3, 4), (3, 9)))
         while self._left_s > 0:
             undo = (STEADY | RECURRING)[self.kind](injector, self.victim)
             await world.sleep(self._left_s if self.kind in STEADY else min(bad_s, self._left_s))
             undo()
             await world.sleep(good_s)
+
+    async def _check_compaction(self) -> None:
+        """Check that all healthy nodes remove the entries that one of them has removed ten seconds earlier."""
+        healthy = [host for host in self.world.hosts.values() if host is not self.victim]
+        if self._left_s > COMPACTION_S + 10:
+            await self.world.sleep(COMPACTION_S)
+            index = max(host.raft.log.base_index for host in healthy)
+            await self.world.sleep(10)
+            is_compacted = all(host.raft.log.base_index >= index for host in healthy)
+            assert is_compacted, f"one follower does not stop the compaction: {self._situation}"
 
     async def _load(self) -> None:
         world, rng, caller = self.world, self._rng, Caller(self.world, self.world.fork())

@@ -5,7 +5,12 @@ from contextlib import suppress
 
 import pytest
 
-from totora import RaftError, Settings
+from tests.classes.effects.mill import client_at
+from tests.machinery import probe
+from totora import RaftError, Settings, Transactional, command
+from totora.classes.objects import Objects
+from totora.sim.env.gate import spend_command_time
+from totora.sim.env.sleepers import Sleepers
 from totora.sim.sqlite_connections import execute
 from totora.sim.world import World
 from totora.sqlite import SqlDatabase
@@ -16,8 +21,27 @@ pytestmark = pytest.mark.ci
 MS = 1_000_000
 
 
+class InMemory:
+    def apply(self, command: str) -> None:
+        spend_command_time()
+
+    def query(self, _: None) -> None:
+        pass
+
+
+class Rows(Transactional):
+    def __init__(self, sleep=None):
+        self._sleep = sleep
+        super().__init__()
+
+    @command
+    def work(self) -> None:
+        self._sleep(4_000)
+
+
 def play(scenario, machine=None, **settings):
     async def begin(world):
+        world.sleepers = Sleepers(world.loop)
         await world.start_all()
         await world.sleep(3)
         leader = await world.elected()
@@ -108,6 +132,32 @@ def test_transactions_that_queue_for_the_write_lock_are_not_reported():
         assert not logged(world, "late_writes")
 
     play(scenario, SqlDatabase)
+
+
+@pytest.mark.parametrize("command_ms", [300, 3_000])
+def test_long_commands_on_the_event_loop_are_not_reported(command_ms):
+    async def scenario(world, leader, others):
+        for host in world.hosts.values():
+            host.command_ns = command_ms * MS
+        await load(world, lambda: others[0].running.apply("x"), 15)
+        assert world.loop.now_ns > 40_000 * MS
+        assert not logged(world, "late_writes")
+
+    play(scenario, InMemory)
+
+
+def test_long_commands_of_the_leader_are_not_reported():
+    sleepers = []
+
+    async def scenario(world, leader, others):
+        sleepers.append(world.sleepers)
+        async with client_at(world, others[0].id, Objects([rows := Rows()])):
+            await load(world, rows.work.using(timeout_s=99), 45, 1)
+            assert leader.running.status().waiting_calls > 5
+            assert probe.engine(others[0].running).awaits_leader
+        assert not logged(world, "late_writes")
+
+    play(scenario, lambda: Objects([Rows(lambda ms: sleepers[0].sleep(ms * MS))]))
 
 
 def test_distant_nodes_are_not_reported():
