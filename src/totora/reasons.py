@@ -5,7 +5,8 @@ writer of the sentence adds a `Reason`. Messages carry it as a string, so that a
 
 * The value of a `Reason` names the case.
 * An empty or unknown string means a case that this release does not treat specially.
-* None means that the sentence comes from release 0.11.0 or earlier. Only then is it read, with `EARLIER_PHRASES`.
+* None means that no reason was given, as by all releases up to 0.11.0. Only then is the sentence read, with
+  `EARLIER_PHRASES`. Some refusals of connections, which no code treats specially, still give none.
 """
 
 from __future__ import annotations

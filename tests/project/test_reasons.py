@@ -36,6 +36,7 @@ from totora.reasons import Reason, is_due_to, with_reason
 from totora.schema.json_values import JsonForm
 from totora.sim import Cluster
 from totora.sim.world import World
+from totora.sqlite.methods.auditor import RecordedAuditor
 from totora.types import format_address
 
 
@@ -240,3 +241,17 @@ def test_first_start_understands_totora_restore(rows, tmp_path):
     desk.write("printed", ended.stdout)
     printed = desk.run("DURING_ADOPTION='cat printed; return' ./start.sh final.db", code=1 - rows)
     assert ("is it the right file?" in printed) == (rows == 0)
+
+
+@pytest.mark.parametrize("advice", [None, "repair the leader"])
+def test_advice_for_a_halted_node_does_not_ask_for_a_choice(advice):
+    auditor = RecordedAuditor.__new__(
+        RecordedAuditor
+    )  # A halt during a dispute is hard to reach in a cluster.
+    vars(auditor).update(
+        _advice=advice,
+        _local=SimpleNamespace(halt_reason="it has halted"),
+        replay=SimpleNamespace(difference=None, lack_of_room=""),
+        majority=SimpleNamespace(is_outvoted=False, dispute="they differ"),
+    )
+    assert auditor.lacks_majority == (advice is None)

@@ -49,8 +49,9 @@ OF_COMMANDS = (
     Phrase("", "cli/commands/status.py", "do not stop"),
     Phrase("", "cli/sql/file_import.py", "with the checksum", " has 1 in .* with the checksum"),
 )
-# No other process reads these, so they are free to change.
+# No other process searches for these.
 WITHIN_A_PROCESS = (
+    Phrase("", "sqlite/methods/repeating.py", "failed ("),
     Phrase("not_json", "schema/json_scalars.py", "is not JSON"),
     Phrase("other_stored_type", "schema/entry_types.py", "entries of another type"),
     Phrase("needs_restart", "raft/storage/segment.py", "start the node again"),

@@ -16,6 +16,7 @@ from totora.reasons import EARLIER_PHRASES, Explanation, Reason
 
 DECISIONS = (
     "tests/project/test_reasons.py",
+    "tests/sqlite/test_records.py::test_upgrade_is_advised_only_for_an_older_sqlite",
     "tests/classes/node/simulated/test_timers.py::test_key_is_refused_by_a_cluster_of_the_previous_release",
     "tests/sqlite/test_no_original.py::test_operator_chooses_if_the_members_differ[40-False-1-False]",
     "tests/sqlite/connections/test_pauses.py::test_each_statement_of_a_migration_may_exceed_the_command_timeout[script0]",
@@ -60,6 +61,12 @@ def test_released_phrase_stays_and_is_understood_without_a_reason(phrase):
         if phrase.reason in ("busy", "restarting", "last_original"):
             assert script_finds(f"{sentence}\nanother host [reason=other]") == [phrase.reason]
             assert script_finds(f"{sentence} [reason=other]") == []
+
+
+def test_failed_restore_keeps_its_stored_sentence():
+    """The label of a checkpoint stores only the sentence, which is therefore part of its format."""
+    stored = "1 cannot be restored: check the settings that __post_init__ and prepare() use"
+    assert stored in sentences_in("state/replica/repairing/repair.py")
 
 
 def test_every_phrase_of_the_table_is_pinned():

@@ -130,9 +130,18 @@ class RecordedAuditor(StoredAuditor):
 
     @property
     def difference(self) -> str | None:
+        return self._halt_difference or super().difference
+
+    @property
+    def lacks_majority(self) -> bool:
+        return not self._halt_difference and super().lacks_majority
+
+    @property
+    def _halt_difference(self) -> str | None:
+        """A sentence about a halt. It has its own remedy, so it replaces any other difference."""
         if self._local.halt_reason is not None and self.replay.lack_of_room:
             return (self._advice or self._local.halt_reason) + self.replay.lack_of_room
-        return self._advice or super().difference
+        return self._advice
 
     def report(self) -> StateReport:
         report, repair = super().report(), self.repair
