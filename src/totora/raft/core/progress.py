@@ -47,25 +47,20 @@ class DownloadProgress:
 
     advanced_ns: when it last advanced. The offer of another file does not count, or a stuck download would look new each time.
     steps: the follower's last count of its work, see `RequestChunk`.
-    offset: the highest one that it has requested of this file.
-    is_repeating: whether its last request for a chunk had no higher offset.
+    pause_ns: the longest time after which it has still advanced.
     """
 
     advanced_ns: int = 0
     steps: int = 0
-    offset: int = -1
-    is_repeating: bool = False
+    pause_ns: int = 0
 
     def requested(self, call: RequestChunk, now: int) -> None:
         """Record a request for the offered file."""
-        if call.size_bytes:
-            self.is_repeating = call.offset <= self.offset
-            self.offset = max(self.offset, call.offset)
-        elif call.offset != self.steps:
-            self.steps, self.advanced_ns = call.offset, now
-        # Releases up to 0.11.0 count no steps. They repeat their requests if nothing arrives.
-        if not self.steps and not self.is_repeating:
-            self.advanced_ns = now
+        steps = self.steps if call.size_bytes else call.offset
+        # Releases up to 0.11.0 count no steps, so only the leader's disk limits their downloads.
+        if steps != self.steps or not steps:
+            self.pause_ns = max(self.pause_ns, now - self.advanced_ns)
+            self.steps, self.advanced_ns = steps, now
 
 
 @dataclass(slots=True)
@@ -159,7 +154,6 @@ class Progress:
         """Record that the follower is to install this snapshot. It gets the following entries afterwards."""
         self._begin("snapshot", snapshot.last_included_index + 1)
         self.snapshot = snapshot
-        self.download.offset = -1
 
     def await_snapshot(self) -> None:
         """Record that the follower needs a snapshot, and that none is chosen yet."""

@@ -27,7 +27,7 @@ from .effects import (
 )
 from .events import ChunkRequested, CompactionLimited, SnapshotFetched, Snapshotted
 from .messages import AppendAccepted, AppendRejected, InstallSnapshot
-from .progress import SLOWEST_BYTES_PER_S, Progress
+from .progress import SLOWEST_BYTES_PER_S, DownloadProgress, Progress
 from .roles import Leader
 from .state import State
 from .summary import Snapshot
@@ -35,6 +35,9 @@ from .transitions import follow_leader, require_leader
 from .versions import require_known
 
 STALL_TIMEOUTS: Final = 10
+
+CHUNK_NS_MAX: Final = 600_000_000_000
+"""The longest time for a chunk that a leader concludes from earlier pauses of a download."""
 
 
 # -- of this server
@@ -145,7 +148,9 @@ def _unneeded(state: State, allowed: list[Snapshot], spares_followers: bool) -> 
 
 def _is_advancing(state: State, progress: Progress, snapshot: Snapshot) -> bool:
     """Return whether a follower still asks for this snapshot, and receives or verifies it."""
-    due_ns = min(progress.progress_ns, progress.download.advanced_ns + chunk_ns(state, snapshot))
+    # A line may be even slower than `chunk_ns` assumes.
+    allowed_ns = max(chunk_ns(state, snapshot), min(2 * progress.download.pause_ns, CHUNK_NS_MAX))
+    due_ns = min(progress.progress_ns, progress.download.advanced_ns + allowed_ns)
     return state.now - due_ns < _stall_timeout_ns(state)
 
 
@@ -183,7 +188,7 @@ def offer_snapshot(state: State, peer: NodeId, progress: Progress) -> None:
             _await_snapshot(state, progress)
             return
         if progress.snapshot is None:
-            progress.download.advanced_ns = state.now
+            progress.download = DownloadProgress(state.now)
         progress.offer(snapshot)
         progress.progress_ns = state.now
     state.send(peer, InstallSnapshot(state.current_term, state.id, snapshot))

@@ -27,6 +27,9 @@ CHUNK_WINDOW: Final = 4
 STUCK_TIMEOUTS: Final = 10
 """After this many election timeouts without a chunk, the file may be downloaded from another node, or another file instead."""
 
+REPEAT_FACTOR_MAX: Final = 16
+"""The wait before a stuck download repeats its requests grows by at most this factor."""
+
 CHUNKS_WAITING_MAX: Final = 256
 """The maximum number of chunks that wait to be sent. All members together request fewer."""
 
@@ -66,6 +69,8 @@ class Download:
         self._arrived: dict[int, bytes] = {}
         self._keeping = False
         self._moved_ns = 0
+        self._silent_since_ns = 0
+        self._repeat_factor = 1
         self._corrupt: tuple[Snapshot, int] | None = None
 
     def begin(self, peer: NodeId, snapshot: Snapshot, now: int) -> None:
@@ -80,14 +85,24 @@ class Download:
             self.end()
         if peer != self.peer:
             self._asked.clear()
-        for asked in self._asked.values():
-            asked.asked_ns = -1  # To be asked again.
+        if not self._asked:
+            self._silent_since_ns = now
+        elif now - self._silent_since_ns >= self._repeat_factor * self._stuck_ns:
+            # The chunks may only be slow. Copies would then fill the line, so each repetition waits longer.
+            self._silent_since_ns, self._repeat_factor = now, min(4 * self._repeat_factor, REPEAT_FACTOR_MAX)
+            for asked in self._asked.values():
+                asked.asked_ns = -1  # To be asked again.
         self.snapshot, self.peer, self._moved_ns = snapshot, peer, now
 
     @property
     def is_whole(self) -> bool:
         """Whether the file is complete, and is being verified."""
         return self.snapshot is not None and self.kept_bytes == self.snapshot.size_bytes
+
+    @property
+    def has_repeated(self) -> bool:
+        """Whether chunks may be on their way that are no longer needed."""
+        return self._repeat_factor > 1
 
     def is_working(self, now: int) -> bool:
         """Whether a file is arriving, however slowly, or is complete and being verified."""
@@ -105,12 +120,13 @@ class Download:
     def mark_corrupt(self, snapshot: Snapshot, now: int) -> None:
         """The file is damaged, because the peer has a damaged one. It is not downloaded again for a while."""
         self._corrupt = snapshot, now + self._stuck_ns
+        self._repeat_factor = 1
         self.end()
 
     def link_lost(self, peer: NodeId) -> None:
         """Requested chunks are lost. They are requested from the next peer that offers the same file."""
         if peer == self.peer:
-            self.peer = None
+            self.peer, self._repeat_factor = None, 1
             self._asked.clear()
 
     def outgoing(self, now: int) -> list[RequestChunk]:
@@ -148,6 +164,7 @@ class Download:
 
     def accepted(self, request_id: int, data: bytes, now: int) -> None:
         """A chunk has arrived."""
+        self._silent_since_ns = now
         asked = self._asked.pop(request_id, None)
         if asked is not None and self.snapshot is not None:
             size_bytes = min(self._chunk_bytes, self.snapshot.size_bytes - asked.offset)
@@ -174,7 +191,9 @@ class Download:
         if snapshot != self.snapshot:
             return False
         self.kept_bytes, self._keeping, self._moved_ns = end, False, now
-        return end == snapshot.size_bytes
+        if self.is_whole:
+            self._repeat_factor = 1
+        return self.is_whole
 
     def deadline(self) -> int:
         """When `outgoing` has requests to repeat."""
@@ -290,6 +309,7 @@ class SnapshotTransfers:
             self._handler.send(peer, RequestChunk(self._next_request_id(), snapshot, self._steps, 0))
 
     def accepted(self, request_id: int, data: bytes) -> None:
+        self._steps += self._fetching.has_repeated  # The needed chunks follow the copies.
         self._fetching.accepted(request_id, data, self._clock.now_ns())
         self._advance()
 

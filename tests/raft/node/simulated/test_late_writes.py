@@ -113,6 +113,17 @@ def test_bad_line_to_the_leader_is_reported_until_it_is_stopped(field, value, tr
     play(scenario, transport=transport)
 
 
+@pytest.mark.parametrize("machine", [InMemory, None])
+def test_bad_line_to_a_follower_is_reported_if_its_callers_wait_for_the_entries(machine):
+    async def scenario(world, leader, others):
+        world.network.link(leader.name, others[0].name).bytes_per_s = 4_000
+        write = others[0].running.apply if machine else others[0].running.propose
+        await load(world, lambda: write("x" * 5_000), 40, 0.5)
+        assert alarmed(world) == (others[:1] if machine else [])
+
+    play(scenario, machine)
+
+
 def test_transactions_that_queue_for_commits_are_reported_until_they_end():
     async def scenario(world, leader, others):
         for host in others:

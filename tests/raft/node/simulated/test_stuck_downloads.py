@@ -123,6 +123,18 @@ def test_slow_download_keeps_the_log_and_shows_its_progress():
         assert cluster.status(3).applied_index == cluster.status(1).commit_index
 
 
+@pytest.mark.parametrize("rate_kib", [12, 6])
+def test_download_succeeds_if_its_chunks_are_so_slow_that_they_are_requested_again(rate_kib):
+    with left_behind(1_100) as cluster:
+        line(cluster).bytes_per_s = rate_kib * KIB
+        index = cluster.start(3).status(1).commit_index
+        while cluster.status(3).applied_index < index:
+            assert cluster.now < 5 * 1_100 / rate_kib
+            compact(cluster.advance(40))
+        line(cluster).bytes_per_s = None
+        cluster.restart(3)
+
+
 @pytest.mark.parametrize("impair", [stall, drop_large_packets])
 def test_promotion_of_a_stuck_learner_gives_up(impair):
     with left_behind() as cluster:

@@ -19,8 +19,8 @@ WINDOW_NS: Final = 30 * SECOND_NS
 """Writes must be late for this time. That is longer than a failover or a leader's step aside takes."""
 
 LATE_WRITES: Final = (
-    "has had mostly late writes for 30 s: compare the network lines of the hosts, and stop the leader if its line is the "
-    "bad one. If all are good, check the disks and the load"
+    "has had mostly late writes for 30 s: compare the network lines of the hosts, and stop the leader or follower whose "
+    "line is bad. If all are good, check the disks and the load"
 )
 
 
@@ -31,6 +31,7 @@ class _Marks(NamedTuple):
     commit_index: LogIndex
     sent_id: int
     answered_id: int
+    accepted_index: LogIndex
 
 
 class LateWrites:
@@ -46,7 +47,7 @@ class LateWrites:
         self._engine, self._log = node.engine, node.log
         self._delays, self._health = delays, health
         self._late_ns = node.settings.election_max_ns
-        self._marks = deque([_Marks(0, 0, 0, 0)], math.ceil(self._late_ns / SECOND_NS))
+        self._marks = deque([_Marks(0, 0, 0, 0, 0)], math.ceil(self._late_ns / SECOND_NS))
         self._verdicts: deque[tuple[int, bool]] = deque()
         """The samples of the window that had writes, and whether those were late."""
         self._was_late = False
@@ -58,7 +59,11 @@ class LateWrites:
         """Call this once a second."""
         engine, verdicts = self._engine, self._verdicts
         marks = _Marks(
-            engine.raft.log.last_index, engine.raft.commit_index, engine.sent_id, engine.answered_id
+            engine.raft.log.last_index,
+            engine.raft.commit_index,
+            engine.sent_id,
+            engine.answered_id,
+            engine.accepted_index,
         )
         is_late = self._judge(marks, state, now_ns)
         self._marks.append(marks)
@@ -96,6 +101,9 @@ class LateWrites:
             # A lost proposal never gets an answer, so it counts only while callers wait or send further ones.
             is_writing = engine.awaits_leader or marks.sent_id > previous.sent_id
             if is_writing and marks.answered_id < earlier.sent_id:
+                return True
+            # The leader's answer is small. But the result of a command needs the entry itself, unlike an append to a plain log.
+            if marks.commit_index < earlier.accepted_index and self._health.fitness().can_lag:
                 return True
             has_advanced = marks.answered_id > previous.answered_id
         # What has ended since a late sample is probably the late write itself.
