@@ -115,6 +115,20 @@ def test_update_that_adds_no_page_needs_room_in_the_wal(disk, serve, monkeypatch
         await write(database, "DELETE FROM items WHERE rowid = 1")
 
 
+def test_update_of_many_rows_needs_room_although_it_fits_into_the_cache(disk, serve, monkeypatch):
+    monkeypatch.setattr(space, "BRIEF_NS", 0)
+
+    @serve
+    async def _(database, node):
+        for _ in range(5):
+            await write(database, "INSERT INTO items VALUES " + ", ".join(["(zeroblob(3000))"] * 200))
+        for send in database.change, lambda text: write(database, text):
+            with pytest.raises((sqlite3.OperationalError, CommandInterrupted), match=REFUSAL):
+                await send("UPDATE items SET content = randomblob(3000)")
+        disk.free = 0
+        await write(database, "DELETE FROM items WHERE rowid <= 250")
+
+
 def test_small_writes_look_at_no_file(serve, monkeypatch):
     looks = []
     monkeypatch.setattr(space, "BRIEF_NS", HANG_S * 10**9)

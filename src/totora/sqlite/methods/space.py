@@ -19,7 +19,7 @@ from .recording import TransactionLost
 from .store import RecordedStore
 
 SMALL_BYTES: Final = 1 << 20
-"""A write that adds less is never refused, so that users can still delete rows."""
+"""A write that changes less is never refused, so that users can still delete rows."""
 
 BRIEF_NS: Final = 10_000_000
 """Statements cannot fill SQLite's cache in this time. `sqlite3` has no other sign that they have rewritten many pages."""
@@ -33,10 +33,13 @@ class NoSpace(TransactionLost):
 
 
 class SpaceCheck:
-    """Follows one write in the machine's thread. Create it before the first statement. Without a node, it refuses nothing."""
+    """Follows one write in the machine's thread. Create it before the first statement. Without a node, it refuses nothing.
 
-    def __init__(self, store: RecordedStore, node: NodeContext | None) -> None:
-        self._store, self._node = store, node
+    first_changes: the `total_changes` of its connection before the write.
+    """
+
+    def __init__(self, store: RecordedStore, node: NodeContext | None, first_changes: int) -> None:
+        self._store, self._node, self._first_changes = store, node, first_changes
         self._first_wal_bytes = store.changes.wal_bytes
         self._checked_bytes = store.known_pages * PAGE_BYTES
         """The size of the database plus that of the record, when the files were last looked at."""
@@ -76,10 +79,14 @@ class SpaceCheck:
     def _needed_bytes(self, writer: sqlite3.Connection, record_bytes: int, segment_bytes: int) -> int:
         """The space that the write still needs after its commit, or 0 if it is small."""
         store = self._store
-        added_bytes = (count_used_pages(writer) - store.count_committed_pages()) * PAGE_BYTES
+        former_pages = store.count_committed_pages()
+        added_pages = max(0, count_used_pages(writer) - former_pages)
+        # SQLite does not tell which pages it has rewritten, so each changed row counts as one.
+        rewritten_pages = min(former_pages, writer.total_changes - self._first_changes)
+        changed_bytes = max(added_pages, rewritten_pages) * PAGE_BYTES
         # SQLite writes to the WAL before a commit only if its cache is full of changed pages.
         is_cache_full = store.measure_wal() > self._first_wal_bytes
-        wal_bytes = _CACHE_BYTES if is_cache_full else min(_CACHE_BYTES, max(added_bytes, record_bytes))
+        wal_bytes = _CACHE_BYTES if is_cache_full else min(_CACHE_BYTES, max(changed_bytes, record_bytes))
         if wal_bytes < SMALL_BYTES:
             return 0
         if record_bytes >= SMALL_BYTES:  # The log allocates whole segments.
