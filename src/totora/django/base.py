@@ -32,7 +32,7 @@ from .checks import NO_FILE, second_alias
 from .creation import TEST_TIMEOUT_S, DatabaseCreation, database_of_process
 from .migrate_timeout import after_migrate, before_migrate
 from .nodes import SqlDatabase, database
-from .requests import current_request, place_of_block
+from .requests import current_request, identify_block
 
 pre_migrate.connect(before_migrate)
 post_migrate.connect(after_migrate)
@@ -174,7 +174,7 @@ class DatabaseWrapper(base.DatabaseWrapper):
         """Begin the transaction of an outermost `atomic` block."""
         super()._start_transaction_under_autocommit()
         if (request := current_request()) is not None and request.uses_snapshots:
-            self.connection._identify_block(place_of_block)
+            self.connection._identify_block(identify_block)
 
     def commit(self) -> None:
         """`atomic` rolls back only after Django's errors. After `OutcomeUnknown`, the connection would stay unusable."""

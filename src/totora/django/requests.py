@@ -6,6 +6,8 @@ from __future__ import annotations
 
 import sys
 import threading
+from collections.abc import Callable
+from functools import cache
 from traceback import walk_stack
 from types import FrameType
 from typing import Any, Final
@@ -13,6 +15,7 @@ from typing import Any, Final
 from django.core.signals import request_finished, request_started
 from django.http import HttpRequest
 
+from ..sqlite.connections.local.blocks import Block, block_at
 from ..sqlite.connections.local.freshness import Request
 
 _HANDLERS: Final = ("django.core.handlers.", "asgiref.")
@@ -30,18 +33,19 @@ def current_request() -> Request | None:
     return _current.request
 
 
-def place_of_block() -> int:
+def identify_block() -> Callable[[], Block]:
     """Identify the block that is beginning by a hash of its route and of the calls that lead to it from Django's handler.
 
     One line would not be enough, because decorators and helpers such as `update_or_create` begin many different blocks.
+    The result looks up the route at its first call, because middleware may begin a block before the path is resolved.
     """
     stack = list(walk_stack(sys._getframe(1)))[::-1]
     # The server's own calls are left out, because they may differ between requests.
     modules = (frame.f_globals.get("__name__", "") for frame, _ in stack)
     del stack[: next((at for at, name in enumerate(modules) if name.startswith(_HANDLERS)), 0)]
     request = next(filter(None, (_request_in(frame) for frame, _ in stack)), None)
-    match = request and request.resolver_match  # Middleware may run before Django has resolved the path.
-    return hash((match and match.route, *[(frame.f_code.co_filename, line) for frame, line in stack]))
+    calls = [(frame.f_code.co_filename, line) for frame, line in stack]
+    return cache(lambda: block_at(hash((request and getattr(request.resolver_match, "route", None), *calls))))
 
 
 def _request_in(frame: FrameType) -> Any:

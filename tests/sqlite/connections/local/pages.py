@@ -32,6 +32,7 @@ from tests.machinery import probe
 from tests.sqlite.connections.local.hosts import running_host
 from totora import TransferFailed
 from totora.django import SqlDatabase, base
+from totora.sqlite.connections.client import router
 from totora.sqlite.connections.local import node_socket
 
 DATABASE = {
@@ -69,6 +70,10 @@ def view(request, **_):
 
 def middleware(get_response):
     return lambda request: atomic(view)(request) if request.path == "/middleware" else get_response(request)
+
+
+def around_all(get_response):
+    return atomic(get_response)
 
 
 urlpatterns = [
@@ -296,7 +301,9 @@ def remember(folder):
             assert locks == [False, False, False, True]
 
         is_asgi, before = False, views()[0]
+        settings.MIDDLEWARE = [f"{__name__}.around_all"]
         get("/c/1", count_view)
+        assert not is_early("/b/1"), "the route is known by the first statement of the middleware's block"
         with ThreadPoolExecutor(4) as threads:
             list(threads.map(get, ["/c/1"] * 20, [count_view] * 20))
         assert views()[0] == before + 21
@@ -307,6 +314,36 @@ def remember(folder):
         host.far.rollback()
 
 
+def renew(folder):
+    """A block that holds the lock shows the leader its reads, and still only loses the lock if they have changed."""
+
+    def body():
+        before = views()
+        transaction = connection.connection._state.transaction
+        steps = transaction._attempt._number
+        assert views() == before
+        assert transaction._attempt._number > steps, "the leader does not take the read for a pause"
+        election(host)
+        host.far.execute(WRITE)
+        for step in order:
+            step()
+        assert views() == before
+
+    with site(folder, 3) as host, patch.object(router, "RENEW_NS", 0):
+        elect(host, 2)
+        for order in (views, blind_write), (blind_write, views):  # noqa: B007
+            await_local(host)
+            get("/a/1", count_view)
+            get("/a/1", body)
+        get("/a/1", count_view)
+        assert views()[0] == 5
+
+
+def blind_write():
+    with suppress(OperationalError):
+        rows(WRITE)
+
+
 def draw(folder):
     """Django's random functions keep their names and ranges, and a write can follow them."""
 
@@ -314,10 +351,10 @@ def draw(folder):
         views()
         with connection.cursor() as cursor:
             found = cursor.execute(
-                "SELECT RAND(), 'rand()', 0 * rand( ) /* ' */ AS rand FROM topics"
+                "SELECT RAND(), 'rand', 0 * rand( ) /* rand() ' */ AS rand FROM topics"
             ).fetchall()
-            assert [each[0] for each in cursor.description] == ["RAND()", "'rand()'", "rand"]
-        assert len({number for number, *rest in found if 0 <= number < 1 and rest == ["rand()", 0]}) == 18
+            assert [each[0] for each in cursor.description] == ["RAND()", "'rand'", "rand"]
+        assert len({number for number, *rest in found if 0 <= number < 1 and rest == ["rand", 0]}) == 18
         assert not holds_lock()
         rows("SELECT * FROM dice")
         assert holds_lock(), "the leader could not repeat the function of a view"
@@ -326,6 +363,7 @@ def draw(folder):
     with site(folder, 1):
         rows("CREATE VIEW dice AS SELECT rand()")
         get("/a/1", body)
+        get("/b/1", lambda: float(rows('SELECT "rand()" FROM (SELECT rand())')[0][0]))
 
 
 if __name__ == "__main__":

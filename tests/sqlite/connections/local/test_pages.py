@@ -22,5 +22,9 @@ def test_block_takes_the_lock_first_if_its_last_run_has_tried_to_write(tmp_path)
     run("remember", tmp_path)
 
 
+def test_local_reads_under_the_lock_are_no_pause(tmp_path):
+    run("renew", tmp_path)
+
+
 def test_write_can_follow_the_random_numbers_of_django(tmp_path):
     run("draw", tmp_path)

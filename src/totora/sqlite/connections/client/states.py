@@ -26,7 +26,8 @@ class InTransaction:
 
     transaction: it exists from the first statement on.
     snapshot: it answers the statements until the leader has answered one.
-    block: where Django has begun it in a GET or HEAD request. It learns at the end whether this run `tries_to_write`.
+    block: returns where Django has begun it in a GET or HEAD request. That learns whether this run `tries_to_write`.
+    locked_ns: when it has last taken or renewed the write lock beside its snapshot; None: it has no such lock.
     unsent: savepoint statements that travel with the next statement. A commit does not need them.
     doubt: why it cannot go on, if `transaction` does not know. Each use raises that until the rollback.
     """
@@ -36,7 +37,8 @@ class InTransaction:
     doubt: Exception | None = None
     mode: Mode = Mode.DEFERRED
     snapshot: Snapshot | None = None
-    block: Block | None = None
+    block: Callable[[], Block] | None = None
+    locked_ns: int | None = None
     tries_to_write: bool = False
     unsent: list[Sql] = field(default_factory=list[Sql])
     _process: int = field(default_factory=this_process)
@@ -72,7 +74,7 @@ class InTransaction:
             self.transaction.rollback()
             self.end_snapshot()
         if self.block is not None:
-            self.block.wrote_last_time = self.tries_to_write
+            self.block().wrote_last_time = self.tries_to_write
 
     def end_snapshot(self) -> None:
         snapshot, self.snapshot = self.snapshot, None
