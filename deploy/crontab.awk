@@ -1,7 +1,8 @@
 # Checks the file crontab as Debian's cron will read it in /etc/cron.d. Run it with LC_ALL=C.
 # After one wrong line, cron runs no job of the file. This program names each such line, and then fails.
+# Its standard output lists the users that only the hosts can judge.
 
-function warn(text) { print "line " NR " of crontab " text }
+function warn(text) { print "line " NR " of crontab " text >"/dev/stderr" }
 function refuse(text) { warn(text); has_failed = 1 }
 
 # Whether this number or name is allowed in the time field with this position.
@@ -38,8 +39,10 @@ function check_job(    field, user, command) {
     if (user == "as-service" || user !~ /^[0-9]*[A-Za-z_][A-Za-z0-9_.@$-]*$/ || command == "")
         return refuse("lacks a user or a command after its time: write " JOB ", with plain spaces")
     if (length(command) > 999) return refuse("has a command of over 998 bytes: move it into a script")
-    if (user != "root" && user != "totora")
+    if (user != "root" && user != "totora") {
+        if (!listed[user]++) print user
         warn("runs as the user " user ": unless each host has that user, put root before the command, or no job will run")
+    }
     gsub(/\\./, "", command)
     if (command ~ /%/) warn("has a %, at which cron ends the command: write \\% unless the rest is meant as its input")
 }
@@ -52,6 +55,7 @@ BEGIN {
     NAMES[5] = " sun mon tue wed thu fri sat "
     JOB = "a job such as '0 3 * * * root as-service COMMAND'"
 }
+/^[ \t]*#.*\r./ { warn("is a comment that hides lines after a carriage return: save the file with LF") }
 /^[ \t]*(#|$)/ { next }
 /\r/ { refuse("has a carriage return: save the file with LF, not with the CRLF of Windows"); next }
 index($0, "\357\273\277") == 1 { refuse("begins with a byte order mark: save the file as UTF-8 without BOM"); next }

@@ -18,7 +18,8 @@ if [ -n "$project" ]; then
     [ -z "$omitted" ] || { echo "The file omit leaves out:"; summary "$omitted"; }
     # These are only warnings, because a file may exist only on another computer.
     while IFS= read -r line; do
-        [[ -z $line || -n $(matching "$line" <<<"$omitted") ]] ||
+        # A line is also right if its file never ships, or is within an omitted folder.
+        [[ -z $line || -n $(matching "$line" <<<"$omitted") || -n $(in_project find . 2>/dev/null | matching "$line") ]] ||
             echo "The line '${line#./}' of omit leaves out nothing: write only the path from the top of the project." >&2
     done <<<"$OMIT"
     ! grep -qs $'\r.' omit || echo "A comment of omit hides lines that end in a carriage return: save it with LF." >&2

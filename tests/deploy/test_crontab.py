@@ -22,7 +22,7 @@ ACCEPTED = [
     "@daily root echo '\N{NO-BREAK SPACE}'",
     "@daily root " + "x" * 998,
 ]
-WARNED = ["@daily www-data true", "@daily root date +%F", r"@daily root echo \\%"]
+WARNED = ["@daily www-data true", "@daily root date +%F", r"@daily root echo \\%", "# a\r@daily root true"]
 REFUSED = [
     *jobs("60 * * * *|0 24 * * *|0 0 0 * *|0 0 32 * *|0 0 * 13 *|0 0 * * 8|0 1-24 * * *|0 1,24 * * *"),
     *jobs("*/0 * * * *|0/5 * * * *|1, * * * *|1- * * * *|0 0 ? * *|0 0 L * *|0 0 * * monday|0 0 * mon *"),
@@ -45,11 +45,11 @@ def test_check_refuses_warns_or_is_silent():
             ["awk", "-f", DEPLOY / "crontab.awk"],
             input=f"# jobs\n{line}".encode(),
             env=os.environ | {"LC_ALL": "C"},
-            stdout=subprocess.PIPE,
+            capture_output=True,
             check=False,
         )
         assert done.returncode == (line in REFUSED), line
-        assert done.stdout[:17] == (b"" if line in ACCEPTED else b"line 2 of crontab"), line
+        assert done.stderr[:17] == (b"" if line in ACCEPTED else b"line 2 of crontab"), line
 
 
 @pytest.mark.parametrize("lines", [pytest.param(LINES, marks=real_cron.MARKS)])
@@ -64,12 +64,18 @@ def test_wrong_line_stops_a_deploy_before_it_contacts_a_host(desk, command):
     assert not desk.times_of("")
 
 
-@pytest.mark.parametrize("line", ["@daily as-service true", "@daily root true\r\n"])
+@pytest.mark.parametrize("line", ["@daily as-service true", "@daily cd /srv", "@daily root true\r\n"])
 @pytest.mark.parametrize("command", ["./switch.sh 1", "./replace.sh 2"])
 def test_rollback_and_replacement_continue_without_the_wrong_file(desk, command, line):
     desk.write("crontab", line)
     assert desk.run(WATCH + command).count("line 1 of crontab") == 1
     assert "crontab" not in (desk.folder / "sent").read_text()
+
+
+def test_user_that_no_host_has_stops_a_deploy(desk):
+    desk.write("crontab", "@daily www-data true\n@daily python3 job.py")
+    assert "No host has the user python3" in desk.run("./deploy.sh 1", code=1)
+    assert desk.times_of("") == desk.times_of("echo unknown")
 
 
 def test_doubtful_line_is_named_once_and_installed(desk):

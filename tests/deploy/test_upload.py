@@ -157,9 +157,11 @@ def test_only_a_hidden_file_is_no_static_source(desk, tracked, code):
 
 
 def test_line_of_omit_that_leaves_out_nothing_is_named(desk):
-    create_project(desk, [".env", "shop/local.py", "media/a.png", "a.log"], [])
+    create_project(desk, [".env", "shop/local.py", "media/a.png", "a.log", "db.sqlite3"], [])
     missing = ["local.py", "**/.env", ".env  # keys", ".env\N{NO-BREAK SPACE}"]
-    desk.write("omit", "\n".join(["# private\r.env", "", "/media/", "*.log", *missing]))
+    desk.write(
+        "omit", "\n".join(["# private\r.env", "", "/media/", "media/a.png", "*.sqlite3", "*.log", *missing])
+    )
     printed = desk.run(UPLOAD)
     assert [line.split("'")[1] for line in printed.splitlines() if "leaves out nothing" in line] == missing
     assert "carriage return" in printed
