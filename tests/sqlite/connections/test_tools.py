@@ -111,6 +111,14 @@ def test_pragmas_and_the_count_do_not_wait_for_the_write_lock(database):
         assert db.total_changes == db.execute(CONTENTS).fetchone()[0] == 0
 
 
+def test_count_can_be_read_without_a_leader(cluster, database):
+    for host in cluster.world.hosts.values():
+        host.kill()
+    with pytest.raises(sqlite3.OperationalError, match="the leader has not answered"):
+        database.connect().execute("PRAGMA legacy_alter_table")
+    assert database.connect().total_changes == 0
+
+
 @pytest.mark.parametrize("name", FLAGS)
 def test_record_that_cannot_be_repeated_leaves_no_pragma_on(name, tmp_path, request):
     connection = RepeatingConnection(
@@ -149,6 +157,7 @@ def test_schema_lists_only_the_tables_of_the_user(database):
             "SELECT main.sqlite_master.name FROM[MAIN] /* here */ . `sqlite_master`",
             "SELECT rowid, name FROM sqlite_schema ORDER BY _rowid_ DESC",
             "SELECT * FROM main.sqlite_master ORDER BY rowid",
+            "SELECT name FROM main.sqlite_master ORDER BY oid",
             "SELECT count(*) FROM sqlite_master WHERE rowid * 2",
             "SELECT m.name, 'main.sqlite_master', '*' FROM main.sqlite_master m ORDER BY m.rowid",
             "SELECT * FROM (SELECT 'a'), sqlite_master m WHERE m.rowid AND name = 'one'",

@@ -152,7 +152,7 @@ def without_tables(sql: str, tables: Iterable[str]) -> str:
     if not names:
         return sql
     # A common table expression takes the place of the table. It has no schema, and has rowids only as a further column.
-    rowids = "".join(f", rowid AS {name}" for name in ("rowid", "_rowid_") if name in statement.names)
+    rowids = "".join(f", rowid AS {name}" for name in ("rowid", "_rowid_", "oid") if name in statement.names)
     tokens = [token for token in _TOKEN.finditer(sql) if token.lastgroup != "comment"]
     # Only names lose their quotes, so that a text such as '*' is not taken for a sign.
     words = [name if (name := unquoted(token[0])).isidentifier() else token[0] for token in tokens]
