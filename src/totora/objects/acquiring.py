@@ -28,11 +28,14 @@ UNDO_NS: Final = 250_000_000
 """A caller that gives up waits this long for the end of its lease, because its process may exit next."""
 
 CLAIM_NS: Final = 1_000_000_000
-"""The minimum time for a claim. It may exceed the caller's timeout."""
+"""The minimum timeout for claiming a job that a waiting worker was offered. It may exceed the caller's timeout."""
 
 
 class GivenBack(Exception):
-    """`Acquisition.convert` has ended the lease, because the caller cannot use its result. So it asks again."""
+    """Raised by `Acquisition.convert` after it has ended a lease whose result the caller cannot use.
+
+    The acquisition then sends its request again.
+    """
 
 
 class _OwnedOptions(Options, total=False):
@@ -57,7 +60,7 @@ class _Taking(Request[P, A_co]):
 
 
 def called_by(caller: Owner, request: Request[P, A_co]) -> Request[P, A_co]:
-    """The same request, whose lease belongs to this thread or task."""
+    """Return a copy of the request whose lease will belong to `caller`, a thread or task."""
     options = _OwnedOptions(**request._options, caller=caller)
     return Request(cast("_Method[P, A_co]", request._method), request._owner, options)
 
@@ -70,16 +73,18 @@ def takes_lease(method: _Method[P, A_co]) -> _Method[P, A_co]:
 
 @dataclass(slots=True, kw_only=True)
 class Acquisition(Generic[H]):
-    """The requests of one call of `acquire`, `take` or the like. The last argument of each function is its timeout.
+    """The requests with which one call of `acquire`, `take` or the like gets its lease.
 
-    options: those of the call.
+    The last argument of `request`, `claim` and `decline` is a timeout in seconds.
+
+    options: the options that the caller gave to `using`.
     what: the name of the lock or the like, for messages.
     request: sends the command that returns a lease, and a result that is false if the caller must wait.
     result_of: the query that waits for the result of a lease. A false one means that the lease has ended.
-    handle: makes the result of the call from the lease and that result. The call must return it without another step, because
-        the lease would stay renewed after an exception in that step.
+    handle: makes the result of the call from the lease and that result. The call must return it without another step,
+        because the lease would stay renewed after an exception in that step.
     convert: gets the lease and that result, and returns what `handle` gets in its place.
-    claim: confirms such a result, and returns whether the lease is still valid; None: not needed.
+    claim: if given, confirms a result that was waited for, and returns whether the lease is still valid.
     decline: ends a lease whose caller is gone. Default: `Leases.end`.
     retries: whether to try again if the cluster does not answer, or the lease is lost while it waits.
     is_reversible: whether the end of the lease undoes the request. Then the request may outlive its caller.
@@ -99,7 +104,9 @@ class Acquisition(Generic[H]):
     is_reversible: bool = True
 
     async def run(self, timeout_s: float | None) -> H | None:
-        """Returns the handle; None: it is not available, and `request` does not wait for it.
+        """Get the lease, and return its handle.
+
+        Returns None if the lock or job is not available and `request` does not wait for it.
 
         timeout_s: the maximum time to wait; None: no limit.
 
@@ -183,7 +190,7 @@ class Acquisition(Generic[H]):
 async def _repeat(
     clock: Clock, held: Held, deadline_ns: int, send: Callable[[int, float], Awaitable[Any]]
 ) -> Any:
-    """Send a request for a lease until it has an answer; None: the lease was lost."""
+    """Repeat a request about a lease until it has an answer. Returns None if the lease is lost first."""
     while held.is_held:
         try:
             return await send(held.token, min(held.ttl_ns, deadline_ns - clock.now_ns()) / 1e9)

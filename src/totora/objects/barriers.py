@@ -42,7 +42,7 @@ class Barriers(ReadyMade[Machine]):
             ttl_ns=ttl_ns,
             request=lambda timeout_s: self.machine.arrive.using(timeout_s=timeout_s)(name, size, ttl_ns),
             result_of=self.machine.is_through,
-            handle=lambda held, _: held.release(),  # It starts at the call.
+            handle=lambda held, _: held.release(),  # The release starts at the call, before it is awaited.
             retries=False,
             is_reversible=False,  # A late arrival could open the barrier.
         )

@@ -70,7 +70,7 @@ class EventSource(Generic[E]):
         return f"<events {object_name(self._replica)}.{self._log.name}>"
 
     def emit(self, event: E) -> int:
-        """In a command: send a copy of the event to all listeners. Returns its position.
+        """Send a copy of the event to all listeners, and return its position. Only a command may call this.
 
         Raises InvalidRequest if it has another type, or more than 64 KiB.
         """
@@ -78,7 +78,7 @@ class EventSource(Generic[E]):
 
     @property
     def position(self) -> int:
-        """In a query or a command: the position of the latest event; 0: there was none.
+        """The position of the latest event, or 0 if there was none. Only a query or a command may read it.
 
         Return it together with the state, so that a listener can continue exactly there.
         """

@@ -18,14 +18,14 @@ from .holding import until_answered
 
 RECENT_MAX: Final = 4_096
 RECENT_BYTES_MAX: Final = 4 << 20
-"""The latest events are kept in memory, for listeners that are a little slower than others."""
+"""The maximum size of the latest events that a feed keeps for listeners that are a little slower than others."""
 
 Page: TypeAlias = tuple[int, tuple[bytes, ...]]
 """The position of an event, and the encoded events from there on."""
 
 
 def feed_of(replica: Replicated, log: EventLog) -> Feed:
-    """The feed of these events. Only for the event loop of the object's node or client."""
+    """Return the feed for these events of an object. Call this only on the event loop of its node or client."""
     # In the simulator, one caller stands for all nodes. Each start of a node has its own clock.
     own, key = binding_of(replica), (attached_caller(replica).clock, log)
     if key not in own.feeds:
@@ -35,7 +35,10 @@ def feed_of(replica: Replicated, log: EventLog) -> Feed:
 
 
 class Feed:
-    """Listeners at the same position share one query, so at most one waits at the node."""
+    """Fetches the events of one object for all listeners of a node or client, and caches the latest ones.
+
+    Listeners at the same position share one query, so at most one waits at the node.
+    """
 
     def __init__(self, owner: str, stream: str) -> None:
         self._names: Final = owner, stream

@@ -33,14 +33,20 @@ class Interruptible(Protocol):
     """The handle of a lease."""
 
     def _interrupted(self, error: BaseException, *, may_repeat: bool = False) -> None:
-        """Give the lease back, from any thread. may_repeat: the caller may try its call again before that."""
+        """Give the lease back after an exception. Any thread may call this.
+
+        may_repeat: whether the caller first gets some time to try its call again.
+        """
 
     def _note(self, error: BaseException | None) -> None:
-        """From any thread: the lease is about to end, while the program handles this error."""
+        """Remember the error that the program is handling as it ends the lease. Any thread may call this."""
 
 
 def guarded(method: F) -> F:
-    """Mark a method of an `Interruptible` after whose failure the program would not release the lease."""
+    """Decorate a method of an `Interruptible` so that any exception in it is passed to `_interrupted`.
+
+    This is for methods such as `__enter__`, after whose failure the program would not release the lease.
+    """
 
     def call(self: Interruptible, *args: Any) -> Any:
         try:
@@ -88,7 +94,10 @@ class _Ending(Request[P, A_co]):
 
 
 def ends_lease(body: Callable[Concatenate[Any, Options, P], A_co]) -> _Method[P, A_co]:
-    """Like `writes`, for a method of an `Interruptible` that ends its lease."""
+    """Mark a method of an `Interruptible` that sends the command to end its lease.
+
+    It behaves as with `@writes`, but the lease is also given back if the call is interrupted.
+    """
     method = writes(body)
     method.request_type = _Ending
     return method
@@ -106,7 +115,7 @@ class Handover:
         self._outcome: asyncio.Future[Any] | None = None
 
     def wait(self, name: str, ask: Callable[[], Awaitable[R]]) -> R:
-        """Like `wait_for`."""
+        """Call `ask` on the event loop and wait for its result in this thread, keeping the outcome for `give_back`."""
         return wait_for(self._replica, name, partial(self._start, ask))
 
     def _start(self, ask: Callable[[], Awaitable[R]]) -> asyncio.Future[R]:
@@ -114,7 +123,10 @@ class Handover:
         return outcome
 
     def give_back(self) -> None:
-        """The portal cancels a call that has no outcome yet, so this concerns only one that has."""
+        """Give back the lease if the call has already produced a handle.
+
+        A call that has no outcome yet needs nothing here, because the portal to the event loop cancels it.
+        """
         outcome = self._outcome
         if outcome is None or not outcome.done() or outcome.cancelled() or outcome.exception() is not None:
             return
@@ -124,7 +136,7 @@ class Handover:
 
 
 class Block:
-    """One `with` or `async with` statement.
+    """Tells whether a `with` or `async with` statement has ended, even if its `__exit__` was interrupted.
 
     No `try` covers the start of `__exit__`. So the statement calls it through a wrapper that is written in C and counts its
     calls, which a signal handler cannot prevent. A cache without entries is such a wrapper.
@@ -143,7 +155,10 @@ _local: Final = threading.local()
 
 
 class _Exit:
-    """Gives each statement its own wrapper. Python looks it up immediately before it calls `__enter__`."""
+    """A descriptor for `__exit__` that gives each `with` statement its own counting wrapper, as `Block` needs.
+
+    Python looks up `__exit__` immediately before it calls `__enter__`.
+    """
 
     def __init__(self, method: Callable[..., Any]) -> None:
         self._method: Final = method
@@ -157,12 +172,15 @@ class _Exit:
 
 
 def ends_block(method: F) -> F:
-    """Mark an `__exit__` or `__aexit__` for `entering_block`."""
+    """Decorate an `__exit__` or `__aexit__`, so that `entering_block` can track the statements that call it."""
     return cast(F, _Exit(method))
 
 
 def entering_block(manager: object) -> Block | None:
-    """At the start of `__enter__` or `__aenter__`: the statement that calls it; None: it is another caller."""
+    """Return the `with` statement that is entering `manager`, or None if the caller is no such statement.
+
+    Call this at the start of `__enter__` or `__aenter__`.
+    """
     reference, _local.exit = getattr(_local, "exit", None), None
     counted = None if reference is None else reference()
     if counted is None or counted.__wrapped__.__self__ is not manager or counted.cache_info().misses:

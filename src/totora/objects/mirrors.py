@@ -148,18 +148,19 @@ class Mirror(Mapping[str, V]):
         return values
 
     def items(self) -> ItemsView[str, V]:
-        """The items of `copy`."""
+        """Return the keys and values at one moment, as `copy().items()` does."""
         return self.copy().items()
 
     def values(self) -> ValuesView[V]:
-        """The values of `copy`."""
+        """Return the values at one moment, as `copy().values()` does."""
         return self.copy().values()
 
     @property
     def age_s(self) -> float:
-        """The mirror has every change that was acknowledged more than this many seconds ago; `inf`: it is not loaded.
+        """The number of seconds by which the mirror may be out of date, or `inf` if it is not loaded. The mirror has
+        every change that was acknowledged longer ago.
 
-        It stays at about one second or less while the cluster answers, and grows during an outage.
+        The age stays at about one second or less while the cluster answers, and grows during an outage.
 
         Example::
 
@@ -210,7 +211,7 @@ class Mirror(Mapping[str, V]):
         )
 
     def _started(self) -> _Follower:
-        """The follower for the current node or client.
+        """Return the `_Follower` that updates the mirror through the current node or client, starting it if needed.
 
         Raises ConfigurationError within a command or query, and NodeStopped if a forked child has no client of its own.
         """
@@ -226,7 +227,10 @@ class Mirror(Mapping[str, V]):
         return caller.wait(start)
 
     def _start(self, caller: Caller) -> _Follower:
-        """On the event loop, so that only one of several threads starts a follower."""
+        """Return the `_Follower` for this node or client, and create it if there is none.
+
+        This must run on the event loop, so that only one of several threads creates it.
+        """
         follower = self._follower
         if follower is None or not follower.serves(caller):
             follower = self._follower = _Follower(
@@ -260,7 +264,10 @@ class _Follower:
         self.clock: Final = caller.clock
         self._process: Final = this_process()
         self._parent: Final = former if former is not None and former._process != self._process else None
-        """That of the parent process. Its task belongs to an event loop that does not run here, and must not be finalized."""
+        """The parent process's `_Follower`, after a fork.
+
+        It is kept because its task belongs to an event loop that does not run here, and must not be finalized.
+        """
         self.inherited: _Copy | None = (
             None if self._parent is None else self._parent.copy or self._parent.inherited
         )
@@ -275,17 +282,20 @@ class _Follower:
         self._task: Final = asyncio.create_task(self._follow(), context=background_context())
 
     def serves(self, caller: Caller) -> bool:
-        """False also if it has ended without keys. Its node may not have been started yet."""
+        """Whether the mirror can keep using this object with that node or client, in this process.
+
+        It cannot if the task has ended without loading any keys, because the node may not have been started yet.
+        """
         has_failed = self.copy is None and self._task.done()
         return self.caller is caller and self._process == this_process() and not has_failed
 
     def wait_for_first_attempt(self) -> None:
-        """Does nothing on the event loop, which must not wait."""
+        """Block until the first attempt to load the keys has ended, except on the event loop, which must not wait."""
         if not self.first_attempt.done() and not _is_on_loop(self.caller):
             self.caller.wait(partial(asyncio.shield, self.first_attempt))
 
     def next_attempt(self) -> asyncio.Future[RaftError | None]:
-        """An attempt that has not begun yet, and begins as soon as possible."""
+        """Ask for a new update as soon as possible. Returns a future for its error, which is None on success."""
         self._wake()
         return self._next
 
@@ -328,7 +338,9 @@ class _Follower:
         return None
 
     async def _load(self) -> _Copy:
-        """The pages are from different moments, so readers get them only with the changes since the first one.
+        """Read all keys with the prefix into a new copy, page by page.
+
+        The pages are from different moments, so readers get them only with the changes since the first one.
 
         The changes are applied after each page, because the history may not last until the last one. They also bring the
         keys that are added meanwhile. Pages leave those out, because they would not end if keys are added fast enough.
@@ -343,7 +355,7 @@ class _Follower:
                 return copy
 
     async def _catch_up(self, copy: _Copy) -> None:
-        """Apply the changes up to the revision at the first question. Later ones may never end."""
+        """Apply the changes up to the revision that the first answer names. Later changes might never end."""
         asked_ns, goal = self.clock.now_ns(), None
         while goal is None or copy.revision < goal:
             latest, reached, changes = await self._ask("changes_now", copy.revision, self._prefix)
@@ -370,5 +382,8 @@ class _Follower:
             self._change.add_done_callback(answered)
 
     def _ask(self, query: str, *arguments: object, timeout_s: float | None = None) -> Awaitable[Any]:
-        """Unlike a call of the query, this never uses a later node or client of the dictionary."""
+        """Send a query of the dictionary through this object's node or client.
+
+        Calling the query on the dictionary could use a node or client that was attached to it later.
+        """
         return self.caller.query(self._own.kinds[query](*arguments), timeout_s=timeout_s)

@@ -37,10 +37,16 @@ MONDAY_S: Final = 4 * 86_400
 """Periods count from 5 January 1970, so that weeks begin on Monday."""
 
 EARLY_S: Final = 30.0
-"""A start up to this time, or a tenth of a period, before a period belongs to it. Some schedulers are a little early."""
+"""A job that starts up to this long before a period belongs to it, because some schedulers are a little early.
+
+The tolerance is at most a tenth of the period.
+"""
 
 KEPT_S: Final = 3_600
-"""A host starts within a period and waits for another one. The record lasts this much longer, for clocks that are behind."""
+"""How much longer than two periods the record of a success is kept, to allow for clocks that are behind.
+
+Two periods are needed because a host may start at the end of one, and then wait for the lock for another.
+"""
 
 
 @dataclass(frozen=True, slots=True)
@@ -96,7 +102,9 @@ class Once:
         self._lock: Final = locks.lock(PREFIX + name, ttl_s=ttl_s)
         self._replica: Final = locks.machine
         self._records: Final = records
-        records._values.encode(socket.gethostname())  # Another type must not fail after the job.
+        records._values.encode(
+            socket.gethostname()
+        )  # If `records` cannot store text, fail now and not after the job.
 
     def __repr__(self) -> str:
         return f"<Once {self.name!r} per {self._per_s} s>"
@@ -136,7 +144,10 @@ class Once:
         return True
 
     def wait(self, job: Callable[[Run], object], *, timeout_s: float | None = None) -> bool:
-        """The same as `run`, for threads. The job runs in the calling thread, and is not cancelled if the lock is lost.
+        """Run the job from a thread, unless it has succeeded in this period. Returns whether it ran here.
+
+        This is the blocking form of `run`. The job runs in the calling thread, and is not cancelled if the lock is
+        lost.
 
         Example::
 
@@ -175,7 +186,7 @@ class Once:
         return f"{PREFIX}{self.name}/{format_period(period)}"
 
     async def _begin(self, timeout_s: float | None) -> Run | None:
-        """Wait for the lock. Returns it if the job is due; None: it has succeeded in this period."""
+        """Wait for the lock. Returns a `Run` that holds it, or None if the job has already succeeded in this period."""
         clock = self._replica.caller.clock
         period = self._period(clock.wall_ns() / 1e9)
         timeout_ns = self._per_s * 10**9 if timeout_s is None else timeout_ns_of(timeout_s)
@@ -201,7 +212,7 @@ class Once:
             await pause(clock)
 
     async def _acquire(self, timeout_ns: int) -> Held | None:
-        """None: another host still has the lock after this time."""
+        """Wait for the lock. Returns None if another host still has it after the timeout."""
         if not timeout_ns:  # No answer of the cluster would be in time.
             return await self._lock.try_acquire()
         try:  # Unlike `suppress`, it runs no code after the lock is acquired.
@@ -240,7 +251,10 @@ def _whole_seconds(name: str, value: float, lowest: int, highest: int) -> int:
 
 
 async def _await_job(started: object) -> None:
-    """started: what the call of the job has returned."""
+    """Await what the call of a job has returned.
+
+    Raises ConfigurationError if that is not awaitable, or if its result is unfinished work.
+    """
     remedy = "the job returns something that it has not awaited: await it in the job"
     _require_finished(await started if isawaitable(started) else started, remedy)
     if not isawaitable(started):
@@ -251,7 +265,10 @@ async def _await_job(started: object) -> None:
 
 
 def _require_finished(result: object, remedy: str) -> None:
-    """Otherwise a job that never ran would count as a success. remedy: the message if the result is awaitable."""
+    """Check that a job has not returned unfinished work, which would count as a success without ever running.
+
+    remedy: the message of the ConfigurationError if the result is awaitable.
+    """
     if isawaitable(result):
         if iscoroutine(result):
             result.close()

@@ -22,7 +22,12 @@ def pages(
     rules: int = Rule.PAGES,
     start: int | bytes = 0,
 ) -> Stream[R]:
-    """Iterate over all items. page: the query for the items after a position."""
+    """Iterate over all items of an object, reading one page at a time.
+
+    page: the query for the items after a position.
+    position: returns the position of an item.
+    rules: the feature level that introduced the query, for the error if a node does not know it.
+    """
     after = start
 
     async def read() -> Iterable[R] | None:
@@ -37,7 +42,10 @@ def pages(
 
 
 async def known(answer: Awaitable[R], rules: int) -> R:
-    """The result of a query that releases before these rules do not know."""
+    """Await a query that was introduced with the feature level `rules`.
+
+    An older node refuses it with InvalidRequest, which this turns into VersionTooNew.
+    """
     try:
         return await answer
     except InvalidRequest as error:
