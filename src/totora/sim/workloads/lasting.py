@@ -35,6 +35,9 @@ TERMS_MAX: Final = 3
 COMPACTION_S: Final = 40.0
 """From this time after the fault began, the leader must no longer keep its log for a stuck download."""
 
+ALARM_S: Final = 45.0
+"""A node that has had the same leader and no successful write for this time must report a fault."""
+
 STEP_S: Final = 0.2
 WRITE_BYTES: Final = 2_000
 """Such a write exceeds a wrong MTU, and one for each step is more than a narrow line carries."""
@@ -65,6 +68,8 @@ class LastingWorkload:
         self._until_ns = 0
         self._acknowledged: set[str] = set()
         self._terms: list[int] = []
+        self._failing: dict[Host, tuple[int, int]] = {}
+        """For each node whose latest writes have failed, the term and the time of the first failure."""
         if rng.random() < 0.6:
             for host, priority in zip(world.hosts.values(), (10, 5), strict=False):
                 host.priority = priority
@@ -114,6 +119,8 @@ class LastingWorkload:
         await caller.client.start()
         # None stands for the client.
         places = [pick(rng, [None, *world.hosts.values()]) for _ in range(pick(rng, (2, 3, 8)))]
+        if len(set(places)) == 1:
+            places.append(None)  # If only the faulty node had callers, no write would have to succeed.
         for step in range(int(self._left_s / STEP_S)):
             host, value = pick(rng, places), f"{step} ".ljust(WRITE_BYTES, "x")
             is_checked = self.victim is not None and 0 <= step * STEP_S - HEALTHY_S - RECOVERY_S < CHECKED_S
@@ -122,7 +129,7 @@ class LastingWorkload:
             if host is None:
                 _ = world.task(self._write(caller.client, value, is_checked))
             elif host.up:
-                write = partial(self._write, host.running, value, is_checked and self._is_healthy(host))
+                write = partial(self._write, host.running, value, is_checked and self._is_healthy(host), host)
                 _ = world.task(run_inside(host, write, STEP_S))
             await world.sleep(STEP_S)
         await world.sleep(self.patience_s - 0.5)
@@ -134,7 +141,7 @@ class LastingWorkload:
             return host is not self.victim and not self.world.network.link(leader.name, host.name).cut
         return host is not self.victim
 
-    async def _write(self, caller: Any, value: str, is_checked: bool) -> None:
+    async def _write(self, caller: Any, value: str, is_checked: bool, host: Host | None = None) -> None:
         is_excused = self.kind in MAY_STAY and self.hits_leader
         try:
             await caller.propose(value)
@@ -142,9 +149,24 @@ class LastingWorkload:
             self.counts[type(error).__name__] += 1
             if is_checked and not is_excused:
                 raise AssertionError(f"a healthy majority commits: {self._situation}: {error!r}") from error
+            if host is not None and host.up:
+                self._check_alarm(host)
         else:
             self.counts["ok"] += 1
             self._acknowledged.add(value)
+            if host is not None:
+                self._failing.pop(host, None)
+
+    def _check_alarm(self, host: Host) -> None:
+        """Check that failing writes are not silent. This also holds for the faulty node, and if the leader may stay."""
+        now_ns, status = self.world.loop.now_ns, host.running.status()
+        term, since_ns = self._failing.setdefault(host, (status.term, now_ns))
+        if status.leader is None or status.term != term:
+            del self._failing[host]
+        elif now_ns - since_ns > ALARM_S * S:
+            assert status.faults, (
+                f"a node reports that its writes keep failing: node {host.id}, while {self._situation}"
+            )
 
     @property
     def _situation(self) -> str:
