@@ -84,6 +84,7 @@ class Download:
         if snapshot != self.snapshot:
             self.end()
         if peer != self.peer:
+            self._repeat_factor = 1
             self._asked.clear()
         if not self._asked:
             self._silent_since_ns = now

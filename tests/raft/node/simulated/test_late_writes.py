@@ -124,6 +124,18 @@ def test_bad_line_to_a_follower_is_reported_if_its_callers_wait_for_the_entries(
     play(scenario, machine)
 
 
+def test_one_write_at_a_follower_that_catches_up_is_not_reported():
+    async def scenario(world, leader, others):
+        world.network.link(leader.name, others[0].name).bytes_per_s = 4_000
+        for _ in range(50):
+            await leader.running.apply("x" * 5_000)
+        await load(world, lambda: others[0].running.apply("x"), 45, 45)
+        assert others[0].raft.commit_index < probe.engine(others[0].running).accepted_index
+        assert not logged(world, "late_writes")
+
+    play(scenario, InMemory)
+
+
 def test_transactions_that_queue_for_commits_are_reported_until_they_end():
     async def scenario(world, leader, others):
         for host in others:

@@ -51,6 +51,8 @@ class LateWrites:
         self._verdicts: deque[tuple[int, bool]] = deque()
         """The samples of the window that had writes, and whether those were late."""
         self._was_late = False
+        self._accepted_ns = 0
+        """When a leader last committed a proposal of this node."""
         self._since_ns: int | None = None
         """Since when most verdicts have been late."""
         self.is_found = False
@@ -65,6 +67,8 @@ class LateWrites:
             engine.answered_id,
             engine.accepted_index,
         )
+        if marks.accepted_index != self._marks[-1].accepted_index:
+            self._accepted_ns = now_ns
         is_late = self._judge(marks, state, now_ns)
         self._marks.append(marks)
         self._was_late = bool(is_late)
@@ -104,7 +108,8 @@ class LateWrites:
                 return True
             # The leader's answer is small. But the result of a command needs the entry itself, unlike an append to a plain log.
             if marks.commit_index < earlier.accepted_index and self._health.fitness().can_lag:
-                return True
+                # One write must not count for the whole time in which this node catches up.
+                return True if now_ns - self._accepted_ns < WINDOW_NS // 2 else None
             has_advanced = marks.answered_id > previous.answered_id
         # What has ended since a late sample is probably the late write itself.
         return False if has_advanced and not self._was_late else None
