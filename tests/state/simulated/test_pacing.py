@@ -145,6 +145,20 @@ def test_replacement_of_a_file_that_a_follower_cannot_get_does_not_rest(kind):
         assert not job.rested_ns
 
 
+@both_kinds
+def test_pacing_leaves_out_no_snapshot(kind):
+    @play(kind, has_load=False)
+    async def _(world, leader, jobs):
+        writes = []
+        for _ in range(80):  # A snapshot is due each second, and a paced one would take longer.
+            writes.append(leader.running.apply(bytes(STEP_BYTES // 20)))
+            await world.sleep(0.05)
+        await asyncio.gather(*writes)
+        await world.sleep(2)
+        assert jobs[0].rested_ns
+        assert sum(event == "snapshotted" for *_, event, _ in world.log) == 5
+
+
 def test_pacing_ends_at_half_of_the_limit_of_the_wal(monkeypatch):
     @play(InSqlite)
     async def _(world, leader, jobs):

@@ -9,6 +9,7 @@ from collections.abc import Callable
 from typing import Final
 
 from ...ports import Clock
+from ...raft.core.state import State
 from ..apply.progress import Progress
 
 REST_FACTOR: Final = 2
@@ -21,6 +22,9 @@ IDLE_NS: Final = 100_000_000
 ASKED_NS: Final = 2_000_000_000
 """A member that awaits a comparison asks for reports more often than this."""
 
+HURRIED_SHARE: Final = 1 / 3
+"""A save hurries on this last part of its way to the next snapshot, which would cancel it or be left out."""
+
 DISPLACED_MAX: Final = 2
 """A snapshot cancels a checkpoint or a comparison. After so many in a row, nothing rests until one has finished."""
 
@@ -32,14 +36,16 @@ class Pacing:
     displaced_count: see `DISPLACED_MAX`.
     """
 
-    def __init__(self, clock: Clock, progress: Progress) -> None:
-        self._clock, self._progress = clock, progress
+    def __init__(self, clock: Clock, progress: Progress, raft: State) -> None:
+        self._clock, self._progress, self._raft = clock, progress, raft
+        self._first_distances = 0, 0
         self.urgencies: Final[list[Callable[[], bool]]] = []
         self.displaced_count = self._index = self._busy_until_ns = self._asked_until_ns = 0
 
     def begin(self) -> None:
         """Forget the commands before a new save, because later ones may have to wait for its end."""
         self._index, self._busy_until_ns = self._progress.applied_index, 0
+        self._first_distances = self._raft.distances_to_marks()
 
     def note_comparison(self) -> None:
         """Save at full speed for a while, because this member or another one awaits a comparison."""
@@ -51,5 +57,8 @@ class Pacing:
         if (index := max(progress.command_index, progress.changed_index)) > self._index:
             self._index, self._busy_until_ns = index, now_ns + IDLE_NS
         if now_ns >= self._busy_until_ns or now_ns < self._asked_until_ns:
+            return False
+        distances = zip(self._raft.distances_to_marks(), self._first_distances, strict=True)
+        if any(left <= HURRIED_SHARE * first for left, first in distances):
             return False
         return self.displaced_count < DISPLACED_MAX and not any(is_urgent() for is_urgent in self.urgencies)
