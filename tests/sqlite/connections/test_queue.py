@@ -10,6 +10,7 @@ from support.counts import Profiler
 from tests.machinery import probe
 from tests.sqlite.connections.play import append, appending, numbers, play
 from tests.sqlite.connections.scenarios import write
+from totora.sqlite.methods.data import RecordedData
 
 
 def calls_per_transaction(writers, processes):
@@ -26,7 +27,7 @@ def calls_per_transaction(writers, processes):
     @play()
     async def _(world, client, leader, follower):
         databases = [await client(leader.id) for _ in range(processes)]
-        await asyncio.gather(*(append(databases[each % processes], 1) for each in range(125 - writers)))
+        await asyncio.gather(*(append(databases[each % processes], 1) for each in range(200 - writers)))
         await world.sleep(0.1)  # The first requests of a client cause work only once.
         # A client that waits for long polls its node. Those calls depend on the time, so this cluster is fast.
         for host in world.hosts.values():
@@ -67,12 +68,30 @@ def test_transactions_keep_their_order_whatever_process_sends_them(seed):
         assert (await numbers(leader.machine))[3:] == list(range(15))
 
 
+def test_transactions_that_have_timed_out_share_a_job(monkeypatch):
+    jobs, run_group = [], RecordedData.run_group
+
+    @play()
+    async def _(world, client, leader, follower):
+        first, late = await appending(leader.machine, 1), []
+        for _ in range(20):
+            late.append(asyncio.ensure_future(append(follower.machine, 2, timeout_s=0.1)))
+            await world.sleep(0.003)
+        assert all(await asyncio.gather(*late, return_exceptions=True))
+        await world.sleep(0.1)
+        monkeypatch.setattr(RecordedData, "run_group", lambda *each: jobs.append(1) or run_group(*each))
+        await first.commit()
+        await append(follower.machine, 3)
+        assert len(jobs) <= 4
+
+
 def test_metric_counts_the_time_for_which_the_write_lock_is_held():
     @play()
     async def _(world, client, leader, follower):
         def held_s():
-            metrics = {each.name: each.samples for each in probe.runtime(leader.running).metrics()}
-            return metrics["totora_write_lock_seconds"][0].value
+            metrics = probe.runtime(leader.running).metrics()
+            values = {each.name + sample.suffix: sample.value for each in metrics for sample in each.samples}
+            return values["totora_write_lock_seconds_total"]
 
         async def share():
             await world.sleep(0.2)

@@ -133,7 +133,7 @@ class Proposer(Observer):
         self._next_report_ns = 0
         self.usage: Final = Usage(self._state.id)
         self.transactions: Transactions | None = None
-        self.opening_command: str | None = None
+        self.opening_command = ""
         """The name of the calls that `transactions` serves."""
         context.supervisor.on_stuck_handover.append(self._give_up)
 
@@ -237,7 +237,11 @@ class Proposer(Observer):
     # -- the queue
 
     def _may_open(self, work: Work) -> bool:
-        return self.opening_command in work.names
+        """Whether it has a transaction that still waits. Those that have timed out can all share a group."""
+        name, transactions = self.opening_command, self.transactions
+        if transactions is None or name not in work.names:
+            return False
+        return any(transactions.opens(name, call, work) for call in work.calls[work.appended :])
 
     def _enqueue(self, proposal: Proposed) -> None:
         work = Work(proposal)

@@ -297,7 +297,7 @@ class CallOrder:
         return client.turn_ns >= turn_ns and self._do_others_wait(client, group)
 
     def _do_others_wait(self, client: _Client, group: Sequence[Work]) -> bool:
-        if self.line or group[-1].client != client.id:
+        if self.has_line or group[-1].client != client.id:
             return True
         # Those whose turn in this group is over get in line only at its end.
         return any(other.works for other in self._chosen if other is not client)
