@@ -508,14 +508,15 @@ def test_server_that_hands_over_before_its_restarts_keeps_its_priority():
         c.restart(3)
 
 
-def test_handover_of_a_failed_leader_keeps_its_count():
+@pytest.mark.parametrize("failed", [2, 3])
+def test_handover_keeps_the_count_only_if_the_leader_has_failed(failed):
     c = preferring({3: 9})
     seconds_until_it_leads(c, 3)
-    c.step(1, ev.PriorityChanged(3, 0, has_failed=True))
+    c.step(1, ev.PriorityChanged(failed, 0, has_failed=True))
     c.step(3, ev.StepAsideRequested(1))
     c.deliver()
     assert c.leaders() == [1]
-    assert 3 in c.nodes[1].state.takeovers
+    assert (3 in c.nodes[1].state.takeovers) == (failed == 3)
 
 
 def test_repeated_request_for_votes_is_one_takeover():
