@@ -1,5 +1,17 @@
 """The types of user data: their schemas, their compatibility between programs, and lossless encoding.
 
+The package uses these words:
+
+- A *record* is a class with fields, such as a dataclass, a `msgspec.Struct` or a pydantic model.
+- A *program* or *release* is one edition of the user's code. "Release 0.6.0" means one of totora.
+- A *mark* ties a change to a *version* of the program, as `since=2` or `added={"note": 2}` does.
+- The version *in force* is the one that the cluster has activated. Changes with a later mark cannot be used yet.
+- The *baseline* is the earliest version that a program can still execute.
+- The *first name* of a field is its name before any renaming. Stored data keeps that name.
+- *Rules* are totora's own feature levels.
+
+It has these modules:
+
 - `additions`: what one release may add to another without a mark, where commands run once.
 - `analyses`: keeps the result of analysing a type, because the start of a node asks about each type many times.
 - `annotations`: reads annotations without msgspec, for what `msgspec.inspect` does not report or does not survive.

@@ -1,4 +1,6 @@
-"""What one release may add to another without a mark, where commands run once (docs/design/schemas.md#additions).
+"""Finds the objects, commands and fields that one release may add to another without declaring a new version.
+
+This applies to programs whose commands only the leader executes (docs/design/schemas.md#additions).
 
 An addition must not lock out a release that is still running. So the log records the last eight other types of this
 version's leaders, and a leader adds fields only if each of them that could use the data still can. Otherwise the fields
@@ -42,9 +44,10 @@ def addable_objects(catalog: Catalog) -> set[str]:
 
 
 def _extended_records(base: Schema, extended: Schema, *, is_stored: bool) -> Iterator[RecordPair]:
-    """The pairs of records in which new fields need no mark.
+    """Yield the pairs of old and new records in which a field may be added without declaring a version.
 
-    is_stored: the base type must read the bytes of the extended one, and keep different keys apart. Calls are converted instead.
+    is_stored: the values are stored, so the base type must read the bytes of the extended one, and keep different keys
+        apart. Calls are converted instead.
     """
     for pair in SchemaComparison(base, extended, Use.STATE).record_pairs:
         if is_stored and (pair.former.is_closed or pair.was_hashed):
@@ -54,7 +57,10 @@ def _extended_records(base: Schema, extended: Schema, *, is_stored: bool) -> Ite
 
 
 def _adds_only_removed_fields(pair: RecordPair) -> bool:
-    """Whether the base is a later release that declares their removal. So its own new fields are not these under other names."""
+    """Whether every field that seems new is one that the base record declares as removed.
+
+    The base is then the later release, so its own new fields are not these fields under other names.
+    """
     removed = dict(pair.former.removed)
     return all(field.name in removed for field in pair.new_fields)
 
@@ -98,9 +104,11 @@ def has_other_classes(stored: Schema, now: Schema) -> bool:
 
 
 class _CutDefaults(Rewriter):
-    """A default that is a record stays the same if it gains a field with that field's default.
+    """Removes added fields from the default values of a schema that are records themselves.
 
-    cut: the records of the schema without their additions.
+    Such a default thus counts as unchanged if it has only gained a field with that field's default.
+
+    cut: the records of the schema without their added fields.
     """
 
     def __init__(self, schema: Schema, cut: list[Record]) -> None:
@@ -129,12 +137,13 @@ class _CutDefaults(Rewriter):
 
 
 class Additions:
-    """What a catalog adds to a base in the version in force, apart from attributes.
+    """The objects, commands and fields that a catalog has beyond a base catalog, in the version in force.
 
-    With the catalog of the log as the base, that is what a release adds. In the other direction, it is what the release lacks.
+    Attributes are not covered. With the log's catalog as the base, this is what a release adds. In the other direction,
+    it is what the release lacks.
 
-    names: such as "Coupons", "Ledger.annotate", "Ledger.pay.tip" and "Mail.copy".
-    rest: the catalog without them, which `Upgrade` can compare by the rules for marks.
+    names: the additions, such as "Coupons", "Ledger.annotate", "Ledger.pay.tip" and "Mail.copy".
+    rest: the catalog without the additions. `Upgrade` can check that its remaining changes are declared.
     """
 
     def __init__(self, catalog: Catalog, base: Catalog, version: int) -> None:
@@ -154,7 +163,7 @@ class Additions:
     # Each of these methods returns its argument without the additions, and puts those into `names`.
 
     def _cut_command(self, name: str, command: Command) -> Command | None:
-        """None: the whole command is an addition."""
+        """Return a command without its added fields, or None if the whole command is an addition."""
         owner = name.rpartition(".")[0]
         if owner not in self._addable or 0 < command.removed <= self._version:
             return command
@@ -182,7 +191,10 @@ class Additions:
         return replace(types, values=tuple(values))
 
     def _cut_values(self, values: ValueType, base: Schema, is_current: bool) -> ValueType:
-        """Only the leader encodes a job, so replicas need not get the same bytes."""
+        """Return the value type of a dictionary or queue without its added fields.
+
+        `is_compared` is cleared, because only the leader encodes a job, so replicas need not get the same bytes.
+        """
         if values.is_set:  # A release that lacks a field could not tell the members apart.
             return values
         schema = self._cut_fields(values.schema, base, self.names if is_current else set(), is_stored=True)

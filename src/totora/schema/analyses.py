@@ -30,7 +30,11 @@ _Parts: TypeAlias = tuple[ref[Any], ...]
 
 
 class _Cache:
-    """tables: the results of each analysis. period: is replaced when running analyses must not be kept."""
+    """The state that all functions with `@once_per_type` share.
+
+    tables: the cached results of each function.
+    period: a token that is replaced when the results of running analyses must not be cached.
+    """
 
     def __init__(self) -> None:
         self.tables: list[dict[Hashable, Any]] = []
@@ -86,7 +90,7 @@ def forget_analyses() -> None:
 
 
 def _key_of(hint: Any, parts: list[Any]) -> Hashable:
-    """The key for an annotation. parts: receives the objects whose `id` is in the key.
+    """Return the cache key of an annotation, and append to `parts` the objects whose `id` is in that key.
 
     `list[A]` and `A | B` are new objects each time, so their key consists of their parts. All other annotations count
     by identity. `typing` reuses those that it creates, such as `Literal[1]`.
@@ -101,7 +105,11 @@ def _key_of(hint: Any, parts: list[Any]) -> Hashable:
 
 
 def _parts_of(hint: Any) -> _Parts | None:
-    """None: a part has no weak references, like the text in `list["Row"]`, so the result cannot be kept."""
+    """Return weak references to the objects whose `id` is in the cache key of an annotation.
+
+    Returns None if one of them allows no weak reference, like the text in `list["Row"]`. The result for such an
+    annotation cannot be cached.
+    """
     parts: list[Any] = []
     _key_of(hint, parts)
     try:

@@ -32,7 +32,7 @@ _LIMITS: Final = ("gt", "ge", "lt", "le", "multiple_of", "min_length", "max_leng
 
 
 class Member(NamedTuple):
-    """One alternative of an annotation.
+    """A member of a union in an annotation, or the whole annotation if that is no union.
 
     kind: its class, without type arguments.
     is_limited: `msgspec.Meta` limits its value or its length.
@@ -63,7 +63,10 @@ def members_of(hint: Any, *, is_limited: bool = False) -> Iterator[Member]:
 
 
 def _is_read_only(kind: Any) -> bool:
-    """Python 3.11 has this qualifier only in `typing_extensions`."""
+    """Whether this is the qualifier `ReadOnly`.
+
+    It is found by name, because Python 3.11 has it only in `typing_extensions`.
+    """
     return not isinstance(kind, type) and getattr(kind, "__name__", "") == "ReadOnly"
 
 
@@ -83,7 +86,10 @@ def field_hints(record: Any) -> dict[str, Any]:
 
 @once_per_type
 def require_safe(hint: Any) -> None:
-    """Raises TypeError if msgspec would corrupt memory for this annotation. The fields of models are checked separately."""
+    """Check that msgspec can use an annotation without corrupting memory, and raise TypeError if not.
+
+    The fields of pydantic models are checked separately.
+    """
     _require_safe(hint, [])
 
 
@@ -130,6 +136,9 @@ def _has_attributes(kind: type) -> bool:
 
 
 def _builtin_base(kind: type) -> type | None:
-    """msgspec creates a dataclass without `__new__`, so the memory of a base class that is written in C stays invalid."""
+    """Return a base of a dataclass or attrs class that is written in C, apart from `object`, or None.
+
+    msgspec creates such a record without calling `__new__`, so the memory of that base would stay invalid.
+    """
     bases = kind.__mro__[:-1] if _has_attributes(kind) and not issubclass(kind, msgspec.Struct) else ()
     return next((base for base in bases if isinstance(vars(base).get("__new__"), BuiltinMethodType)), None)

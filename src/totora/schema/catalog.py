@@ -27,20 +27,22 @@ RELEASES_MAX: Final = 8
 """The number of versions in `Catalog.releases`: the one in force, and the latest ones."""
 
 VALUES: Final = ""
-"""The name of the values of a dictionary, a set or a queue, in place of an attribute."""
+"""The key that stands for the values of a dictionary, set or queue where the name of an attribute is expected."""
 
 UNKNOWN_CODE: Final = -1
-"""In `Release.decoding`: there is such code, but it has no fingerprint."""
+"""The value in `Release.decoding` for a program that runs code while decoding, whose fingerprint is not known."""
 
 
 class Release(msgspec.Struct, frozen=True, omit_defaults=True):
-    """What one program can read.
+    """The types that one version of the user's program can read, as a data directory remembers them.
 
-    objects: its schemas, by the name of the object and the stored name of the attribute.
-    decoding: the fingerprints of the code with which it decodes values, named as in `Catalog.decoding`; 0: there is none.
-    is_partial: it has not recorded itself. Its attributes may have had other types, and decoding may have run more code.
-    obstacle: why it may be unable to read what a program with a later version has stored; None: there was no such program.
-    digest: shows the next start whether its program is the same.
+    objects: the schemas, by the name of the object and the stored name of the attribute.
+    decoding: the fingerprints of the code that runs while values are decoded, named as in `Catalog.decoding`. A 0 means
+        that there is no such code.
+    is_partial: the program did not write this description itself. Its attributes may have had other types, and decoding
+        may have run more code.
+    obstacle: why the program may be unable to read what a later version has stored, or None if no later one has run.
+    digest: lets the next start tell whether it has the same program.
     """
 
     objects: dict[str, dict[str, Schema]] = msgspec.field(default_factory=dict)
@@ -51,7 +53,7 @@ class Release(msgspec.Struct, frozen=True, omit_defaults=True):
 
 
 class Command(msgspec.Struct, frozen=True, omit_defaults=True):
-    """One command.
+    """The type of a command's entries, and the versions in which the command exists.
 
     since: the version of the state machine that added it.
     removed: the version of the program that removed it; 0: none.
@@ -67,7 +69,10 @@ class Command(msgspec.Struct, frozen=True, omit_defaults=True):
         return includes(version, self.since) and not 0 < self.removed <= program_of(version)
 
     def after(self, former: Command) -> Command:
-        """This command, with the knowledge that earlier entries leave out the defaults of some records."""
+        """Return this command with `omits_defaults` set on each record that had it in the former program.
+
+        The entries that the former program wrote still leave out those defaults.
+        """
         labels = {record.label for record in former.schema.records if record.omits_defaults}
         records = (
             replace(each, omits_defaults=True) if each.label in labels else each
@@ -79,7 +84,7 @@ class Command(msgspec.Struct, frozen=True, omit_defaults=True):
 class ValueType(msgspec.Struct, frozen=True, omit_defaults=True):
     """The type of the values of a dictionary, a set or a queue.
 
-    version: of the latest program that had it.
+    version: the version of the latest program that had this type.
     is_compared: commands can add values. Then each replica encodes them itself, and all must get the same bytes.
     """
 
@@ -89,7 +94,7 @@ class ValueType(msgspec.Struct, frozen=True, omit_defaults=True):
     is_compared: bool = False
 
     def use_after(self, former: ValueType) -> Use:
-        """What decides whether this type may follow another one."""
+        """Return the kind of comparison that decides whether this type may replace the former one."""
         return Use.MEMBERS if self.is_set or (self.is_compared and former.is_compared) else Use.VALUES
 
 
@@ -102,8 +107,8 @@ class ObjectTypes(msgspec.Struct, frozen=True, omit_defaults=True):
     migrations: the version of each migration.
     named_migrations: the same migrations with their names. Release 0.6.0 stores none.
     removed: the version that removes it; 0: none, or release 0.6.0 has stored these types.
-    unlogged: only in data directories and backups: those of `values` that were replaced while the log had no catalog. A later
-        catalog lacks them, because it begins with the types that all members have then.
+    unlogged: the types in `values` that were replaced while the log had no catalog. Only data directories and
+        backups have them, because the log's catalog begins with the types that all members have at that time.
     """
 
     attributes: dict[str, Schema] = msgspec.field(default_factory=dict)
@@ -145,24 +150,31 @@ class ObjectTypes(msgspec.Struct, frozen=True, omit_defaults=True):
 
 
 class Catalog(msgspec.Struct, frozen=True, omit_defaults=True):
-    """The types of one program.
+    """The schemas of all commands and stored data of one program, with what is remembered of earlier programs.
 
-    commands: by name; "" for entries without a tag.
-    objects: by name. Empty: there are none, or release 0.2.0 stored only their commands.
-    version: the latest version of the program; 0: it has no state machine.
-    baseline: the earliest version that it can execute.
-    decoding: the checksums of the code with which programs have decoded stored values, by the name of these values
-        (`classes.node.apply.stored_values`). Only data directories and backups have them.
-    needs_marks: other members may run the previous program, so additions must wait for a version. Not so in `totora run --dev`.
-    releases: by version, the last program that has run on the data, from the version in force on. They too
-        are only in data directories and backups.
-    withdrawn: the additions that it removes by their names, each with the version. In the log, also the objects and
+    commands: the commands by name. Entries without a tag have the name "".
+    objects: the replicated objects by name. Release 0.2.0 left this empty, and stored only their commands.
+    version: the latest version of the program, or 0 if it has no state machine.
+    baseline: the earliest version that the program can execute.
+    needs_marks: other members may run the previous program, so additions must wait for a version. It is false in
+        `totora run --dev`.
+    withdrawn: the additions that the program removes by name, each with the version. In the log, also the objects and
         attributes that its marks have removed.
-    required: only in the log: the catalog with which its version came into force, if that was another one. No release may
-        lack a part of it.
-    leaders: only in the log: the digests of the latest releases that have led in its version, and have declared their additions.
-    first_versions: only in the log: for the leases and each part of a queue, the earliest version whose entries may use it.
-    history: only in the log, data directories and backups. None: release 0.6.0 or an earlier one wrote this catalog last.
+    history: the migrations that have run. Only the log, data directories and backups have it, and it is None if release
+        0.6.0 or an earlier one wrote this catalog last.
+
+    Only data directories and backups have these fields:
+
+    decoding: the checksums of the code with which programs have decoded stored values, by the name of these values
+        (`classes.node.apply.stored_values`).
+    releases: the last program of each version that has run on the data, from the version in force on.
+
+    Only the log has these:
+
+    required: the catalog with which the version came into force, if that was another one. No release may lack a part of
+        it.
+    leaders: the digests of the latest releases that have led in this version, and have declared their additions.
+    first_versions: for the leases and each part of a queue, the earliest version whose entries may use it.
     """
 
     commands: dict[str, Command] = msgspec.field(default_factory=dict)
@@ -187,7 +199,10 @@ class Catalog(msgspec.Struct, frozen=True, omit_defaults=True):
         return VersionRange(self.baseline, self.version)
 
     def history_after(self, former: MigrationHistory | None, in_force: int) -> MigrationHistory:
-        """The history to store with this program. Without a former one, its migrations count as those that have run."""
+        """Return the history of migrations to store when this program takes over the data.
+
+        If the data has no history yet, this program's migrations count as those that have run.
+        """
         if former is None:
             return MigrationHistory(self.migrations, complete_after=self.baseline, first_version=self.version)
         removals = {name: types.removed for name, types in self.objects.items()}
@@ -210,9 +225,10 @@ class Catalog(msgspec.Struct, frozen=True, omit_defaults=True):
         )
 
     def after(self, former: Catalog | None, version: int, *, is_logged: bool = False) -> Catalog:
-        """The catalog to store when this program follows another one.
+        """Return the catalog to store when this program takes over the data of a former one.
 
-        version: the one in force. is_logged: the log has recorded the types with which the former one has stored values.
+        version: the version in force.
+        is_logged: the log has recorded the types with which the former program has stored values.
         """
         if former is None:
             return self
@@ -241,7 +257,11 @@ class Catalog(msgspec.Struct, frozen=True, omit_defaults=True):
         return {each: known[each] for each in kept}
 
     def _partial_release(self) -> Release:
-        """Release 0.4.0 has kept only the first types of the attributes, and its checksums leave out constants."""
+        """Reconstruct what the program of this catalog can read, for a catalog that has no `releases`.
+
+        The result is incomplete: release 0.4.0 kept only the first types of the attributes, and its checksums leave out
+        constants.
+        """
         decoding = {name: UNKNOWN_CODE if each[-1] else 0 for name, each in self.decoding.items() if each}
         return Release(self._schemas(has_attributes=self.version == 1), decoding, is_partial=True)
 
@@ -254,7 +274,7 @@ class Catalog(msgspec.Struct, frozen=True, omit_defaults=True):
         }
 
     def with_decoding(self, former: Catalog | None, checksums: Mapping[str, int]) -> Catalog:
-        """This catalog, with the checksums of the former one, and then those of this program."""
+        """Return this catalog with `decoding` set to the former catalog's checksums, followed by this program's."""
         known = {} if former is None else former.decoding
         decoding = {
             name: (*(each for each in known.get(name, ()) if each != own), own)[-DECODING_CODES_MAX:]
@@ -267,7 +287,7 @@ class Catalog(msgspec.Struct, frozen=True, omit_defaults=True):
 
     @staticmethod
     def decode(data: bytes) -> Catalog | None:
-        """Decode a catalog; None: `data` is empty, as in earlier releases. Raises ConfigurationError."""
+        """Decode a catalog, or return None for the empty data of earlier releases. Raises ConfigurationError."""
         if not data:
             return None
         try:

@@ -31,17 +31,22 @@ class Use(enum.Enum):
     """What the values of a type are used for. This decides which changes are safe."""
 
     ENTRIES = enum.auto()
-    """Programs of both versions must decode every value to the same thing."""
+    """The values are log entries, which the programs of both versions must decode to the same thing."""
     MEMBERS = enum.auto()
-    """A set compares the encodings of its members, so the order of all fields counts too."""
+    """The values are compared by their encodings, like the members of a set, so the order of fields counts too."""
     VALUES = enum.auto()
-    """Values are decoded when they are read, so the new type must accept all of the former one."""
+    """The values are stored as bytes and decoded when they are read, so the new type must accept all former ones."""
     STATE = enum.auto()
-    """A snapshot is decoded at once. A narrower type is safe, because a value that it excludes is an error."""
+    """The values are in a snapshot, which is decoded at once.
+
+    A narrower type is safe, because a value that it excludes is an error.
+    """
     DECODED = enum.auto()
-    """Only whether the second type decodes each value of the first counts."""
+    """The comparison asks only whether the second type can decode every value of the first."""
     RESTORED = enum.auto()
-    """The same for the values in a saved state, which leave out no default and may have unknown fields.
+    """The comparison asks only whether the second type can restore a saved state of the first.
+
+    Such values leave out no default, and may have unknown fields.
 
     A field whose removal is declared does not count, because no snapshot lacks it until that version is in force.
     """
@@ -69,7 +74,11 @@ class Difference(Exception):
         self.missing: Final = missing
 
     def conflict(self, name: str, remedy: str) -> Conflict:
-        """name: what has this type. remedy: used if the difference has none."""
+        """Turn this difference into a `Conflict` with a message for the user.
+
+        name: the command or other thing that has this type.
+        remedy: the advice to give if the difference has none of its own.
+        """
         return Conflict(": ".join(filter(None, (name, str(self), self.remedy or remedy))), self.missing)
 
 
@@ -79,7 +88,7 @@ def difference(former: Schema, now: Schema) -> Difference | None:
 
 
 def paired_fields(former: Schema, now: Schema) -> Iterator[tuple[Record, Field, Field]]:
-    """Each field of the former type that the new one reads, whatever their types: the new record, and both fields."""
+    """Yield (new record, former field, new field) for each former field that the new type reads, whatever its type."""
     same = ((index, index) for index in range(len(now.records)))
     for old, new in same if former == now else sorted(SchemaComparison(former, now, Use.STATE).compared):
         record = now.records[new]
@@ -149,7 +158,7 @@ class SchemaComparison:
 
     @property
     def record_pairs(self) -> list[RecordPair]:
-        """The records that `compared` names."""
+        """Each former record that was compared, together with the new record that replaces it."""
         return [
             RecordPair(
                 self._former.records[old],
@@ -201,14 +210,17 @@ class SchemaComparison:
         return self._use is not Use.ENTRIES or self._may_add_members(former, now, added, path)
 
     def _untyped_fits(self, former: Kind, now: Kind) -> bool:
-        """`_fits` if one of the types says nothing about its values."""
+        """Whether the new type may replace the former one, if one of them is "any" or the former is "custom"."""
         if former == "custom":
             return True
         is_narrowed = self._use is Use.STATE and _is_plain(now) and not _rounds(now)
         return _is_plain(former) and (now == "any" or is_narrowed)
 
     def _may_add_members(self, former: Kind, now: Kind, added: list[Kind], path: str) -> bool:
-        """In a union of entries, only a record can get a mark. Each one that lacks it is a conflict of its own."""
+        """Report each record that was added to a union of entries without `@evolved(since=...)` as a conflict.
+
+        Returns False if a new member is no record, because only records can have that declaration.
+        """
         labels = [self._now.records[new].label for new in added if isinstance(new, int)]
         for label in labels:
             remedy = f"write @evolved(since={self._next_version}) above {label}"
@@ -225,7 +237,7 @@ class SchemaComparison:
         return alike[0] if alike else next(self._other_successors(former, members), None)
 
     def _other_successors(self, former: Kind, members: tuple[Kind, ...]) -> Iterator[Kind]:
-        """The members of another category that this use allows, the best one first."""
+        """Yield the union members of another kind that may replace a former type, such as float for int, best first."""
         if _category(self._former, former) == "int" and not self._is_exact:
             yield from (new for new in members if _category(self._now, new) == "float")
         if self._use is not Use.ENTRIES:
@@ -320,7 +332,7 @@ class SchemaComparison:
         self._compare_unpaired(former, now, gone, path)
 
     def _compare_unpaired(self, former: Record, now: Record, gone: list[Field], path: str) -> None:
-        """The fields that only one of the records has."""
+        """Check the fields that were removed from a record or added to it, including those that look renamed."""
         added = new_fields(former, now)
         unmarked = [new for new in added if new.since == 1]
         undeclared = [old for old in gone if not self._may_drop(now, old)]
@@ -356,7 +368,7 @@ class SchemaComparison:
                 self.conflicts.append(Difference(_joined(path, read), "is missing"))
 
     def _compare_names(self, former: Record, now: Record, path: str) -> None:
-        """A name that both records have must refer to the same stored field."""
+        """Check that each attribute name that both records have still refers to the same stored field."""
         before = {field.attribute or field.name: (at, field) for at, field in enumerate(former.fields)}
         for position, field in enumerate(now.fields):
             at, old = before.get(field.attribute or field.name, (position, field))
@@ -453,7 +465,11 @@ class SchemaComparison:
         successor: Field | None,
         path: str,
     ) -> None:
-        """unmarked: the new fields without a mark. successor: the one of them that this field has probably become."""
+        """Handle a field that the new record lacks: note it in `dropped`, or raise a Difference with the remedy.
+
+        unmarked: the new fields that are not declared with `added=`.
+        successor: the one of them to which this field was probably renamed.
+        """
         if self._may_drop(now, field):
             self.dropped.setdefault(former, {})[field.name] = None
             return

@@ -11,7 +11,7 @@ Place: TypeAlias = Literal["type", "command", "class", "migration", "objects"]
 class Missing(NamedTuple):
     """A declaration that the program lacks.
 
-    name: of the record or enum, the command, or the object.
+    name: the name of the record or enum, the command, or the object.
     keyword: such as "since", "added" or "Removed".
     key: the field, member, parameter or attribute, if the keyword takes a dictionary. The first name of a migration.
     value: the first name for "renamed" and "name", and the version for "Baseline". None: the version of the new release.
@@ -25,7 +25,11 @@ class Missing(NamedTuple):
 
 
 class Conflict(NamedTuple):
-    """text: the change and its remedy, for users. missing: empty if the remedy is another edit."""
+    """A change of a program that its stored data does not allow.
+
+    text: the change and its remedy, for users.
+    missing: the declarations that would allow it. This is empty if the remedy is another edit.
+    """
 
     text: str
     missing: tuple[Missing, ...] = ()

@@ -26,7 +26,10 @@ _COLLECTIONS: Final = (list, tuple, set, frozenset)
 
 
 def flat_classes(hint: Any) -> frozenset[type]:
-    """The classes whose values need no search: scalars, and the structs of this type that have only scalar fields."""
+    """Return the classes whose values `first_conversion` need not search.
+
+    They are the scalars, and the structs of this type that have only scalar fields.
+    """
     info = type_info(hint)
     members = info.types if isinstance(info, mi.UnionType) else (info,)
     return CONSTANT.union(
@@ -46,7 +49,10 @@ def is_plain_data(hint: Any) -> bool:
 
 
 def first_conversion(sent: Any, decoded: Any) -> tuple[type, type] | None:
-    """The class of a record in a value, and the other class that it has in the decoded copy. None: there is no such record."""
+    """Find a record or enum member in a value whose class differs in the decoded copy.
+
+    Returns both classes, or None.
+    """
     waiting: list[tuple[Any, Any]] = [(sent, decoded)]
     while waiting:
         one, other = waiting.pop()
@@ -58,7 +64,9 @@ def first_conversion(sent: Any, decoded: Any) -> tuple[type, type] | None:
 
 
 def _has_only_scalars(value: Any) -> bool:
-    """Recognizes the usual innermost values, several times faster than a search of their pairs."""
+    """Whether a value is a list, dictionary or struct of scalars only, which is much faster than
+    searching its parts.
+    """
     if type(value) is list:
         return CONSTANT.issuperset(map(type, value))
     if type(value) is dict:
@@ -67,7 +75,11 @@ def _has_only_scalars(value: Any) -> bool:
 
 
 def _loses_meaning(sent: type, decoded: type) -> bool:
-    """A record without fields counts too, because its class is all that it says. An enum may stand for its plain value."""
+    """Whether a value of the class `sent` loses its meaning if it arrives as another class, `decoded`.
+
+    Every record does, even one without fields, because its class is all that it says. An enum member may arrive as its
+    plain value, but not as a member of another enum.
+    """
     if issubclass(sent, Enum):
         return issubclass(decoded, Enum)
     return is_msgspec_record(sent) or is_model(sent)

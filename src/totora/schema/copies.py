@@ -43,7 +43,7 @@ def _raise(error: Exception) -> NoReturn:
 
 
 def copied(value: T) -> T:
-    """A copy of the containers and records in a value. Raises InvalidRequest if they do not end."""
+    """Copy the containers and records in a value. Raises InvalidRequest if it is too deep or contains itself."""
     try:
         result: T = _copy(value)
     except RecursionError:
@@ -52,7 +52,10 @@ def copied(value: T) -> T:
 
 
 def copied_if_mutable(value: T) -> T:
-    """Like `copied`, but a constant stays the same object, for a test with `is`. So does a value that does not end."""
+    """Copy a value only if a part of it can change, so that a constant stays the same object for a test with `is`.
+
+    A value that is nested too deeply or contains itself is not copied either.
+    """
     try:
         return copied(value) if _is_mutable(value) else value
     except (InvalidRequest, RecursionError):
@@ -99,7 +102,7 @@ def _copy(value: Any) -> Any:
     if issubclass(kind, _BASES):
         try:
             return _copy_of_subclass(value)
-        except TypeError:  # It is written in C, and read-only like `time.struct_time`.
+        except TypeError:  # The subclass is written in C, and read-only like `time.struct_time`.
             return value
     if issubclass(kind, bytearray | memoryview):
         return bytes(value) if kind is memoryview else bytearray(value)
@@ -107,7 +110,11 @@ def _copy(value: Any) -> Any:
 
 
 def _copy_of_model(value: Any) -> Any:
-    """Uses no attributes, because those of deprecated fields warn when they are read, and cannot be assigned."""
+    """Copy a pydantic model and its fields.
+
+    This goes through `__dict__`, because the attributes of deprecated fields warn when they are read, and cannot be
+    assigned.
+    """
     if (duplicate := copy(value)) is not value:
         fields = vars(duplicate)
         for name in fields.keys() & fields_of(type(value)):
@@ -116,7 +123,11 @@ def _copy_of_model(value: Any) -> Any:
 
 
 def _copy_of_subclass(value: Any) -> Any:
-    """Uses only methods of the base class, as the encoder does. Those of the subclass may have other parameters, or effects."""
+    """Copy an instance of a subclass of a built-in collection.
+
+    Like the encoder, this uses only methods of the base class. Those of the subclass may have other parameters, or side
+    effects.
+    """
     kind: Any = type(value)
     base: Any = next(each for each in _BASES if issubclass(kind, each))
     items = _copy(list(base.items(value) if issubclass(kind, dict) else base.__iter__(value)))

@@ -18,21 +18,28 @@ _DIGEST_BYTES: Final = 4
 
 
 class Fact(NamedTuple):
-    """One declaration. version: the one with which it takes effect; 1 if it has no mark."""
+    """A single statement about a program's stored data, such as that a field exists or was removed.
+
+    version: the version with which it takes effect, or 1 if none is declared.
+    """
 
     version: int
     what: tuple[object, ...]
 
 
 class Marks(msgspec.Struct, frozen=True, array_like=True):
-    """The digest of the facts of one version."""
+    """The digest of everything that a program declares about its stored data for one version."""
 
     version: Number
     digest: Number
 
 
 class Declarations(msgspec.Struct, frozen=True, array_like=True):
-    """whole: the digest of all facts. marks: the latest versions after 1 that have facts, each with their digest."""
+    """Digests of what a release declares about its stored data, which members compare before a version rises.
+
+    whole: the digest of all declarations.
+    marks: a digest for each of the latest versions after 1 that declare something.
+    """
 
     whole: Number
     marks: Annotated[tuple[Marks, ...], msgspec.Meta(max_length=VERSIONS_MAX)] = ()
@@ -45,9 +52,10 @@ class Declarations(msgspec.Struct, frozen=True, array_like=True):
         return Declarations(_digest(known), tuple(marks))
 
     def first_difference(self, other: Declarations, first: int, last: int, *, same_version: bool) -> int:
-        """The earliest of these versions that two releases may declare differently; 0: none.
+        """Return the earliest version from `first` to `last` that two releases may declare differently, or 0.
 
-        same_version: both have the same latest version. Otherwise what has no mark may belong to the later one.
+        same_version: both have the same latest version. Otherwise a change that names no version may belong to the
+            later release.
         """
         if first > last or self.whole == other.whole:
             return 0

@@ -33,10 +33,10 @@ def decoder_of(hint: Any) -> Callable[[Any], Any]:
 
 
 def reader_of(hint: Any) -> Callable[[Any], Any]:
-    """A faster `decoder_of`, for data that was checked when it was written.
+    """Return a decoder that is faster than that of `decoder_of`, for data that was checked when it was written.
 
-    A hook gets the fields of a model without their types, so it must encode and decode them again. A model, or a list or
-    dictionary of models, is decoded only once here.
+    msgspec's hook gets the fields of a pydantic model without their types, so it must encode and decode them again. A
+    model, or a list or dictionary of models, is decoded only once here.
     """
     decode = decoder_of(hint)
     origin = get_origin(hint) if get_origin(hint) in (list, dict) and get_args(hint) else None
@@ -60,7 +60,10 @@ def reader_of(hint: Any) -> Callable[[Any], Any]:
 
 
 def _builder(model: Any) -> _Build:
-    """A faster `model_with`, which takes over the dictionary."""
+    """Return a function that creates a pydantic model from its decoded fields, faster than `model_with` does.
+
+    The model takes over the dictionary that the function gets.
+    """
     base, names, new = sys.modules["pydantic.main"].BaseModel, list(first_names(model)), object.__new__
     given, is_renamed = set(names), names != list(first_names(model).values())
     has_usual_state = model.__setstate__ is base.__setstate__ and set(base.__slots__) == set(STATE_KEYS)
@@ -82,7 +85,7 @@ def _builder(model: Any) -> _Build:
 
 
 def validating_decoder_of(hint: Any) -> Callable[[Any], Any]:
-    """Like `decoder_of`, for an argument that a person wrote: each model is a `completed_model`."""
+    """Return a decoder for an argument that a person wrote. It validates each pydantic model with `completed_model`."""
     return msgspec.msgpack.Decoder(with_unions(hint), dec_hook=_validated).decode
 
 
@@ -92,7 +95,7 @@ def _validated(kind: Any, data: Any) -> Any:
 
 
 def checking_decoder_of(hint: Any) -> Callable[[Any], Any]:
-    """Like `decoder_of`, for a record that a person edited: each model must pass `check_model`."""
+    """Return a decoder for a record that a person edited. Each pydantic model in it must pass `check_model`."""
     return msgspec.msgpack.Decoder(with_unions(hint), dec_hook=_checked).decode
 
 
@@ -108,8 +111,10 @@ def _given_fields(model: Any, data: Any) -> list[str]:
 
 
 def instance_check(hint: Any) -> Callable[[Any], object]:
-    """A trial decoding of a value, which also raises ValueError if a model is expected and something else is
-    given. A dictionary or another model may have the same encoding, but has not passed the validators.
+    """Return a function that encodes and decodes a value as a trial.
+
+    It also raises ValueError if a pydantic model is expected and something else is given. A dictionary or another model
+    may have the same encoding, but has not passed the validators.
     """
     encode_marked = msgspec.msgpack.Encoder(enc_hook=_mark).encode
     decode = msgspec.msgpack.Decoder(with_unions(hint), dec_hook=_marked).decode
@@ -117,9 +122,12 @@ def instance_check(hint: Any) -> Callable[[Any], object]:
 
 
 def _mark(model: Any) -> Any:
-    """The fields and the classes of a model. Raises ValueError if a value without a type would change."""
+    """Encode a pydantic model for `instance_check`, as its fields and the names of its class and bases.
+
+    Raises ValueError if a value in a field with `Any` would arrive changed.
+    """
     kind, data = model.__class__, field_values(model)
-    if not is_model(kind):  # A frozen time.
+    if not is_model(kind):  # It is a date or time of freezegun.
         return data
     for name, decode in _untyped_fields(kind).items():
         value, copy = vars(model)[name], decode(encode(data[name]))
@@ -184,7 +192,10 @@ def _restore(model: Any, data: Any, hook: _Hook) -> Any:
 
 
 def model_with(model: Any, found: dict[str, Any], unset: Container[str]) -> Any:
-    """A model with these stored fields. unset: the first names of those that are not in `model_fields_set`."""
+    """Create a pydantic model from its stored fields, with defaults for the missing ones.
+
+    unset: the stored names of the fields that are not in `model_fields_set`.
+    """
     names = first_names(model)
     fields = {name: found[name] if name in found else _default(model, name) for name in names}
     return restored(model, fields, {name for name in found if names[name] not in unset})

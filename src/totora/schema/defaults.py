@@ -19,7 +19,7 @@ _EMPTY: Final = (list, dict, set, frozenset, tuple, bytearray, bytes, str, int, 
 
 
 def default_of(field: mi.Field) -> bytes | None:
-    """The encoded default of a field, or COMPUTED; None: it has none."""
+    """Return the encoded default of a field, COMPUTED if that may vary, or None if the field has no default."""
     factory: Any = field.default_factory
     if factory is msgspec.NODEFAULT and field.default is msgspec.NODEFAULT:
         return None

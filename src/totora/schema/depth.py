@@ -14,16 +14,19 @@ import msgspec
 DEPTH_MAX: Final = 200
 
 CALL_DEPTH_MAX: Final = DEPTH_MAX + 1
-"""A call is an array of its arguments."""
+"""The nesting limit for a call, which has one more level because it is an array of its arguments."""
 
 TOO_DEEP: Final = (
     f"is nested more than {DEPTH_MAX} levels deep, or contains itself: "
     "keep the items in a dictionary, and refer to them by keys"
 )
-"""The end of the error message."""
+"""The end of the error message for a value that exceeds `DEPTH_MAX`."""
 
 _SPLIT_LEVELS: Final = 4
-"""The outer levels that msgspec splits into items. Each one reads the data again, but much faster than `_scan`."""
+"""The number of outer levels that msgspec splits into items.
+
+Each split reads the data again, but much faster than `_scan`.
+"""
 
 _ARRAYS: Final = frozenset((*range(0x90, 0xA0), 0xDC, 0xDD))
 _MAPS: Final = frozenset((*range(0x80, 0x90), 0xDE, 0xDF))
@@ -37,7 +40,10 @@ _FIXED_BYTES: Final = (
     | {0xC7: 1, 0xC8: 1, 0xC9: 1}  # the type of an extension
     | dict(zip(range(0xCA, 0xD9), (4, 8, 1, 2, 4, 8, 1, 2, 4, 8, 2, 3, 5, 9, 17), strict=True))
 )
-"""The bytes that follow the first one of an item, without a length and what it counts."""
+"""The size of the fixed part of a MessagePack item after its first byte, by that byte.
+
+A length field, and the data that it counts, are not included.
+"""
 
 _FLOAT: Final = b"\xcb"
 _FLOAT_BYTES: Final = 9
@@ -74,7 +80,10 @@ def _exceeds(data: bytes, depth_max: int) -> bool:
 
 
 def _has_only_floats(container: bytes) -> bool:
-    """The bytes of floats often look like arrays and maps. But all floats have the same size."""
+    """Whether an encoded array or map has only floats, which is quick to test because they all have the same size.
+
+    The bytes of floats often look like the headers of arrays and maps, so they would otherwise force a slower check.
+    """
     start = _header(container, 0)[1]
     return container.startswith(_FLOAT, start) and not container[start::_FLOAT_BYTES].strip(_FLOAT)
 
@@ -99,7 +108,7 @@ def _header(data: bytes, position: int) -> tuple[int, int]:
 
 
 def _scan(data: bytes, depth_max: int) -> bool:
-    """`is_too_deep` in one pass over all items."""
+    """Whether an encoded value has more than `depth_max` levels, found in one pass over all items without recursion."""
     outer: list[int] = []  # For each open container: the items that follow it in its parent.
     position, remaining = 0, 1
     while position < len(data):

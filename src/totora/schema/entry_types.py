@@ -60,7 +60,7 @@ class CommandDigests(msgspec.Struct, frozen=True, array_like=True):
     recent: a digest of the commands of each of the latest versions that changed them, the newest first. It identifies
         programs that have deleted commands of version 1.
     versions: the version of each digest in `recent`. Release 0.4.0 sends none.
-    migrations: None: there is no room for them, or the sender runs release 0.6.0 or earlier.
+    migrations: the digests of the migrations, or None if they do not fit or the sender runs release 0.6.0 or earlier.
     """
 
     first: _Digest
@@ -104,7 +104,7 @@ class EntryTypes:
     version: the latest version of the state machine that the program knows; 0: there is no state machine.
     values: the form of the values of each object, by the name of the object.
     objects, baseline, needs_marks: see `Catalog`.
-    interface: that of the objects or methods; None: there are none.
+    interface: the types of the calls of the objects or methods, or None if there are none.
     """
 
     fingerprint: bytes
@@ -122,12 +122,18 @@ class EntryTypes:
 
     @cached_property
     def object_bits(self) -> int:
-        """A bit for the name of each transactional object. A client that shares none with a node has another program."""
+        """A bit mask with a hashed bit for the name of each transactional object.
+
+        A client that shares no bit with a node has another program.
+        """
         names = (name for name, types in self.objects.items() if types.is_transactional)
         return sum({1 << zlib.crc32(name.encode()) % 61 for name in names})
 
     def fixed_digest(self, version: int) -> int:
-        """Of the commands of this version that no release can add without a mark. It is never 0."""
+        """Return a checksum of the names of this version's commands that cannot be added without a new version.
+
+        It is never 0.
+        """
         addable = addable_objects(self.catalog)
         names = (name for name, each in self.commands.items() if each.exists_in(version))
         return (
@@ -240,7 +246,7 @@ class EntryTypes:
     def require_compatible(
         self, source: str, former: Catalog | None, version: int, *, may_add: bool = False
     ) -> None:
-        """Raises ConfigurationError, with the remedy, if this program would change the meaning of stored data.
+        """Check that this program keeps the meaning of stored data, and raise ConfigurationError with a remedy if not.
 
         source: the data directory or backup.
         former: its catalog; None: it has none.
@@ -264,7 +270,7 @@ class EntryTypes:
             raise with_reason(ConfigurationError(why), Reason.OTHER_STORED_TYPE)
 
     def require_executable(self, source: str, version: int) -> None:
-        """Raises ConfigurationError if the program no longer has the code for this version."""
+        """Check that the program still has the code for this version, and raise ConfigurationError if not."""
         if (found := program_of(version) or 1) < self.baseline:
             raise ConfigurationError(
                 f"{source} is at version {found} of the program, and this program has Baseline({self.baseline}): "
@@ -276,7 +282,10 @@ class EntryTypes:
         return command_remedy(self.version)
 
     def differs_in_force(self, other: CommandDigests, in_force: int, *, same_version: bool) -> str | None:
-        """Like `differs_from`, but later versions than the one in force may differ, so that a release can be corrected."""
+        """Describe how another program's commands differ in the version in force, or return None if they agree.
+
+        Unlike in `differs_from`, later versions may differ, so that a release can be corrected.
+        """
         own = self.summary
         if own is not None and own.versions and other.versions:
             # A node that is far behind has a version in force that the digests, or the programs, no longer have.
@@ -349,7 +358,10 @@ class EntryTypes:
         return {name: each for name, each in commands.items() if each.since == added[name.rpartition(".")[0]]}
 
     def _of_objects_in(self, other: CommandDigests) -> dict[str, Command]:
-        """The first commands of the objects of which the other program has at least one command in version 1."""
+        """Return the original commands of the objects that the other program has too.
+
+        An object counts if the other program has at least one of its commands in version 1.
+        """
         known, commands = other.short_digests(), self._first_of_objects
         shared = (name for name, command in commands.items() if command.schema.digest[:SHORT_BYTES] in known)
         objects = {name.rpartition(".")[0] for name in shared}
@@ -462,7 +474,10 @@ def json_schema_digest(entry_type: Any) -> bytes:
 
 
 def _json_schema(entry_type: Any) -> object:
-    """If two classes have the same name, msgspec adds their modules. For a class of totora, that must be the released one."""
+    """Return msgspec's JSON schema of a type, with totora's classes under the module names that were released.
+
+    msgspec includes the modules if two classes have the same name, so moving a class would change the fingerprint.
+    """
     schema = msgspec.json.schema(entry_type)
     for path, name in FIXED_NAMES.copy().items():
         current, released = path.replace(":", "."), name.replace(":", ".")

@@ -69,7 +69,7 @@ def evolved(
 
 
 def require_version(version: object, name: str) -> None:
-    """Raises ConfigurationError unless this is a later version of a program than the first."""
+    """Check that a declared version is an integer from 2 to `PROGRAM_VERSION_MAX`. Raises ConfigurationError."""
     if type(version) is not int or not 2 <= version <= PROGRAM_VERSION_MAX:
         raise ConfigurationError(
             f"the version of {name} must be an integer from 2 to {PROGRAM_VERSION_MAX:,}, not {version!r}"

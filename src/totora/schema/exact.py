@@ -1,7 +1,7 @@
-"""`exact_test`: recognizes the usual values that are read back as they are, without decoding them.
+"""`exact_test`: recognizes the usual values that would decode unchanged, without decoding them.
 
-It only accepts. Whatever it does not recognize is decoded and compared, which remains the definition.
-It can also add up their size, because a second walk would cost as much as the first.
+The test is a shortcut and never refuses a value. Whatever it does not recognize is decoded and compared. It can also
+add up the size of a value, because a second walk would cost as much as the first.
 """
 
 from __future__ import annotations
@@ -25,13 +25,19 @@ from .sizes import ENCODED_BYTES_MAX
 from .type_info import EnumValueType, ModelType, class_of, type_info
 
 LEVELS_MAX: Final = 12
-"""Deeper values are not recognized, so those that are need no check of their depth."""
+"""The deepest nesting that `exact_test` recognizes. A recognized value therefore needs no check of its depth."""
 
 Test: TypeAlias = Callable[[Any], int]
-"""Returns an estimate of the encoded size in bytes, where True counts as 1. 0 or False: the value is not recognized."""
+"""A function that returns the estimated size of an encoded value, or 0 or False if it does not recognize the value.
+
+The size is in bytes, and True counts as 1.
+"""
 
 _Classes: TypeAlias = dict[type, Test | None]
-"""The exact classes that one place accepts, each with a further test or None. Any other class ends all tests with KeyError."""
+"""The exact classes that are accepted at one position in a type, each with a further test or None.
+
+Any other class raises KeyError, which ends the whole test.
+"""
 
 _Measured: TypeAlias = frozenset[type]
 """The classes whose lengths are added to the size."""
@@ -41,7 +47,10 @@ _FEW_PAIRS: Final = 6
 
 
 def _is_exact_datetime(value: Any) -> bool:
-    """The encoding of a time with a zone may pass through a float, which has microseconds only within these years."""
+    """Whether a datetime decodes unchanged.
+
+    The encoding of one with a time zone may pass through a float, which has microseconds only within these years.
+    """
     return not value.fold and (value.tzinfo is None or (value.tzinfo is UTC and 1800 < value.year < 2200))
 
 
@@ -55,7 +64,7 @@ _SCALARS: Final[list[tuple[mi.Type, _Classes]]] = [
     (mi.TimeDeltaType(), {timedelta: None}),
     (mi.DecimalType(), {Decimal: Decimal.is_finite}),
 ]
-"""A type with a constraint equals none of these."""
+"""The accepted classes for each scalar type. A type with a constraint equals none of these, so it accepts nothing."""
 
 _DISTINCT: Final = (
     mi.NoneType,
@@ -67,15 +76,15 @@ _DISTINCT: Final = (
     mi.ListType,
     mi.DictType,
 )
-"""In a union of these, the encoding tells which member a value has."""
+"""The types whose unions are recognized, because the encoding tells to which member a value belongs."""
 
 _KEYS: Final = (mi.StrType, mi.IntType, mi.UUIDType, mi.DateType, mi.EnumType, mi.LiteralType)
-"""Different values of these stay different."""
+"""The types that are recognized as keys and as members of sets, because decoding never merges two of their values."""
 
 _ATTRIBUTES: Final = "True", "value.name{}"
 _ITEMS: Final = "len(value) == count", "value[key{}]"
 _MODEL: Final = "(fields := value.__dict__) is not None", "fields[key{}]"
-"""For `_parts`: the first condition, and the way to a part."""
+"""Pairs of source text for `_parts`: the first condition of a test, and the expression that reads a field or item."""
 
 _HOOKS: Final = re.compile("__(new|post_init|attrs_attrs|setstate|getattribute|getattr|class)__")
 _compile: Final = lru_cache(maxsize=1_024)(compile)
@@ -86,7 +95,9 @@ def never(value: Any) -> bool:
 
 
 def exact_test(hint: Any, *, needs_size: bool = False) -> Test:
-    """If a recognized value has an encoding, that decodes to the same classes and data. The test runs no code of a record.
+    """Return a quick test for values of a type that decode to the same classes and data, if they can be encoded.
+
+    The test runs no code of the user's records.
 
     needs_size: without it, the size may lack the lengths of texts, which take as long as the rest of the test.
     """

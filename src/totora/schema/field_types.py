@@ -31,7 +31,10 @@ class StandIn(type):
 
 
 class Scalar(StandIn):
-    """A URL, `SecretStr`, or an enum with `use_enum_values`. parse: creates a value from its stored form."""
+    """The stand-in for a URL, a `SecretStr`, or an enum with `use_enum_values` in a pydantic model.
+
+    parse: creates a value from its stored form.
+    """
 
     parse: Callable[[Any], Any]
 
@@ -41,7 +44,10 @@ def union_of(*members: Any) -> Any:
 
 
 def rewritten(hint: Any, replace: Callable[[Any], Any], aliases: tuple[Any, ...] = ()) -> Any:
-    """Replace the parts of an annotation, the innermost first. aliases: those that contain it."""
+    """Apply `replace` to each part of an annotation, the innermost first.
+
+    aliases: the type aliases that are being expanded, so that a recursive one ends.
+    """
     origin, arguments = get_origin(hint), get_args(hint)
     if type(hint).__name__ == "TypeAliasType" and hint not in aliases and not _is_of_pydantic(hint):
         value = rewritten(hint.__value__, replace, (*aliases, hint))
@@ -53,7 +59,10 @@ def rewritten(hint: Any, replace: Callable[[Any], Any], aliases: tuple[Any, ...]
 
 
 def field_type(hint: Any, *, use_enum_values: bool) -> Any:
-    """The type of the values of a field, without constraints. Raises TypeError if they would not stay equal."""
+    """Return the type with which a field of a pydantic model is stored, without its constraints.
+
+    Raises TypeError if a value would not equal its decoded copy.
+    """
     hint = rewritten(hint, _value_type)
     return rewritten(hint, _enum_value) if use_enum_values else hint
 
@@ -87,7 +96,7 @@ def _enum_value(hint: Any) -> Any:
 
 
 def has_text(hint: Any) -> bool:
-    """Whether values of this `field_type` need `as_text`."""
+    """Whether a result of `field_type` contains URLs or secrets, which `as_text` must convert before encoding."""
     if isinstance(hint, Scalar):
         return not isinstance(hint.hint, EnumType)
     return any(map(has_text, get_args(hint)))

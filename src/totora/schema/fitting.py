@@ -30,19 +30,25 @@ _FIELDS: Final = msgspec.msgpack.Decoder(dict[str, msgspec.Raw]).decode
 _SCALARS: Final[dict[str, Any]] = {"None": None, "Ext": msgspec.msgpack.Ext, "any": Any, "custom": Any} | {
     each.__name__: each for each in (bool, int, float, str, bytes)
 }
-"""All other types without parameters are stored as text or as a timestamp. A union has at most one of them."""
+"""The Python type for each scalar kind that MessagePack stores directly.
+
+All other types without parameters are stored as text or as a timestamp. A union has at most one of those.
+"""
 
 _PARSED: Final[dict[str, Any]] = {
     each.__name__: each for each in (date, datetime, time, timedelta, Decimal, UUID)
 }
-"""Those of them that msgspec parses itself."""
+"""The types that are stored as text or as a timestamp and that msgspec parses itself, by their names."""
 
 _COLLECTIONS: Final = ("list", "set", "tuple", "dict")
 
 
 @encoded_as("totora.schema.fitting:Unfit")
 class Unfit(Exception):
-    """The other program would lose a part of the value, or could not read it. path: that part, such as ".order.note"."""
+    """Raised if a program with the target type would lose a part of a value, or could not read it.
+
+    path: that part, such as ".order.note".
+    """
 
     def __init__(self, path: str = "") -> None:
         super().__init__()
@@ -55,7 +61,7 @@ class Fitting:
     A field that the target lacks is left out if it has its default. A default that the source leaves out is written, because
     other programs may have another one. Whatever is not of the source type stays as it is.
 
-    is_needed: False: every value stays as it is.
+    is_needed: whether any value may need a conversion.
     """
 
     def __init__(self, source: Schema, target: Schema) -> None:
@@ -72,7 +78,7 @@ class Fitting:
         return self._fit(source, target, data)
 
     def keeps(self, source: Kind, target: Kind, data: bytes) -> bool:
-        """Whether one of the types in the target reads a value of one of those in the source as it is."""
+        """Whether the type `target` can read this value of the type `source`. A scalar must also need no conversion."""
         try:
             return self._fit(source, target, data) == data or data[0] in ARRAYS or data[0] in MAPS
         except Unfit:
@@ -86,7 +92,10 @@ class Fitting:
         return found
 
     def _is_within(self, source: Kind, target: Kind, assumed: set[tuple[int, int]]) -> bool:
-        """assumed: the pairs of records that are compared already, because a type may contain itself."""
+        """Whether `target` reads every value of `source` without a conversion.
+
+        assumed: the pairs of records that are being compared already, because a type may contain itself.
+        """
         return target == "any" or all(
             any(self._is_member_within(own, other, assumed) for other in members_of(target))
             for own in members_of(source)
@@ -191,7 +200,10 @@ class Fitting:
 
 
 def has_default(field: Field, value: bytes) -> bool:
-    """0, 0.0 and False are equal, but are different values of a type that has several of them."""
+    """Whether an encoded value equals the default of a field.
+
+    0, 0.0 and False count as equal, unless the field's type allows several of them.
+    """
     members = members_of(field.kind)
     is_ambiguous = "any" in members or sum(each in members for each in ("bool", "int", "float")) > 1
     return is_default(field, value) or (not is_ambiguous and are_equal(value, field.default))
@@ -253,7 +265,10 @@ def _is_record_of(schema: Schema, record: Record, data: bytes, *, needs_tag: boo
 
 
 def is_read_alike(schema: Schema, kind: Kind, one: bytes, other: bytes) -> bool:
-    """Whether a type reads the same value from both. It ignores the fields that it lacks, and fills in constant defaults."""
+    """Whether a type reads the same value from two encodings.
+
+    It ignores the fields that it lacks, and fills in constant defaults.
+    """
     if one == other or not (one and other):
         return one == other
     if any(each[0] not in ARRAYS and each[0] not in MAPS for each in (one, other)):
@@ -331,7 +346,10 @@ def without_removed(former: Schema, now: Schema, kept: Container[str] = ()) -> S
 
 
 def unreadable_additions(schema: Schema, version: int, *, drops_fields: bool = False) -> Fitting | None:
-    """Raises Unfit for a value with a marked addition that programs of this version cannot decode; None: there is none."""
+    """Return a `Fitting` that raises Unfit for a value with a later addition that this version cannot decode.
+
+    Returns None if the type allows no such value.
+    """
     source, target = without_ignored(schema, version, drops_fields=drops_fields), schema.at(version)
     return Fitting(source, target) if SchemaComparison(source, target, Use.DECODED).conflicts else None
 
@@ -381,7 +399,11 @@ def _tag_in(record: Record, data: bytes) -> object:
 
 
 def _fit_scalar(source: Kind, target: Kind, data: bytes) -> bytes:
-    """A program that has widened an int to a float writes 1.0 for the 1 that it has read."""
+    """Return an encoded scalar in a form that the target accepts, or raise Unfit.
+
+    A whole float may become an int, because a program that has widened an int to a float writes 1.0 for the 1 that it
+    has read.
+    """
     if _accepts(target, data, source) or not _accepts(source, data, source):
         return data
     is_whole = type(value := _DECODE(data)) is float and value.is_integer() and abs(value) < 1 << 63
@@ -391,7 +413,7 @@ def _fit_scalar(source: Kind, target: Kind, data: bytes) -> bytes:
 
 
 def _accepts(kind: Kind, data: bytes, source: Kind) -> bool:
-    """source: the type with which the value was written."""
+    """Whether a type accepts an encoded scalar that was written with the type `source`."""
     for member in members_of(kind):
         if isinstance(member, int) or (scalar := _compound(member)).kind in _COLLECTIONS:
             continue

@@ -23,7 +23,10 @@ REFUSED: Final = "?"
 
 
 class CallTypes(msgspec.Struct, frozen=True, array_like=True):
-    """One command or query. Those of totora's own objects have no types here, because its rules cover their changes."""
+    """The types of the arguments and the result of a command or query.
+
+    The calls of totora's own objects have no types here, because feature levels cover their changes.
+    """
 
     is_command: bool
     arguments: Schema = ANY
@@ -31,8 +34,10 @@ class CallTypes(msgspec.Struct, frozen=True, array_like=True):
 
 
 class Interface(msgspec.Struct, frozen=True, array_like=True, dict=True, eq=False):
-    """calls: by name. values: the type of the values of each dictionary and queue.
+    """The calls and value types of one release, as callers and nodes describe them to each other.
 
+    calls: the commands and queries by name.
+    values: the type of the values of each dictionary and queue.
     stored_fields: the number of fields in the records of all attributes, which grows with additions.
     """
 
@@ -46,12 +51,12 @@ class Interface(msgspec.Struct, frozen=True, array_like=True, dict=True, eq=Fals
 
     @cached_property
     def digest(self) -> int:
-        """Equal for equal interfaces, and never 0."""
+        """A hash that identifies this interface. It is never 0."""
         return int.from_bytes(hashlib.sha256(msgspec.msgpack.encode(self)).digest()[:7], "big") | 1
 
     @staticmethod
     def decode(data: bytes) -> Interface:
-        """Raises ProtocolError."""
+        """Decode the bytes of `encoded`. Raises ProtocolError if they are invalid."""
         try:
             plain = zlib.decompressobj().decompress(data, INTERFACE_BYTES_MAX)
             return msgspec.msgpack.decode(plain, type=Interface)
@@ -59,13 +64,16 @@ class Interface(msgspec.Struct, frozen=True, array_like=True, dict=True, eq=Fals
             raise ProtocolError("interface", str(error)) from error
 
     def only(self, names: Iterable[str]) -> Interface:
-        """The part that describes these calls."""
+        """Return the part of this interface that describes the named calls."""
         calls = {name: self.calls[name] for name in sorted(names) if name in self.calls}
         owners = set(map(owner_of, calls))
         return Interface(calls, {name: each for name, each in self.values.items() if name in owners})
 
     def assumed_at(self, version: int) -> Interface:
-        """All that is known of a client of release 0.5.0: its handshake has shown the commands of this version."""
+        """Return the interface to assume for a client of release 0.5.0, which sends none.
+
+        Its handshake has shown only that it has the commands of this version.
+        """
         commands = ((name, each.arguments) for name, each in self.calls.items() if each.is_command)
         return Interface({name: CallTypes(True, each.at(version)) for name, each in commands}, {})
 
@@ -74,7 +82,7 @@ class CallMatch:
     """How the release of a node understands one call of a caller. Raises Mismatch if it cannot, whatever the arguments are.
 
     in_force: commands are decoded with its version. A timer was accepted earlier, so it may use all additions.
-    arguments, result: convert them; None: both releases have the same type.
+    arguments, result: the converters between the two releases, or None if no conversion is needed.
     lacked: the fields that the caller's records lack, see `Matching`.
     dropped: the fields of the caller's records that the node lacks.
     """
@@ -111,7 +119,8 @@ class CallMatch:
             self.arguments = Matching(written, read, purpose, in_force)
             self.lacked = {each for each in self.arguments.lacked if each[0] != self.name}
             self.dropped = self.arguments.dropped
-            # Its value would count as a default.
+            # If the caller has a field in only one of two classes with the same name, its value would count as a
+            # default.
             for label, field in sorted(self.lacked & self.arguments.given):
                 raise Mismatch(
                     f"the caller has `{field}` in only one of two classes that are named {label} here"
@@ -126,7 +135,7 @@ class CallMatch:
 
 
 def owner_of(call: str) -> str:
-    """The object whose values a call has."""
+    """Return the name of the object whose value type a call uses. For a queue's delays, that is the queue."""
     return call.rpartition(".")[0].removesuffix(".(delays)")
 
 

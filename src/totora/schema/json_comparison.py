@@ -25,7 +25,10 @@ _SEARCHES_MAX: Final = 32
 
 
 class _Part(NamedTuple):
-    """A part of a value. step: the path to it."""
+    """A field, item or key of a value, both as it was given and as it was written again after decoding.
+
+    step: the path from the enclosing value, such as ".name" or "[0]".
+    """
 
     step: str
     place: Place
@@ -34,7 +37,7 @@ class _Part(NamedTuple):
 
 
 def require_same(place: Place, given: Any, written: Any) -> None:
-    """Raises ValueError, Invalid unless both mean the same."""
+    """Check that the given JSON data means the same as that of its decoded value. Raises ValueError or Invalid."""
     if given == written:
         return
     for part in _parts(place, given, written):
@@ -45,7 +48,10 @@ def require_same(place: Place, given: Any, written: Any) -> None:
 
 
 def _parts(place: Place, given: Any, written: Any) -> Iterator[_Part]:
-    """The parts that must be the same. Raises ValueError if the two differ apart from those."""
+    """Yield the corresponding fields, items or keys of two JSON values, which the caller must compare.
+
+    Raises ValueError if the values differ in anything else.
+    """
     record = place.record_of(given)
     if record is not place.record_of(written):
         raise _changed(written)
@@ -98,7 +104,7 @@ def _parts_of_maps(place: Place, given: list[Any], written: Any) -> Iterator[_Pa
 
 
 class _Members:
-    """The written members of a set, which have this place."""
+    """Finds the members of a set, as they were given, among those that were written again after decoding."""
 
     def __init__(self, place: Place, written: list[Any]) -> None:
         self._place = place
@@ -106,7 +112,7 @@ class _Members:
         self._indexes: dict[_Fields, dict[Hashable, list[int]]] = {}
 
     def require_same(self, given: list[Any]) -> None:
-        """They may be given in any order, and twice."""
+        """Check that the given members are the written ones. They may be given in any order, and more than once."""
         # Several members may have the same candidates, which are counted once.
         groups = {id(positions): positions for positions in map(self._positions_of, given)}
         found = {position for positions in groups.values() for position in positions}
@@ -136,7 +142,10 @@ class _Members:
 
 
 def _canonical(place: Place, data: Any, ignored: _Fields = _NO_FIELDS) -> Hashable:
-    """It is equal for all spellings and orders of a value. A field that is left out has its default."""
+    """Return a hashable form of JSON data that is equal for all spellings and orders of the same value.
+
+    A field that is left out counts with its default. The fields in `ignored` do not count.
+    """
     if (record := place.record_of(data)) is not None:
         fields = record.defaults | record.by_name(data)
         return record, frozenset(

@@ -92,7 +92,7 @@ def in_order_of_definition(info: RecordInfo) -> list[mi.Field]:
 
 
 class Places:
-    """The places of one type. Each record is there once, because it may contain itself."""
+    """Creates the `Place` for each position in one type. Each record is created once, because it may contain itself."""
 
     def __init__(self, purpose: Purpose) -> None:
         self.purpose: Final = purpose
@@ -111,8 +111,10 @@ class Places:
 
 
 class Place:
-    """A place in a value, with the types that it allows. msgspec allows one kind of array and one kind of text in a union, and
-    one kind of map unless all have tags.
+    """Converts the values at one position in a type, such as a field, to JSON data and back.
+
+    The position may allow several types. msgspec allows one kind of array and one kind of text in a union, and one kind
+    of map unless all have tags.
     """
 
     def __init__(self, places: Places, members: list[mi.Type]) -> None:
@@ -153,7 +155,10 @@ class Place:
         return self._value or self._untyped
 
     def _converts_integers(self) -> bool:
-        """A default such as `price: float = 0` is an int until it has been stored."""
+        """Whether an int at this position must be written as a float or a decimal.
+
+        A default such as `price: float = 0` is an int until it has been stored.
+        """
         return self.kinds <= {mi.FloatType, mi.DecimalType, mi.NoneType} and self.kinds != {mi.NoneType}
 
     # -- writing
@@ -218,7 +223,7 @@ class Place:
         return write_untyped(value)
 
     def rewrite(self, data: Any) -> Any:
-        """For `Purpose.COMPARED`: what `write` gives for the value whose exact form is this data, which `read` accepts.
+        """Convert exact JSON data, which `read` accepts, to what `write` gives for its value with `Purpose.COMPARED`.
 
         It does not decode the data, so it runs no code of the user that could change it.
         """
@@ -240,7 +245,7 @@ class Place:
     # -- reading
 
     def read(self, data: Any) -> Any:
-        """The data in a form whose MessagePack encoding is that of the value. Raises ValueError, Invalid."""
+        """Reshape JSON data so that its MessagePack encoding is that of the value. Raises ValueError or Invalid."""
         kind: type = type(data)
         if kind is str:
             if self._has_bytes:
@@ -267,7 +272,7 @@ class Place:
         return mark if mark in MARKS and not any(mark in each.places for each in self._objects) else None
 
     def record_of(self, data: Any) -> Record | None:
-        """None: the data is no record."""
+        """Return the record type that this JSON data stands for, or None if the data is no record."""
         if type(data) is list and self._arrays:
             return _tagged(self._arrays, data[0] if data else UNSET)
         if type(data) is dict and self._objects and self._mark_of(data) is None:
@@ -285,7 +290,7 @@ class Place:
         return ((int(key) if _INTEGER.fullmatch(key) else key, data[key]) for key in data)
 
     def place_at(self, index: int) -> Place:
-        """That of an item of an array."""
+        """Return the `Place` for the item of an array at this index."""
         places = self._items or ()
         return places[index] if index < len(places) else self._item or self._untyped
 
@@ -316,7 +321,7 @@ class Place:
 
 
 def _text_parser(info: mi.Type) -> _Convert | None:
-    """None: the type has no values with several spellings as text."""
+    """Return the parser for a type whose values have several spellings as text, such as a UUID, or else None."""
     if isinstance(info, TextType):
         parse: _Convert = field_type(info.cls, use_enum_values=False).parse
         return lambda text: as_text(parse(text))
@@ -344,7 +349,10 @@ def _tagged(records: list[Record], tag: Any) -> Record:
 
 
 class Record:
-    """A class with fields. places: those of its fields, by their names in JSON."""
+    """Converts the instances of one class with fields to JSON data and back.
+
+    places: the `Place` of each field, by its name in JSON.
+    """
 
     def __init__(self, info: RecordInfo, purpose: Purpose) -> None:
         self._kind, self._purpose = class_of(info), purpose
@@ -372,7 +380,7 @@ class Record:
         return data if has_names or self._added else list(data.values())
 
     def rewrite(self, given: dict[str, Any] | list[Any]) -> Any:
-        """See `Place.rewrite`."""
+        """Convert the exact JSON data of a record to the form in which it is compared, without decoding it."""
         data = {
             name: self.places[name].rewrite(inner) if name in self.places else inner
             for name, inner in self.by_name(given).items()
@@ -383,7 +391,7 @@ class Record:
 
     @cached_property
     def defaults(self) -> dict[str, Any]:
-        """The written defaults of the fields that may be left out."""
+        """The constant defaults of the fields that may be left out, as JSON data."""
         fields = (each for each in self._fields if not each.required and is_constant(each.default_factory))
         values = {each.encode_name: _default(each) for each in fields}
         return {
@@ -431,7 +439,10 @@ class Record:
         )
 
     def _complete(self, found: dict[str, Any]) -> None:
-        """Check the fields that are left out. A computed default would differ each time that the data is read."""
+        """Check that each field that is left out has a constant default, and fill that in if the record is an array.
+
+        A computed default is refused, because it would differ each time that the data is read.
+        """
         for field in self._fields:
             if field.encode_name in found:
                 continue
@@ -442,7 +453,7 @@ class Record:
                 found[field.encode_name] = place.read(place.write(_default(field)))
 
     def by_name(self, data: dict[str, Any] | list[Any]) -> dict[str, Any]:
-        """The fields in either form of the record."""
+        """Return the fields of a record by their names, whether it is given as a JSON object or as an array."""
         if isinstance(data, dict):
             return data
         names = [*([self.tag_field] if self.tag_field else ()), *(each.encode_name for each in self._fields)]

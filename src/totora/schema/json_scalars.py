@@ -35,7 +35,10 @@ TEXT_TYPES: Final = (date, time, timedelta, UUID, Decimal)
 
 _NOT_FINITE: Final = {"NaN": math.nan, "Infinity": math.inf, "-Infinity": -math.inf}
 _EXACT_MAX: Final = 2**53
-"""A program that writes integers as floats may have rounded larger ones."""
+"""The largest float that is accepted as an integer.
+
+A program that writes integers as floats may have rounded larger ones.
+"""
 
 
 def _without_repetition(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
@@ -51,7 +54,7 @@ _SHORT_DECIMAL: Final = lru_cache(maxsize=1 << 14)(Decimal)
 
 
 def _decimal(text: str) -> Decimal:
-    """A Decimal needs over 100 bytes, so equal short ones are shared."""
+    """Parse a number as a Decimal. Equal short ones share an object, because each needs over 100 bytes."""
     return _SHORT_DECIMAL(text) if len(text) <= 5 else Decimal(text)
 
 
@@ -88,7 +91,7 @@ def dump(data: Any, encode: Callable[[Any], bytes] = msgspec.json.encode) -> byt
 
 
 def write_float(value: int | float) -> Any:
-    """An integer that no float can represent stays what it is."""
+    """Convert a number to JSON data for a float. An integer that is too large for a float stays as it is."""
     if isinstance(value, int):
         return float(value) if abs(value) <= sys.float_info.max else value
     return float(value) if math.isfinite(value) else {"$float": json.dumps(value)}
@@ -102,7 +105,10 @@ def write_bytes(value: bytes, *, may_be_text: bool) -> Any:
 
 
 def write_untyped(value: Any) -> Any:
-    """A single value whose place allows any type. One that such a place cannot store becomes text."""
+    """Convert a scalar to JSON data where the annotation allows any type.
+
+    A value that cannot be stored there becomes text.
+    """
     if isinstance(value, datetime):
         return {"$datetime": msgspec.to_builtins(value)}
     if isinstance(value, Ext):
@@ -128,12 +134,12 @@ def read_marked(mark: str, data: Any) -> Any:
 
 
 def read_time(text: str) -> datetime:
-    """A time with an offset is stored in UTC. Raises ValueError."""
+    """Parse a datetime. If it has an offset, it will be stored in UTC. Raises ValueError."""
     return msgspec.convert(text, datetime)
 
 
 def read_number(number: int | Decimal, kinds: Container[type[mi.Type]]) -> int | float | str:
-    """A number with a fraction, or an integer of more than 64 bits, for a place with these types. Raises ValueError."""
+    """Convert a number with a fraction, or an integer of over 64 bits, to one of these types. Raises ValueError."""
     if mi.FloatType not in kinds:
         if mi.DecimalType in kinds:
             return str(number)

@@ -46,7 +46,7 @@ class JsonForm:
         return self._exact.write(value)
 
     def shown(self, value: Any) -> Any:
-        """Like `to_json`, only to be read: secrets of pydantic are masked, and its models lack the list of unset fields."""
+        """Return a value as JSON data for display: pydantic's secrets are masked, and unset fields are not listed."""
         return self._shown.write(value)
 
     def compared(self, value: Any, exact: Any = UNSET) -> bytes:
@@ -67,7 +67,7 @@ class JsonForm:
         return _hashed(SORTED(_checked(self._compared.rewrite, data)))
 
     def from_json(self, data: Any, *, validate: bool = False) -> Any:
-        """The value for the result of `to_json` or `json_scalars.parse`. Raises ValueError, which names the place.
+        """Decode a value from the result of `to_json` or `json_scalars.parse`. Raises ValueError with the path.
 
         validate: refuse pydantic models that their validators refuse or change. Stored models have passed them before.
         """
@@ -76,19 +76,22 @@ class JsonForm:
         return value
 
     def packed(self, data: Any) -> bytes:
-        """The first step of `from_json`, which gives MessagePack."""
+        """Convert JSON data to the MessagePack encoding of its value. This is the first step of `from_json`."""
         return bytes(_checked(lambda each: _PACK(self._exact.read(each)), data))
 
     def unpacked(self, packed: bytes) -> Any:
-        """The second step."""
+        """Decode the result of `packed`. Raises ValueError if it is no value of the type."""
         return _checked(self._decode, packed)
 
     def require_same(self, data: Any, written: Any) -> None:
-        """The last step: raise ValueError if decoding has changed the data. written: `to_json` of the decoded value."""
+        """Check that decoding has not changed the meaning of JSON data, and raise ValueError if it has.
+
+        written: the result of `to_json` for the decoded value.
+        """
         _checked(partial(require_same, self._exact, data), written)
 
     def takes_numbers(self, *, are_integers: bool) -> bool:
-        """Whether the type allows numbers with a fraction, or else integers."""
+        """Whether the type accepts JSON numbers: integers with `are_integers`, and otherwise those with a fraction."""
         kinds = (*UNTYPED, mi.FloatType, mi.IntType) if are_integers else (*UNTYPED, mi.FloatType)
         return any(isinstance(each, kinds) for each in members_of(self._info))
 

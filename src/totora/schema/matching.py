@@ -48,17 +48,24 @@ class Purpose(enum.Enum):
     """What the values are. This decides which of the writer's fields the reader may lack."""
 
     CALL = enum.auto()
-    """None. Even a default may mean something that the reader's code does not do."""
+    """The values are the arguments of a call, so the reader may lack no field that was added without a mark.
+
+    Even a default may mean something that the reader's code does not do.
+    """
     STORED = enum.auto()
-    """A timer, job or value: those that have their default. Otherwise going back would stop all timers of a command."""
+    """The values are timers, jobs or stored values, and the reader may lack the fields that have their default.
+
+    Otherwise going back to the previous release would stop all timers of a command.
+    """
     RESULT = enum.auto()
-    """All. But the writer must have those that the reader expects."""
+    """The values are results, so the reader may lack any field. But the writer must have those that it expects."""
 
 
 class InForce(NamedTuple):
-    """version: a field that a later one removes still counts, because the previous release reads it and may return.
+    """The version that is in force in the cluster, and the fields that its rows store.
 
-    fields: the stored ones, each with the name of its class. Their defaults are what a row without them means.
+    version: a field that a later version removes still counts, because the previous release reads it and may return.
+    fields: the stored fields, each with the name of its class. Their defaults are what a row without them means.
     """
 
     version: int = PROGRAM_VERSION_MAX
@@ -135,7 +142,7 @@ class Matching(Fitting):
         found = [by_name.get(field.name) for field in other.fields]
         if not own.in_order or None not in found:
             return found
-        # Both may have renamed it, while only one declares that.
+        # Both releases may have renamed a field, while only one declares that.
         rest = {field.attribute: field for field in own.fields if field.attribute and field not in found}
         return [each or rest.get(field.attribute) for each, field in zip(found, other.fields, strict=True)]
 
@@ -211,7 +218,11 @@ class Matching(Fitting):
         return True
 
     def _note_missing(self, own: Record, other: Record, read: Field) -> None:
-        """A mark allows the default in a result, unless rows may have another value. The caller could save it over that."""
+        """Add a field that the writer lacks to `missing`, unless a result may have its default instead.
+
+        A declared addition or removal allows the default, unless rows may store another value. The caller could then
+        save the default over that value.
+        """
         text, removed = _only_one_has(other, read), dict(own.removed).get(read.name, 0)
         is_stored = bool(self._in_force.stored(read.name, own, other))
         if is_stored and removed > self._in_force.version:
@@ -275,14 +286,16 @@ class Matching(Fitting):
         return found
 
     def _is_implied(self, own: Record, other: Record, field: Field, value: bytes | None) -> bool:
-        """Whether the writer's release reads this value where the field is left out. Rows have the first default."""
+        """Whether leaving out a field means this value, both by the writer's default and by that of stored rows."""
         stored = self._in_force.stored(field.name, own, other)
         return not value or all(has_default(each, value) for each in (field, *stored))
 
     def _may_ignore(self, own: Record, other: Record, field: Field, value: bytes | None) -> bool:
-        """A mark promises that the default of a field means what the previous release does.
+        """Whether the reader, which lacks this field, may ignore the value that the writer gave it.
 
-        That is not so if rows may have another value: the reader would keep it, where the caller has replaced it.
+        Only the default may be ignored. In a call, the field also needs a mark, which promises that its default means
+        what the previous release does. That is not so if rows may have another value: the reader would keep it, where
+        the caller has replaced it.
         """
         if value is not None and not has_default(field, value):
             return False
@@ -293,7 +306,7 @@ class Matching(Fitting):
 
 @lru_cache(maxsize=256)
 def matching_of(writer: bytes, reader: bytes, purpose: Purpose) -> Matching:
-    """For two encoded schemas. Raises ValueError."""
+    """Return the `Matching` for two encoded schemas. Raises ValueError if one cannot be decoded."""
     written, read = (msgspec.msgpack.decode(each, type=Schema) for each in (writer, reader))
     return Matching(written, read, purpose)
 

@@ -34,7 +34,7 @@ def _is_discarded(removed: int, in_force: int) -> bool:
 
 
 def _must_have_run(version: int, removed: int, in_force: int) -> bool:
-    """False: it is pending, or the data of its object was discarded."""
+    """Whether the data must show a migration: its version is in force, and its object's data was not discarded."""
     return version <= in_force and not _is_discarded(removed, in_force)
 
 
@@ -46,12 +46,12 @@ class VersionRange(NamedTuple):
 
 
 class Migration(msgspec.Struct, frozen=True, array_like=True):
-    """One migration of a program.
+    """The description of a `@migration` method of a program.
 
     owner: the name of its object.
     name: the first name of its method.
-    number: the one in `@migration`.
-    version: the one with which it runs. That is later than `number` if a later version adds the object.
+    number: the argument of `@migration`.
+    version: the version with which it runs. That is later than `number` if a later version adds the object.
     removed: the version that removes the object; 0: none.
     """
 
@@ -63,7 +63,10 @@ class Migration(msgspec.Struct, frozen=True, array_like=True):
 
     @property
     def identity(self) -> tuple[str, str, int]:
-        """It lacks `version`, which changes when a `Baseline` allows deleting the `Since` of the object."""
+        """The values that identify this migration across releases.
+
+        `version` is not among them, because it changes when a `Baseline` allows deleting the `Since` of the object.
+        """
         return self.owner, self.name, self.number
 
     @property
@@ -83,11 +86,13 @@ class MigrationGroup(msgspec.Struct, frozen=True, array_like=True):
 
 
 class MigrationDigests(msgspec.Struct, frozen=True, array_like=True):
-    """The migrations of a release, for a peer. The sender may not know which version is in force.
+    """A summary of a release's migrations for the handshake with a peer.
 
-    groups: those after the `Baseline`.
-    first_version: that of the first groups. To save room, they may include earlier versions.
-    kept: the checksums of those up to the `Baseline`, the latest first, as far as there is room.
+    It is split by version, because the sender may not know which version is in force.
+
+    groups: the summed checksums of the migrations after the `Baseline`.
+    first_version: the version of the first groups. To save room, they may include earlier versions.
+    kept: the checksums of the migrations up to the `Baseline`, the latest first, as far as there is room.
     """
 
     baseline: Number
@@ -101,7 +106,7 @@ class MigrationDigests(msgspec.Struct, frozen=True, array_like=True):
 
 
 def digests_of(migrations: Sequence[Migration], baseline: int, bytes_max: int) -> MigrationDigests | None:
-    """The most detailed digests that fit. None: there is no room for any."""
+    """Summarize migrations for a handshake in as much detail as fits into `bytes_max`. Returns None if nothing fits."""
     later = [each for each in migrations if each.version > baseline]
     # Whether the migrations of a removed object count depends on the version in force, and `kept` has no versions.
     kept = [each for each in migrations if each.version <= baseline and not each.removed]
@@ -123,8 +128,9 @@ def _groups(migrations: Iterable[Migration], first_version: int) -> tuple[Migrat
 
 
 class MigrationHistory(msgspec.Struct, frozen=True):
-    """migrations: each has run if its version is in force. They stay when a `Baseline` deletes their code.
+    """The migrations that have run on some data, and those that are pending.
 
+    migrations: each has run if its version is in force. They stay here when a `Baseline` deletes their code.
     complete_after: the `Baseline` of the program with which this history began. Migrations up to it may be missing.
     first_version: the version of that program.
     """
@@ -134,7 +140,10 @@ class MigrationHistory(msgspec.Struct, frozen=True):
     first_version: int = 0
 
     def continued(self, migrations: Iterable[Migration], in_force: int) -> MigrationHistory:
-        """With the migrations of another program for the versions that are not in force. Those may still be corrected."""
+        """Return this history with its pending migrations replaced by those of another program.
+
+        A migration may be corrected until its version is in force.
+        """
         past = (each for each in self.migrations if each.version <= in_force)
         future = (each for each in migrations if each.version > in_force)
         return replace(self, migrations=(*past, *future))
@@ -142,11 +151,17 @@ class MigrationHistory(msgspec.Struct, frozen=True):
     def completed(
         self, migrations: Iterable[Migration], release: VersionRange, in_force: int
     ) -> MigrationHistory:
-        """With the migrations that an earlier release has brought back, so that the next release may keep them."""
+        """Return this history plus the migrations from before its beginning that an earlier release has brought back.
+
+        Recording them lets the next release keep them.
+        """
         return replace(self, migrations=(*self.migrations, *self.uncertain(migrations, release, in_force)))
 
     def with_removals(self, removals: Mapping[str, int], in_force: int) -> MigrationHistory:
-        """removals: `Migration.removed` for each object of a program."""
+        """Return this history with the versions in which a program removes its objects.
+
+        removals: that version, or 0, for each object of the program.
+        """
         kept: list[Migration] = []
         for each in self.migrations:
             if _is_discarded(each.removed, in_force):
@@ -160,7 +175,10 @@ class MigrationHistory(msgspec.Struct, frozen=True):
         return [each for each in self.migrations if each.version > after and each.must_have_run(in_force)]
 
     def _unknown_until(self, release: VersionRange) -> int:
-        """A release from before this history may return with the migrations that the first `Baseline` has deleted."""
+        """Return the version up to which this history cannot judge the migrations of a release, or 0.
+
+        A release from before this history may return with the migrations that the first `Baseline` has deleted.
+        """
         is_earlier = release.baseline < self.complete_after or release.latest < self.first_version
         has_gap = self.complete_after > 1
         return self.complete_after if is_earlier and has_gap else 0
@@ -170,14 +188,14 @@ class MigrationHistory(msgspec.Struct, frozen=True):
     def skipped(
         self, migrations: Iterable[Migration], release: VersionRange, in_force: int
     ) -> list[Migration]:
-        """Its migrations that have not run, and never would."""
+        """Return the migrations of a release that have not run and never would, because their version is in force."""
         unrecorded = self._unrecorded(migrations, in_force)
         return [each for each in unrecorded if each.version > self._unknown_until(release)]
 
     def lacked(
         self, migrations: Iterable[Migration], release: VersionRange, in_force: int
     ) -> list[Migration]:
-        """The migrations that have run, and that it lacks without a `Baseline`."""
+        """Return the migrations that have run, and that a release lacks although its `Baseline` does not allow that."""
         own = {each.identity for each in migrations}
         needed = self._have_run(in_force, after=max(release.baseline, self._unknown_until(release)))
         return [each for each in needed if each.identity not in own]
@@ -185,7 +203,7 @@ class MigrationHistory(msgspec.Struct, frozen=True):
     def uncertain(
         self, migrations: Iterable[Migration], release: VersionRange, in_force: int
     ) -> list[Migration]:
-        """Its migrations that have either run before this history began, or never will."""
+        """Return the migrations of a release that have either run before this history began, or never will."""
         unrecorded = self._unrecorded(migrations, in_force)
         return [each for each in unrecorded if each.version <= self._unknown_until(release)]
 
@@ -196,7 +214,9 @@ class MigrationHistory(msgspec.Struct, frozen=True):
     def repeated(
         self, migrations: Iterable[Migration], in_force: int
     ) -> Iterator[tuple[Migration, Migration]]:
-        """Each of its pending migrations that has run under another number, with the one that has run."""
+        """Yield each pending migration of a release that has already run under another number, with the
+        one that ran.
+        """
         have_run = {(each.owner, each.name): each for each in self._have_run(in_force)}
         for each in migrations:
             earlier = have_run.get((each.owner, each.name))
@@ -206,7 +226,10 @@ class MigrationHistory(msgspec.Struct, frozen=True):
     # -- the release of a peer
 
     def agrees_with(self, digests: MigrationDigests, version: int, in_force: int) -> bool:
-        """Whether `skipped` and `lacked` would find nothing, as far as the digests tell. version: that of the release."""
+        """Whether a peer's release has exactly the migrations that have run, as far as its digests tell.
+
+        version: the latest version of that release.
+        """
         unknown_until = self._unknown_until(VersionRange(digests.baseline, version))
         has_kept = self._has_kept(digests, unknown_until, in_force)
         return has_kept and self._has_groups(digests, unknown_until, in_force)
@@ -219,7 +242,7 @@ class MigrationHistory(msgspec.Struct, frozen=True):
     def _has_groups(self, digests: MigrationDigests, unknown_until: int, in_force: int) -> bool:
         if in_force < digests.first_version:
             return True  # The first groups may include pending migrations.
-        # They may also include unknown ones.
+        # The first groups may also include migrations from before this history began.
         after = max(unknown_until, digests.first_version) if unknown_until else digests.baseline
         theirs = sum(
             each.total

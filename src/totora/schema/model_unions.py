@@ -16,9 +16,9 @@ from .models import is_model
 
 
 class ModelUnion(StandIn):
-    """A union with a model and more than `None`.
+    """The stand-in for a union of a pydantic model with anything more than `None`.
 
-    models: by the value of `tag_field`. Both are None if there is one model.
+    models: the models by their value of `tag_field`. With one model, both that key and `tag_field` are None.
     others: the other members. None of them is encoded as a map.
     """
 
@@ -28,7 +28,9 @@ class ModelUnion(StandIn):
 
 
 def with_unions(hint: Any) -> Any:
-    """An annotation as msgspec gets it, with each `ModelUnion` in place. Every type of a user passes here first.
+    """Prepare an annotation for msgspec by replacing unions of pydantic models with `ModelUnion`.
+
+    Every type of a user passes here first.
 
     Raises TypeError if members cannot be distinguished, or if msgspec would crash.
     """
@@ -68,7 +70,10 @@ def _tagged(models: list[Any]) -> tuple[str, dict[Any, Any]]:
 
 
 def _tag(model: Any, name: str) -> str | int | None:
-    """The only value of a field, if all stored instances have it under this name."""
+    """Return the single `Literal` value of a model's field if it can serve as a tag, or else None.
+
+    All stored instances must have the field under this name, so it cannot be an added or renamed one.
+    """
     evolution, hint = evolution_of(model), getattr(model.model_fields.get(name), "annotation", None)
     if get_origin(hint) is not Literal or name in evolution.added or name in evolution.renamed:
         return None

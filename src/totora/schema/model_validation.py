@@ -25,7 +25,7 @@ _STORED_FORM: Final = "but validators get each value as it is stored: let the fi
 
 @encoded_as("totora.schema.model_validation:_Overlap")
 class _Overlap(Exception):
-    """Under their aliases, the values of a model would reach other fields too."""
+    """Raised if the aliases of a pydantic model overlap, so that one field's value would reach another field too."""
 
 
 def check_model(value: Any, given: Collection[str]) -> None:
@@ -129,7 +129,11 @@ def _arguments(model: Any, inputs: dict[str, Any], as_dictionaries: bool) -> tup
 
 
 class _Form(NamedTuple):
-    """A way to write the input of a model. as_dictionaries: that of nested models too."""
+    """A way to write the input for the validation of a pydantic model.
+
+    as_dictionaries: nested models are passed as dictionaries instead of instances.
+    has_aliases: values stand under the aliases of their fields instead of their names.
+    """
 
     as_dictionaries: bool
     has_aliases: bool
@@ -142,7 +146,7 @@ class _Form(NamedTuple):
         return _nested(inputs, _input_paths(model, inputs)) if self.has_aliases else inputs
 
     def _of_value(self, value: Any) -> Any:
-        """Keys and the members of sets stay as they are, because they must be hashable."""
+        """Replace the models in a value by dictionaries, except in keys and sets, where they must be hashable."""
         kind: Any = type(value)
         if kind is dict:
             return {key: self._of_value(inner) for key, inner in value.items()}
@@ -188,7 +192,10 @@ def _lookups(model: Any, name: str) -> list[_Path]:
 
 
 def _nested(inputs: dict[str, Any], paths: dict[str, _Path]) -> dict[Any, Any]:
-    """Each value at its path. pydantic also looks up the index of a list in a dictionary."""
+    """Build nested dictionaries that have each input at its path.
+
+    No lists are needed, because pydantic also looks up the index of a list in a dictionary.
+    """
     data: dict[Any, Any] = {}
     for name, field in inputs.items():
         *outer, last = paths[name]

@@ -113,7 +113,7 @@ def field_values(value: Any) -> Any:
 
 
 def model_data(value: Any) -> Any:
-    """`field_values`, and the names of those that were not set."""
+    """Return the stored form of a pydantic model: its fields, and under `UNSET_KEY` the names of the unset ones."""
     data = field_values(value)
     if type(data) is dict and (unset := data.keys() - value.model_fields_set):
         data[UNSET_KEY] = sorted(map(first_names(value.__class__).__getitem__, unset))
@@ -129,7 +129,10 @@ def _plain_names(kind: Any) -> list[str] | None:
 
 
 def encoder_with(hook: Callable[[Any], Any]) -> Callable[[Any], bytes]:
-    """An encoder with an `enc_hook` that gives `model_data` for models. The usual model needs neither that call nor a copy."""
+    """Return an encoder with this `enc_hook`, which must give `model_data` for pydantic models.
+
+    The usual model is encoded directly from its `__dict__`, without calling the hook.
+    """
 
     def data_of(value: Any) -> Any:
         kind: Any = type(value)
@@ -147,4 +150,4 @@ encode: Final = encoder_with(model_data)
 """Encodes a value of the user."""
 
 encode_member: Final = msgspec.msgpack.Encoder(enc_hook=field_values).encode
-"""The same for a value that is compared by its bytes. Equal models may differ in `model_fields_set`."""
+"""Encodes a value that is compared by its bytes. It leaves out `model_fields_set`, in which equal models may differ."""

@@ -24,8 +24,8 @@ Kind: TypeAlias = "str | int | Compound"
 class Constant(msgspec.Struct, frozen=True, array_like=True):
     """A member of an enum.
 
-    name: its first name.
-    value: as JSON.
+    name: its name before any renaming.
+    value: its value as JSON.
     since: the version of the program that added it.
     bits: for a flag, the bits that no earlier version has.
     """
@@ -57,12 +57,12 @@ class Compound(msgspec.Struct, frozen=True, omit_defaults=True):
 
 
 class Field(msgspec.Struct, frozen=True, array_like=True):
-    """One field of a record.
+    """The description of one field of a record.
 
     name: its name in stored data.
     optional: it may be missing.
     attribute: its name in the program.
-    default: see `defaults.default_of`.
+    default: its encoded default, `COMPUTED` if that may vary, or None if it has none.
     since: the version of the program that added it.
     key: the name with which msgspec encodes it, if that is not `name`.
     """
@@ -76,7 +76,9 @@ class Field(msgspec.Struct, frozen=True, array_like=True):
     key: str = ""
 
     def is_needed_from(self, written: Field | None) -> bool:
-        """Whether a value is unreadable without this field. written: that of the writer; None: it has none.
+        """Whether a value that leaves out this field cannot be read.
+
+        written: the same field in the writer's type, or None if that has none.
 
         A computed default cannot fill the gap, because each read would give another value. If the writer has one too, it
         leaves out only a constant that cannot be encoded.
@@ -108,12 +110,15 @@ class Record(msgspec.Struct, frozen=True, omit_defaults=True):
 
     @property
     def is_call(self) -> bool:
-        """The message type of a call is named after the object and the method."""
+        """Whether this record holds the arguments of a call. Such a record has a name like "object.method"."""
         return "." in self.label
 
 
 class Schema(msgspec.Struct, frozen=True, omit_defaults=True, dict=True):
-    """One type. Fields refer to records by index, because a type may contain itself."""
+    """The description of a type's encoding and meaning.
+
+    Fields refer to records by index, because a type may contain itself.
+    """
 
     kind: Kind
     records: tuple[Record, ...] = ()
@@ -127,7 +132,7 @@ class Schema(msgspec.Struct, frozen=True, omit_defaults=True, dict=True):
 
     @cached_property
     def wire(self) -> Schema:
-        """Only the encoding, in a canonical form."""
+        """This schema reduced to its encoding, without class names, defaults or versions, in a canonical form."""
         return _merged(_wire_kind(self.kind), list(map(_wire_record, self.records)))
 
     @cached_property
@@ -212,7 +217,7 @@ class Schema(msgspec.Struct, frozen=True, omit_defaults=True, dict=True):
         return _reachable(self.kind, records, range(len(records)))
 
     def parameter(self, position: int) -> Schema:
-        """One parameter of a collection. Any other type stands for anything."""
+        """Return the schema of a collection's type parameter at this position, or "any" if there is none."""
         kind = self.kind
         is_collection = isinstance(kind, Compound) and kind.kind != "union" and position < len(kind.of)
         return Schema(
@@ -220,7 +225,7 @@ class Schema(msgspec.Struct, frozen=True, omit_defaults=True, dict=True):
         )
 
     def format(self, kind: Kind) -> str:
-        """One of the types in this schema as readable text."""
+        """Return one of the types in this schema as readable text."""
         return _format(self, kind)
 
     def __str__(self) -> str:

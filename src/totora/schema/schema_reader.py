@@ -60,7 +60,7 @@ def unsupported(name: str, kind: Any, error: Exception) -> ConfigurationError:
 
 
 def with_remedy(error: Exception) -> str:
-    """The text of msgspec's error about a type. For a union of records, that does not say what to write instead."""
+    """Return msgspec's error about a type as text. For a union of records, add what to write instead."""
     if re.search("more than one (dataclass|dict-like|NamedTuple|TypedDict)", str(error)):
         return f"{error}. Declare each record of the union as `class Name(msgspec.Struct, tag=True)`"
     return str(error)

@@ -21,13 +21,16 @@ from .copies import CONSTANT
 from .type_info import field_values_of
 
 ENCODED_BYTES_MAX: Final = 2 * BATCH_BYTES_MAX + ENTRY_BYTES_MAX
-"""The encoding of a request ends here.
+"""The size beyond which a request is refused without being encoded.
 
 It is above all limits, also that of a query, so that the error for a small excess has the exact size.
 """
 
 SMALL_BYTES_MAX: Final = 8 << 10
-"""`encode_small` fills a new buffer of this size, so a larger one would slow down the usual values."""
+"""The size limit of `encode_small`.
+
+Each call creates a buffer of this size, so a larger one would slow down the usual values.
+"""
 
 _ENCODE_INTO: Final = msgspec.msgpack.Encoder().encode_into
 _COLLECTIONS: Final = (list, tuple, set, frozenset)
@@ -44,7 +47,10 @@ def encode_small(value: object) -> bytes:
 
 
 def checked_size(value: object) -> int:
-    """A lower bound of the encoded size in bytes. Raises EntryTooLarge, and RecursionError if the value does not end."""
+    """Return a lower bound of a value's encoded size in bytes.
+
+    Raises EntryTooLarge beyond `ENCODED_BYTES_MAX`, and RecursionError if the value is too deep or contains itself.
+    """
     return _add((value,), 0)
 
 

@@ -95,7 +95,10 @@ class Rewriter:
         return data
 
     def _member(self, kind: Kind, data: bytes) -> bytes | None:
-        """Rewrite a value as this member of a union; None: it is of another one, or stays as it is."""
+        """Rewrite a value as this member of a union.
+
+        Returns None if it belongs to another member, or stays as it is.
+        """
         is_array, is_map = data[0] in ARRAYS, data[0] in MAPS
         if isinstance(kind, int):
             record = self._schema.records[kind]
@@ -205,7 +208,10 @@ class ToStored(_Translation):
 
 
 class ToCompared(ToStored):
-    """Like `ToStored`, with the same bytes as a program of `version`: a model does not list the fields that it leaves out."""
+    """Translates a value to exactly the bytes that a program of `version` would write.
+
+    Unlike with `ToStored`, a pydantic model does not list the fields that are left out among its unset ones.
+    """
 
     def _renamed(self, record: Record, values: dict[str, bytes]) -> dict[str, bytes]:
         values = super()._renamed(record, values)

@@ -19,7 +19,7 @@ _IF_IT_HAS_RUN: Final = "; if it has run before, delete it instead"
 
 
 def command_remedy(version: int) -> str:
-    """The advice for a changed command that no declaration allows. version: 0: there is no state machine."""
+    """Return the advice for a changed command that no declaration allows. `version` is 0 without a state machine."""
     if not version:
         return "start the node with the former entry_type"
     return (
@@ -28,12 +28,12 @@ def command_remedy(version: int) -> str:
 
 
 class Upgrade:
-    """The step from one program to another, in either direction.
+    """Checks whether a program may use the data of another one, in an upgrade or a downgrade.
 
     If the new program needs no marks, no member runs the former one. Then it suffices that it can read what is stored.
 
     version: the version in force. What later versions declare has not been used yet, so it may change freely.
-    next_version: the one for missing declarations: that of the new release, which is not in force yet.
+    next_version: the version to suggest in missing declarations. It is the new release's, and not yet in force.
     is_logged: the log has a catalog, so a leader converts the calls of other releases.
     is_last_program: `former` is the program that was started last. False: it is the catalog of the log.
     """
@@ -74,7 +74,7 @@ class Upgrade:
         yield from self.object_conflicts()
 
     def object_conflicts(self) -> Iterator[Conflict]:
-        """Those of migrations, and of the values of dictionaries, sets and queues."""
+        """Yield the conflicts that concern migrations, or the values of dictionaries, sets and queues."""
         history = self._former.history
         yield from self._counted_migrations() if history is None else self._named_migrations(history)
         for name, types in self._former.objects_in(self._version).items():
@@ -82,7 +82,10 @@ class Upgrade:
                 yield from self._values(name, types.values, self._now.objects[name].values)
 
     def removal_conflicts(self, names: Container[str]) -> Iterator[Conflict]:
-        """`conflicts` for catalogs without the commands of ready-made objects. names: the objects that must not be missing."""
+        """Yield all conflicts between catalogs that lack the commands of ready-made objects.
+
+        names: the objects that the new program must still have.
+        """
         yield from self.conflicts()
         for name, types in self._former.objects.items():
             if name in self._now.objects:
@@ -101,7 +104,7 @@ class Upgrade:
                 yield from self._arguments(name)
         for name, types in self._former.objects.items():
             values = self._now.objects.get(name, types).values
-            history = *types.values[:-1], *values  # It shows which fields stored values may lack.
+            history = *types.values[:-1], *values  # This shows which fields stored values may lack.
             if any(any(self._values(name, each, types.values)) for each in (values, history)):
                 yield from self._values(name, types.values, values)
 
@@ -128,7 +131,7 @@ class Upgrade:
         former = self._former.commands[name]
         now = self._now.commands[name]
         if 0 < former.removed <= self._now.baseline and not includes(self._version, now.since):
-            return  # It was deleted, and a later version uses its name again, as that of the leases.
+            return  # The command was deleted, and a later version uses its name again, as happens with the leases.
         is_moved = joined(former.since, self._baseline) != joined(now.since, self._baseline)
         if is_moved and self._now.needs_marks:
             yield Conflict(
@@ -140,7 +143,7 @@ class Upgrade:
             yield from self._arguments(name)
 
     def _moved_removal(self, name: str, former: Command, now: Command) -> Iterator[Conflict]:
-        """A removal may change only while neither of its versions is in force."""
+        """Yield a conflict if a command's removal has moved to another version while either version is in force."""
         if not former.exists_in(self._version):
             yield Conflict(
                 f"{name} was removed in version {former.removed}: leave that declaration as it was; to add it "
@@ -204,7 +207,7 @@ class Upgrade:
         )
 
     def _deleted(self, what: str, version: int) -> Conflict:
-        """The conflict for code that is needed until this version is in force."""
+        """Return the conflict for code that was deleted, although it is needed until this version is in force."""
         remedy = (
             f"keep it until all members have run version {version}, then add Baseline({version}) to objects="
         )
@@ -216,7 +219,8 @@ class Upgrade:
         if 0 < command.removed <= self._former.baseline:
             return  # The former program had deleted it, and this one goes back to before that.
         if command.is_builtin and library_of(command.since):
-            return  # It comes with rules of totora, which a restore may require of the data of an earlier release.
+            # The command comes with a feature level, which a restore may require of the data of an earlier release.
+            return
         owner = name.rpartition(".")[0]
         had_owner = any(self._is_in_force(self._former, each) for each in _commands_of(self._former, owner))
         if owner in self._now.objects and not had_owner:
@@ -230,7 +234,7 @@ class Upgrade:
             yield self._new_command(name)
 
     def _new_entry_type(self, name: str, command: Command) -> Conflict:
-        """For a log without a state machine."""
+        """Return the conflict for an undeclared new type of entry in a log without a state machine."""
         root = command.schema.root
         return Conflict(
             f"{name or 'the entry type'} is new: write @evolved(since={self.next_version}) above its class",
@@ -296,7 +300,10 @@ class Upgrade:
         return Conflict(text, (Missing("migration", owner, "", migration.name),))
 
     def _gone_name(self, migration: Migration) -> str | None:
-        """That of a migration with the same object and number which has run, and which the new program lacks."""
+        """Return the name that a migration may have had before it was renamed, or None.
+
+        That is the name of a migration with the same object and number which has run, and which the new program lacks.
+        """
         kept = {each.identity for each in self._now.migrations}
         for each in self._former.history.migrations if self._former.history else ():
             is_same_place = (each.owner, each.number) == (migration.owner, migration.number)
@@ -314,12 +321,15 @@ class Upgrade:
                 yield from self._counted_under_baseline(name, types, self._now.objects[name])
 
     def _migrations_of_new_objects(self) -> list[Migration]:
-        """Those whose version is in force. No history is needed to know that they have not run."""
+        """Return the migrations of new objects whose version is already in force.
+
+        No history is needed to know that they have not run.
+        """
         known = self._former.objects
         if not known:
             return []  # Release 0.2.0 has stored no objects.
         if any(known[name].migrations for name in self._missing_objects()):
-            return []  # The new object may be that one under another name.
+            return []  # The new object may be a missing one under another name.
         due = (each for each in self._now.migrations if each.must_have_run(self._in_force))
         return [each for each in due if each.owner not in known]
 
@@ -334,7 +344,7 @@ class Upgrade:
                 yield self._unnamed_migration(name, version, is_only_one=version not in former.migrations)
 
     def _counted_under_baseline(self, name: str, former: ObjectTypes, now: ObjectTypes) -> Iterator[Conflict]:
-        """A `Baseline` allows deleting migrations, but not adding any.
+        """Yield a conflict if an object has gained migrations up to the `Baseline`, which only allows deleting them.
 
         Release 0.6.0 did not check this. So only the program that it has started last, and no other, says what is allowed.
         """
@@ -352,7 +362,10 @@ class Upgrade:
             yield Conflict(found.text + _IF_IT_HAS_RUN, found.missing)
 
     def _unnamed_migration(self, owner: str, version: int, *, is_only_one: bool) -> Conflict:
-        """No names tell a new migration from others of its version."""
+        """Return the conflict for a new migration whose version is in force, if the data has no names of migrations.
+
+        is_only_one: the version had no migration before. Otherwise the new one cannot be told from the others.
+        """
         new = (each for each in self._now.objects[owner].named_migrations if each.version == version)
         return Conflict(
             f"{owner} has a new migration, but version {version} is in force: write @migration({self.next_version})",
@@ -391,7 +404,10 @@ class Upgrade:
 
 
 def _leases_last(names: Iterable[str]) -> list[str]:
-    """totora adds the leases to the objects of a program, so the first message should name one of the latter."""
+    """Sort the commands of the leases to the end, so that the first message names an object of the user.
+
+    totora adds the leases to a program by itself.
+    """
     return sorted(names, key=lambda name: name.startswith("leases."))
 
 

@@ -19,21 +19,22 @@ from .models import encode, is_model, model_data
 from .type_info import fields_of
 
 WIDE_ERRORS: Final = (OverflowError, UnicodeEncodeError)
-"""What an encoder of msgspec raises for a wide value."""
+"""The errors that msgspec's encoder raises for an integer beyond 64 bits or a text with a lone surrogate."""
 
 _TIMESTAMP: Final = -1
 _PREFIX: Final = b"totora wide value "
 _MARK: Final = b"\xff" + _PREFIX
-"""The bytes from the type of the extension on."""
+"""The bytes by which an encoded wide value is recognized: the type of its extension, and the prefix of its data."""
 _INTEGER, _TEXT = b"i", b"s"
 _HEAD_BYTES: Final = {0xC7: 3, 0xC8: 4, 0xC9: 6}
 """The size of the header of an extension, by its first byte."""
 
 
 def wide_pieces(value: Any, usual: Callable[[Any], bytes] = encode) -> Iterator[bytes]:
-    """The encoding of a value in pieces. Those without a wide value are what the usual encoder gives.
+    """Encode a value in chunks, even if it has integers beyond 64 bits or texts with lone surrogates.
 
-    Each piece takes little work in Python. Empty ones stand for the work on the fields of a record.
+    All other parts get their encoding from `usual`. Each chunk takes little work in Python. Empty ones stand for the
+    work on the fields of a record.
     """
     if (data := _usual_or_none(usual, value)) is not None:
         yield data
@@ -55,7 +56,11 @@ def wide_pieces(value: Any, usual: Callable[[Any], bytes] = encode) -> Iterator[
 
 
 def _record_pieces(record: Any, usual: Callable[[Any], bytes]) -> Iterator[bytes]:
-    """Fields without a wide value stay as they are, because their record may leave them out."""
+    """Encode a record that contains a wide value, in chunks.
+
+    Only the fields with a wide value are encoded beforehand. The others stay as they are, because the record may leave
+    them out.
+    """
     encoded: dict[int, msgspec.Raw] = {}
     for field in (getattr(record, name, None) for name in fields_of(type(record))):
         if is_wide(field, usual):
@@ -75,7 +80,7 @@ def _usual_or_none(usual: Callable[[Any], bytes], value: Any) -> bytes | None:
 
 
 def is_wide(value: Any, usual: Callable[[Any], bytes] = encode) -> bool:
-    """Whether a value is or contains a wide one."""
+    """Whether a value is or contains an integer beyond 64 bits or a text with a lone surrogate."""
     try:
         return _usual_or_none(usual, value) is None
     except TypeError:  # Such as UNSET, which has no encoding outside its record.
@@ -87,12 +92,12 @@ def _extension(data: bytes) -> bytes:
 
 
 def encode_wide(value: Any, usual: Callable[[Any], bytes] = encode) -> bytes:
-    """`wide_pieces` in one step."""
+    """Encode a value in one step, even if it has integers beyond 64 bits or texts with lone surrogates."""
     return b"".join(wide_pieces(value, usual))
 
 
 def encode_each(values: Sequence[Any], usual: Callable[[Any], bytes]) -> list[bytes]:
-    """`encode_wide` for each value. Without wide values the loop runs in C."""
+    """Encode each value as `encode_wide` does. If the usual encoder accepts them all, the loop runs in C."""
     try:
         return list(map(usual, values))
     except WIDE_ERRORS:
@@ -105,12 +110,12 @@ def exceeds_floats(number: int) -> bool:
 
 
 def may_be_wide(data: Any) -> bool:
-    """False: these bytes contain no wide value."""
+    """Whether encoded data may contain a wide value. Only a negative answer is certain."""
     return _MARK in bytes(data)  # Even with the copy, this is several times faster than a regular expression.
 
 
 def decode_wide(data: Any) -> int | str | None:
-    """The wide value that these bytes are. None: they are something else."""
+    """Decode an integer beyond 64 bits or a text with a lone surrogate. Returns None if the bytes are anything else."""
     view = memoryview(data)
     start = _HEAD_BYTES.get(view[0])
     if start is None or view[start - 1 : (end := start + len(_PREFIX))] != _MARK:
