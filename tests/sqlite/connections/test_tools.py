@@ -157,7 +157,8 @@ def test_schema_lists_only_the_tables_of_the_user(database):
             "SELECT main.sqlite_master.name FROM[MAIN] /* here */ . `sqlite_master`",
             "SELECT rowid, name FROM sqlite_schema ORDER BY _rowid_ DESC",
             "SELECT * FROM main.sqlite_master ORDER BY rowid",
-            "SELECT name FROM main.sqlite_master ORDER BY oid",
+            "SELECT m.* FROM sqlite_master m ORDER BY rowid",
+            "SELECT * FROM main.sqlite_master AS m WHERE m.name > 0 ORDER BY m.rowid",
             "SELECT count(*) FROM sqlite_master WHERE rowid * 2",
             "SELECT m.name, 'main.sqlite_master', '*' FROM main.sqlite_master m ORDER BY m.rowid",
             "SELECT * FROM (SELECT 'a'), sqlite_master m WHERE m.rowid AND name = 'one'",
@@ -165,3 +166,14 @@ def test_schema_lists_only_the_tables_of_the_user(database):
             assert listed(db, sql) == listed(plain, sql), sql
     db.execute("CREATE TABLE counted (id INTEGER PRIMARY KEY AutoIncrement)")
     assert ("sqlite_sequence",) in db.execute("SELECT name FROM sqlite_master")
+
+
+def test_column_oid_of_the_user_keeps_its_meaning_beside_the_schema(database):
+    db = database.connect()
+    db.execute("CREATE TABLE orders AS SELECT 700 AS oid")
+    for sql in (
+        "SELECT oid FROM orders JOIN sqlite_master ON name = 'orders'",
+        "SELECT oid FROM orders WHERE EXISTS (SELECT 1 FROM sqlite_master WHERE oid = 700)",
+        "SELECT 700 FROM main.sqlite_master ORDER BY oid LIMIT 1",
+    ):
+        assert db.execute(sql).fetchall() == [(700,)], sql

@@ -152,17 +152,22 @@ def without_tables(sql: str, tables: Iterable[str]) -> str:
     if not names:
         return sql
     # A common table expression takes the place of the table. It has no schema, and has rowids only as a further column.
-    rowids = "".join(f", rowid AS {name}" for name in ("rowid", "_rowid_", "oid") if name in statement.names)
+    rowids = "".join(f", rowid AS {name}" for name in ("rowid", "_rowid_") if name in statement.names)
     tokens = [token for token in _TOKEN.finditer(sql) if token.lastgroup != "comment"]
     # Only names lose their quotes, so that a text such as '*' is not taken for a sign.
     words = [name if (name := unquoted(token[0])).isidentifier() else token[0] for token in tokens]
     edited = sql
     for at, token in reversed(list(enumerate(tokens))):
-        match words[at : at + 4]:
-            case ["main", ".", table, *_] if table in names:
+        match words[at : at + 6]:
+            # Only SQLite can tell whether `oid` is the rowid or a column of the user.
+            case ["main", ".", table, *_] if table in names and "oid" not in statement.names:
                 edited = f"{edited[: token.start()]} {edited[tokens[at + 2].start() :]}"
                 del words[at : at + 2]
-            case ["*", "from", table, "where" | "order"] if rowids and table in names:
+            case (
+                ["*", "from", table, "where" | "order", *_]
+                | ["*", "from", table, _, "where" | "order", *_]
+                | ["*", "from", table, "as", _, "where" | "order"]
+            ) if rowids and table in names:
                 edited = f"{edited[: token.start()]} {_SCHEMA_COLUMNS} {edited[token.end() :]}"
             case ["*", "from" | ",", *_] if rowids:
                 return sql  # This star may stand for several tables, and would show the further column.
