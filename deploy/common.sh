@@ -173,25 +173,12 @@ enable_if_skipped() {
     echo "Host $1 may serve again."
 }
 
-# check_users NAME...: fails if all hosts say that they lack one of these. It is then probably the first word of a command.
-check_users() {
-    local user id
-    for user; do
-        for id in $IDS; do
-            [ "$(on "$id" "id '$user' >/dev/null 2>&1 || echo unknown")" = unknown ] || continue 2
-        done
-        echo "No host has the user $user." >&2
-        return 1
-    done
-}
-
 # Names the wrong and the doubtful lines of crontab, once for a script and those that it calls. It fails after a wrong one.
 check_crontab() {
-    local users
     if [ -z "${CRONTAB_STATUS-}" ]; then
         touch crontab
         export CRONTAB_STATUS=0
-        users=$(LC_ALL=C awk -f crontab.awk crontab) && check_users $users || {
+        LC_ALL=C awk -f crontab.awk crontab || {
             CRONTAB_STATUS=1
             echo "cron would ignore this crontab, so hosts keep their jobs, and a new one gets none. Correct it, and deploy." >&2
         }

@@ -1,6 +1,5 @@
 # Checks the file crontab as Debian's cron will read it in /etc/cron.d. Run it with LC_ALL=C.
 # After one wrong line, cron runs no job of the file. This program names each such line, and then fails.
-# Its standard output lists the users that only the hosts can judge.
 
 function warn(text) { print "line " NR " of crontab " text >"/dev/stderr" }
 function refuse(text) { warn(text); has_failed = 1 }
@@ -36,13 +35,11 @@ function check_job(    field, user, command) {
     field = $1 ~ /^@/ ? 2 : 6
     user = $field
     for (command = $0; field > 0; field--) sub(/^[ \t]*[^ \t]+/, "", command)
-    if (user == "as-service" || user !~ /^[0-9]*[A-Za-z_][A-Za-z0-9_.@$-]*$/ || command == "")
+    if (user ~ /^(as-service|cd)$/ || user !~ /^[0-9]*[A-Za-z_][A-Za-z0-9_.@$-]*$/ || command == "")
         return refuse("lacks a user or a command after its time: write " JOB ", with plain spaces")
     if (length(command) > 999) return refuse("has a command of over 998 bytes: move it into a script")
-    if (user != "root" && user != "totora") {
-        if (!listed[user]++) print user
+    if (user != "root" && user != "totora")
         warn("runs as the user " user ": unless each host has that user, put root before the command, or no job will run")
-    }
     gsub(/\\./, "", command)
     if (command ~ /%/) warn("has a %, at which cron ends the command: write \\% unless the rest is meant as its input")
 }

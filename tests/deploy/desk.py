@@ -46,7 +46,6 @@ ssh() {
         *"members list"*) cat members ;;
         *"tar -x"* | *" tee "* | *site.pem) cat >/dev/null ;;
         *"echo yes"*) [[ $command = */new/* && ! -e release-$host ]] || echo yes ;;
-        *"echo unknown"*) [[ $command = *www-data* && $host = 2 ]] || echo unknown ;;
         *"echo new"*) echo new ;;
         *--live*) ;;
         *"totora health"*) totora health ;;

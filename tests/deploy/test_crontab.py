@@ -72,12 +72,6 @@ def test_rollback_and_replacement_continue_without_the_wrong_file(desk, command,
     assert "crontab" not in (desk.folder / "sent").read_text()
 
 
-def test_user_that_no_host_has_stops_a_deploy(desk):
-    desk.write("crontab", "@daily www-data true\n@daily python3 job.py")
-    assert "No host has the user python3" in desk.run("./deploy.sh 1", code=1)
-    assert desk.times_of("") == desk.times_of("echo unknown")
-
-
 def test_doubtful_line_is_named_once_and_installed(desk):
     desk.write("crontab", WARNED[0])
     assert desk.run(f"{WATCH} ./deploy.sh 1").count("line 1 of crontab") == 1
