@@ -11,5 +11,6 @@
 - `tasks`: a step that may run code of the user, which a node then keeps from its event loop.
 
 A *piece* of effects is the share that one batch holds. A *row range* has all rows of an attribute between two keys. A
-*part* of a snapshot is one of its byte strings.
+*part* of a snapshot is one of its byte strings. A *view* is the `StoredTable` through which an object of this release
+reads one attribute. `classes.program` explains the words *catalog* and *agreed type*.
 """

@@ -28,7 +28,11 @@ class _Change(msgspec.Struct, array_like=True, gc=False):
 
 
 class RowsWritten(_Change, tag=0):
-    """keys: an encoded list. rows: an encoded list with a row for each key, or None if it is deleted."""
+    """A change that stores or deletes some rows of one attribute.
+
+    keys: an encoded list of their keys.
+    rows: an encoded list with the new row for each key, or None for a deleted one.
+    """
 
     owner: str
     attribute: str
@@ -49,14 +53,20 @@ class JobAdded(_Change, tag=2):
 
 
 class TimeRead(_Change, tag=3):
-    """No later command may get an earlier time. age_ns: that of the log then."""
+    """Records the time that a command has read, so that no later command gets an earlier one.
+
+    age_ns: the age of the log at that time.
+    """
 
     now_ns: int
     age_ns: int
 
 
 class TimerSet(_Change, tag=4):
-    """lag_ns: how far in the past the command wanted it."""
+    """A change that schedules an encoded call for the time `due_ns`.
+
+    lag_ns: how far in the past the time lay that the command asked for.
+    """
 
     id: int
     due_ns: int
@@ -69,14 +79,21 @@ class TimerCancelled(_Change, tag=5):
 
 
 class TimerFired(_Change, tag=6):
-    """is_executed: False for a call of totora's own objects, which each node executes now."""
+    """A change that removes a timer because it was due.
+
+    is_executed: whether the leader has executed its call. It is False for a call of a ready-made object, which each
+        node executes when it applies this change.
+    """
 
     id: int
     is_executed: bool
 
 
 class TimerRepeats(_Change, tag=10):
-    """If this timer is pending with an earlier time, it keeps that."""
+    """A change that schedules the next run of a repeating timer.
+
+    If the timer is already pending for an earlier time, it keeps that time.
+    """
 
     id: int
     due_ns: int
@@ -91,9 +108,9 @@ class TimerFailed(_Change, tag=11):
 
 
 class TimerTyped(_Change, tag=12):
-    """The encoded schema with which this timer, and the later ones of its command, were written.
+    """Records the encoded schema with which a timer's call, and later timers of the same command, were written.
 
-    is_partial: it holds only for this timer, because it leaves out fields that a caller has lacked.
+    is_partial: the schema holds only for this timer, because it leaves out fields that the caller's release lacked.
     """
 
     id: int
@@ -103,7 +120,11 @@ class TimerTyped(_Change, tag=12):
 
 
 class EventEmitted(_Change, tag=7):
-    """is_packed: it is text or bytes in MessagePack, as a database with a catalog keeps all events."""
+    """A change that appends an event to a stream.
+
+    is_packed: the event is text or bytes, encoded in MessagePack. A database with a catalog keeps all events in that
+        encoding.
+    """
 
     owner: str
     stream: str
@@ -113,9 +134,10 @@ class EventEmitted(_Change, tag=7):
 
 
 class QueriesWoken(_Change, tag=8):
-    """Without any key, it wakes all queries of the object.
+    """A change that wakes the queries of an object that wait for a key, or all its queries if both keys are None.
 
-    other_key: a UUID as bytes, or a tuple as a list. Release 0.5.0 ignores it, and wakes all queries.
+    key: the key, if it is a text or an integer.
+    other_key: a UUID as bytes, or a tuple as a list. Release 0.5.0 ignores this field, and wakes all queries.
     """
 
     owner: str
@@ -124,7 +146,11 @@ class QueriesWoken(_Change, tag=8):
 
     @classmethod
     def of(cls, owner: str, key: Hashable) -> QueriesWoken:
-        """A key that no table can have may not be equal to its decoded copy, so it wakes all queries."""
+        """Create the change that wakes the queries waiting for `key`.
+
+        If a table could not have such a key, its decoded copy might not be equal to it. The change then wakes all
+        queries.
+        """
         try:
             packed = _packed(key, KEY_DEPTH_MAX)
         except ValueError:
@@ -158,10 +184,13 @@ def _unpacked(packed: Any) -> Hashable:
 
 
 class KeyUsed(_Change, tag=9):
-    """The call has an idempotency key. is_new: keep its outcome; False: it was not executed, and gets the kept one.
+    """Records that a call has used an idempotency key.
 
-    result_id: identifies the leader's type of the result. Empty: the leader runs release 0.5.0.
-    result_type: its encoded schema, when the leader first uses it, and if the caller has another one.
+    is_new: True if the nodes must keep the outcome of the call. False for a retry, which was not executed and gets the
+        kept outcome.
+    result_id: identifies the leader's type of the result. It is empty if the leader runs release 0.5.0.
+    result_type: the encoded schema of that type. It is sent only when the leader first uses the type, or the caller has
+        another one.
     """
 
     key: str
@@ -187,11 +216,13 @@ class RecordChange(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
 
 class RecordsImported(_Change, tag=20):
-    """The first change of an import that has rows and records of ready-made objects. Each node checks the latter.
+    """The first change of an import that writes both rows and records of ready-made objects.
 
-    The other changes of the call are its rows. They are made only if no record has changed.
+    Each node checks that the ready-made records still have their expected values. The following changes of the call
+    hold the rows, and are applied only if there is no conflict.
 
-    changes: those records, each with its position in the entry. conflicts: the positions of the rows that have changed.
+    changes: the ready-made records, each with its position in the entry.
+    conflicts: the positions of the rows that did not have their expected values at the leader.
     """
 
     version: int
@@ -209,7 +240,10 @@ class ReturnedRecord(RecordChange, frozen=True):
 
 
 class RecordsReturned(_Change, tag=21):
-    """Like `RecordsImported`, for an undo."""
+    """The first change of an undo that includes records of ready-made objects.
+
+    The fields have the same meaning as in `RecordsImported`.
+    """
 
     version: int
     names: list[tuple[str, str]]
@@ -218,11 +252,12 @@ class RecordsReturned(_Change, tag=21):
 
 
 class UnchangedKeys(msgspec.Struct, array_like=True, gc=False):
-    """What a command has done to an attribute without changing it. Each key is encoded.
+    """The encoded keys of one attribute that a command has used without a change, as a note for `totora undo`.
 
-    assigned: they got the values that they had. deleted: they did not exist.
-    fetched: one encoded list of the other mutable rows that it has used. It may have set their fields to equal values.
-        None: they were too many, so that holds for the whole table.
+    assigned: the keys that were assigned the values that they already had.
+    deleted: the keys that the command tried to delete, but that did not exist.
+    fetched: one encoded list with the keys of the other mutable rows that the command has read, and whose fields it may
+        have set to equal values. None means that there were too many, so the whole table counts.
     """
 
     owner: str
@@ -233,11 +268,11 @@ class UnchangedKeys(msgspec.Struct, array_like=True, gc=False):
 
 
 class Agreed(msgspec.Struct, frozen=True, array_like=True):
-    """An agreed type (`Database.agreed`).
+    """The type that the log records for one stored name. Every value that the leader writes there fits it.
 
-    schema: that of the attribute, which is a dictionary for a table. A field has the default with which it was first recorded,
+    schema: the type of the attribute, as a dictionary for a table. Each field has its first recorded default,
         which is its value in the records that lack it.
-    version: that of the program in force when a leader recorded it.
+    version: the program version that was in force when a leader recorded this type.
     has_rows: False for events and jobs.
     is_table: effects have a row for each item. False: they have one row with the whole value.
     earlier: former agreed types with fields that this one lacks, and that rows may still have.
@@ -265,7 +300,7 @@ class Agreed(msgspec.Struct, frozen=True, array_like=True):
 
 
 class TypeAgreed(_Change, tag=30):
-    """From now on, the leader writes values of this type."""
+    """A change that sets the agreed type of a name. From now on, the leader writes values of this type."""
 
     owner: str
     attribute: str
@@ -273,17 +308,28 @@ class TypeAgreed(_Change, tag=30):
 
 
 class CopyBegun(_Change, tag=31):
-    """No rows count as equal any more. The replicas compare their values, and the leader then appends all as row ranges."""
+    """Begins the copy that gives all replicas the same bytes before the log gets its first catalog.
+
+    No rows count as equal any more. The replicas compare their values, and the leader then appends all its rows as row
+    ranges.
+    """
 
 
 class CatalogAgreed(_Change, tag=32):
-    """catalog: the encoded one of the release that all members have. Empty: every node executes the next commands."""
+    """A change that sets or ends the catalog of the log.
+
+    catalog: the encoded catalog of the release that all members have. If it is empty, the log has no catalog any more,
+        and every node executes the next commands.
+    """
 
     catalog: bytes
 
 
 class ValueStored(_Change, tag=33):
-    """Replaces all of an attribute, for example with its initial value. parts: the values of its parts in a snapshot."""
+    """A change that replaces the whole content of an attribute, for example with its initial value.
+
+    parts: the new content, as the values of its parts in a snapshot.
+    """
 
     owner: str
     attribute: str
@@ -291,7 +337,7 @@ class ValueStored(_Change, tag=33):
 
 
 class FieldsRemoved(_Change, tag=34):
-    """All values lose the fields that their agreed type declares as removed."""
+    """A change that rewrites all values of an attribute without the fields that its agreed type has removed."""
 
     owner: str
     attribute: str
@@ -303,7 +349,11 @@ class NameRemoved(_Change, tag=35):
 
 
 class NumbersSkipped(_Change, tag=36):
-    """The leader has called `skip_numbers` of this object, or only for "object.attribute" if it lacks other ones."""
+    """Records that the leader has called the hook `skip_numbers` of an object after a restore from a backup.
+
+    owner: the name of the object. If the leader's release lacks some of its attributes, there is one change for each
+        "object.attribute" that the leader has handled.
+    """
 
     owner: str
     next_number: int

@@ -77,7 +77,10 @@ class StoredTable:
         return part_of(b"", list(items), list(items.values()))
 
     def load(self, value: bytes | msgspec.Raw) -> None:
-        """Add such a value, or some items of it. Raises ValueError."""
+        """Load a value in the form of `whole`. A table adds the items to its rows; another attribute is replaced.
+
+        Raises ValueError if the value is not a dictionary with the keys of the table.
+        """
         if self.is_table:
             items = msgspec.msgpack.decode(value, type=GenericAlias(dict, (self.key_class, msgspec.Raw)))
             self.rows.update(list(items), list(map(bytes, items.values())))
@@ -85,7 +88,7 @@ class StoredTable:
             self.rows.put(ONLY_KEY, bytes(value))
 
     def key_at(self, bound: bytes) -> Any:
-        """The key in a limit of a `RowRange`; None: there is no limit."""
+        """Decode the `start` or `stop` of a `RowRange` into a key, or into None if the range is open at that end."""
         return self.decode_keys(bound)[0] if bound else None
 
 
@@ -94,14 +97,20 @@ Version: TypeAlias = dict[StoredTable, Rows]
 
 
 class Database:
-    """views: the tables of this release's objects. own_types: the types of their attributes.
-    tables: the stored ones. Usually they are those views. Any other one is created from its agreed type.
-    agreed: the *agreed type* of each table, attribute and queue. Every value that the leader writes to it fits this type. It
-        is empty unless the leader alone has executed the last command of the user. A change replaces the mapping.
-    catalog: that of the last release that all members had while its version was in force. With a catalog, exactly the agreed
-        names are stored, with the same bytes on all replicas. None: the objects hold the state, as before rules 8.
-    streams: the events, if there is a catalog. skipped: the last `NumbersSkipped` of each object.
-    observers: each gets the keys that were written to its name, or the position of an event; None: all have changed.
+    """The encoded rows and events of all transactional objects, by their stored names.
+
+    views: the tables through which this release's objects read their attributes.
+    own_types: the types that this release declares for those attributes.
+    tables: the tables that are stored. Usually they are the views. Any other one is created from its agreed type.
+    agreed: the *agreed type* of each table, attribute and queue, which every value that the leader writes there fits.
+        The mapping is empty unless the leader alone has executed the user's last command. Each change replaces it.
+    catalog: the catalog of the last release that all members had while its version was in force. With a catalog,
+        exactly the agreed names are stored, with the same bytes on all replicas. If it is None, the objects hold the
+        state, as before rules 8.
+    streams: the events, if there is a catalog.
+    skipped: the number in the last `NumbersSkipped` of each object.
+    observers: functions that are called after a name has changed. Each gets the written keys, the position of a new
+        event, or None if all values may have changed.
     """
 
     def __init__(self, views: Mapping[Name, StoredTable]) -> None:
@@ -120,10 +129,13 @@ class Database:
         self.skipped: dict[str, int] = {}
         self.observers: dict[Name, Callable[[Iterable[Any] | None], None]] = {}
         self._copies: dict[Name, StoredTable] = {}
-        """Until the first catalog: the leader's rows of the names that no view can hold."""
+        """The leader's rows for the names that no view of this release can hold, until the first catalog."""
 
     def copy(self) -> Database:
-        """One without views, to which later entries can be applied. It has only the values that a catalog has or will get."""
+        """Return a copy without views, to which later entries can be applied without affecting the objects.
+
+        It has only the values that the catalog covers, or that the first catalog will cover.
+        """
         other = Database({})
         other.agreed = self.agreed
         other.catalog = self.catalog
@@ -135,11 +147,17 @@ class Database:
         return other
 
     def version(self) -> Version:
-        """Its cost depends only on the number of tables, because it shares all chunks that nobody changes."""
+        """Return the present rows of all views, as copies that later changes do not affect.
+
+        The cost depends only on the number of tables, because the copies share all unchanged chunks.
+        """
         return {table: table.rows.copy() for table in self.views.values()}
 
     def in_force(self, version: int) -> InForce:
-        """For matching calls in this version of the program. It is cached, because each call of another release asks."""
+        """Return this program version with the fields of all agreed types, for matching calls of other releases.
+
+        The result is cached, because each such call needs it.
+        """
         agreed, (source, found) = self.agreed, self._in_force
         if source is not agreed or found.version != version:
             fields = (self._fields_of(name, each.schema) for name, each in list(agreed.items()))
@@ -148,7 +166,11 @@ class Database:
         return found
 
     def _fields_of(self, name: Name, stored: Schema) -> Iterator[tuple[str, Field]]:
-        """A renamed class keeps its former name in the agreed type, so its fields count under this release's name too."""
+        """Yield each field of an agreed type with the name of its class.
+
+        A renamed class keeps its former name in the agreed type, so its fields are also yielded under this release's
+        name.
+        """
         records = [(each.label, each) for each in stored.records]
         if records and (own := self.own_types.get(name)) is not None:
             pairs = SchemaComparison(stored, own, Use.STATE).compared
@@ -163,7 +185,10 @@ class Database:
             yield name, StreamParts(name, stream)
 
     def names_checksum(self) -> dict[str, int]:
-        """Replicas compare only the checksums that both have. This one differs unless they have the same ones."""
+        """Return a checksum of which tables and streams are stored.
+
+        Replicas compare only the checksums that both have, so without this one a missing table would go unnoticed.
+        """
         names = sorted((name, each.is_table) for name, each in self.tables.items()), sorted(self.streams)
         return {"the stored names": crc32(_ENCODE(names))}
 
@@ -185,7 +210,7 @@ class Database:
         return name in self.views and self.views[name].key_class == self._key_class(name)
 
     def create(self, name: Name) -> None:
-        """Make an agreed name empty, for `load`."""
+        """Create an empty table or stream for a name with an agreed type, so that `load` can fill it."""
         if self.agreed[name].has_rows:
             table = self.views[name] if self._has_view(name) else StoredTable(Rows(), self._key_class(name))
             table.rows = table.rows.emptied()
@@ -204,7 +229,11 @@ class Database:
             stream.history = history or stream.history
 
     def changed(self, name: Name, keys: Iterable[Any] | None = None) -> None:
-        """Tell the observer, and fill a view that is a table where a dictionary is stored, or the reverse."""
+        """Notify the observer of a name that these keys have changed, or that all have if `keys` is None.
+
+        If this release has a table where a dictionary is stored, or the reverse, first refill its view from the stored
+        value.
+        """
         view = self.views.get(name)
         table = self.tables.get(name)
         if view is not None and table is not None and view.is_table != table.is_table:
@@ -267,12 +296,19 @@ class Database:
         return {name: self.views[name] for name in names if self._has_view(name)} | self._copies
 
     def _resume_copy(self, name: Name) -> None:
-        """The log has all rows of a name from here on. The node may have restored a snapshot from after `CopyBegun`."""
+        """Make sure that a name without a view has a table for the leader's rows, which all follow in the log.
+
+        `CopyBegun` creates that table, but the node may have restored a snapshot from after that change.
+        """
         if (agreed := self.agreed.get(name)) and agreed.required and not self._has_view(name):
             self._copies.setdefault(name, StoredTable(Rows(), self._key_class(name)))
 
     def _take_copies(self) -> None:
-        """Raises ConfigurationError if another release lacks a table, and has restored a snapshot from after its first rows."""
+        """Make the copied rows of the leader the stored tables, when the first catalog arrives.
+
+        Raises ConfigurationError if a copy is missing. That happens if this release lacks a table, and the node has
+        restored a snapshot from after the first rows of its copy.
+        """
         copies = self._copied()
         for name, agreed in self.agreed.items():
             if agreed.has_rows and name not in copies:
@@ -304,7 +340,10 @@ class Database:
     # -- changes of values
 
     def write(self, change: RowsWritten) -> int:
-        """Returns the number of rows. Raises ValueError if the table cannot have one of the keys."""
+        """Store or delete the rows of a change, and return a measure of the work, usually the number of rows.
+
+        Raises ValueError if the table cannot have one of the keys.
+        """
         name = change.owner, change.attribute
         table = self.tables.get(name)
         agreed = self.agreed.get(name)
@@ -320,7 +359,10 @@ class Database:
     def _write_before_catalog(
         self, change: RowsWritten, table: StoredTable | None, agreed: Agreed | None
     ) -> int:
-        """This also notes which rows are equal on all replicas, and keeps the copies for the first catalog up to date."""
+        """Do the work of `write` while the log has no catalog.
+
+        This also notes which rows are equal on all replicas, and keeps the copies for the first catalog up to date.
+        """
         name = change.owner, change.attribute
         if agreed is not None and not (agreed.is_table or agreed.is_split):
             self._resume_copy(name)  # The leader sends no range after a write of the only row.
@@ -354,7 +396,7 @@ class Database:
         self.changed(name)
 
     def replace(self, change: RowRange) -> bool:
-        """Take the rows of the leader between two keys. Returns whether this node had other ones."""
+        """Replace this node's rows between two keys by those of the leader. Returns whether they differed."""
         name = change.owner, change.attribute
         table = self.tables.get(name)
         if not change.start:
@@ -391,7 +433,7 @@ def _replace(table: StoredTable, change: RowRange) -> bool:
 
 
 def key_class_of(schema: Schema) -> Any:
-    """The annotation for the keys of a dictionary, without their constraints; None: no table can have them."""
+    """Return the key type of a dictionary without its constraints, or None if no table can have such keys."""
     try:
         return _key_class(schema.parameter(0).kind)
     except KeyError:
@@ -406,7 +448,11 @@ def _key_class(kind: Kind) -> Any:
 
 
 def _write(table: StoredTable, change: RowsWritten, agreed: Agreed | None) -> list[Any] | None:
-    """Returns the keys; None: the leader has a table where this is a dictionary, or the reverse."""
+    """Apply a change to a table, and return the written keys.
+
+    Returns None if the change had to be converted, because the leader has a table where this node has a dictionary, or
+    the reverse.
+    """
     if agreed is not None and agreed.is_table is not table.is_table:
         _write_other_form(table, change)
         return None

@@ -34,7 +34,12 @@ from .changes import Change, TypeAgreed, UnchangedKeys
 
 
 class Effects(msgspec.Struct, array_like=True, gc=False):
-    """result: bytes are its encoding. raised: the error in its place. typed: see `TypedResult`."""
+    """The changes and the outcome of one call that the leader has executed.
+
+    result: an integer or None as it is, or the encoded result as bytes.
+    raised: the error, if the call has failed.
+    typed: a result without an annotation, encoded with its types for a caller in a node's process (`TypedResult`).
+    """
 
     changes: list[Change]
     result: int | bytes | None = None
@@ -95,7 +100,7 @@ def checked_item(effects: Effects) -> bytes:
 
 
 def pieces_of(items: Sequence[bytes], piece_bytes: int, *, are_ranges: bool = False) -> Iterator[bytes]:
-    """The entries of the `EFFECTS` batches for these encoded items. Each has at most `piece_bytes`."""
+    """Split a list of encoded items into the payloads of `EFFECTS` batches, each of at most `piece_bytes`."""
     return split(listed(items), piece_bytes, OF_RANGES if are_ranges else 0)
 
 
@@ -105,7 +110,7 @@ def is_renewal(call: bytes | memoryview) -> bool:
 
 
 def _may_pass(batch: Batch) -> bool:
-    """Whether these calls may come between two pieces."""
+    """Whether this batch of calls may come between two pieces of effects without making them void."""
     is_allowed = library_of(batch.machine_version) >= Rule.PASSING_RENEWALS
     return is_allowed and all(map(is_renewal, batch.each_payload()))
 
@@ -131,7 +136,11 @@ class EffectsReader:
         self.ranges: Sequence[RangeItem] = ()
 
     def read(self, batch: Batch) -> list[Effects | None] | None:
-        """The effects of the calls in this batch; None: every node executes all of them. Raises ValueError."""
+        """Process the next batch of the log, and return the effects of its calls.
+
+        Returns None if the batch has no recorded calls, so that every node executes whatever calls it has. Raises
+        ValueError if the effects are malformed.
+        """
         self.ranges = ()
         if batch.term != self._term or batch.kind not in (Kind.ENTRIES, Kind.EFFECTS):
             self.clear()
@@ -170,13 +179,19 @@ class EffectsReader:
         return batches, effects[:count]
 
     def of_migrations(self, batch: Batch) -> list[Effects] | None:
-        """Call this before `read`. The effects of the migrations, if this batch is the entry with their version."""
+        """Return the effects of the migrations if this batch is the entry that raises the version, or else None.
+
+        Call this before `read`, which discards them.
+        """
         if batch.kind != Kind.NOOP or batch.term != self._term:
             return None
         return [each for each in self._items if each is not None] or None
 
     def _add(self, piece: bytes) -> None:
-        """An empty piece only says that the earlier effects are void."""
+        """Collect a piece of effects, and decode the whole after the last piece.
+
+        An empty piece only says that the earlier effects are void.
+        """
         if is_first_piece(piece):
             self.clear()
         if not piece:
@@ -191,7 +206,7 @@ class EffectsReader:
                 raise ValueError("the first piece of these effects is missing")
             self._pieces += data
             data = self._pieces
-        if is_last and piece[0] & OF_RANGES:  # They wait for no call.
+        if is_last and piece[0] & OF_RANGES:  # Row ranges belong to no call, so nothing is awaited.
             self.ranges = _DECODE_RANGES(data)
             self.clear()
             return

@@ -24,11 +24,13 @@ ALL: Final = b""
 
 
 class EqualRows:
-    """A part of the state of a group. Entries of the log change it, so the replicas agree on it at each entry.
+    """Tracks which rows and events are known to have the same bytes on all replicas.
 
-    extents: they may name attributes that only another release has.
-    is_untouched: this node has begun with the initial state, and has executed no command on it.
-    end_count: rises with each call of `end`.
+    This is part of the replicated state. Entries of the log change it, so the replicas agree on it at each entry.
+
+    extents: how much of each attribute is equal. It may name attributes that only another release has.
+    is_untouched: whether this node has begun with the initial state, and has executed no command on it.
+    end_count: the number of calls of `end`.
     """
 
     def __init__(self) -> None:
@@ -43,16 +45,22 @@ class EqualRows:
         self.extents[name] = extent
 
     def add_range(self, name: Name, start: bytes, stop: bytes) -> None:
-        """A command that every node has executed may have ended the earlier ranges. This one does not count then."""
+        """Note that a range of rows has the leader's bytes, if it begins the attribute or continues its equal part.
+
+        Otherwise it does not count. A command that every node has executed may have invalidated the earlier ranges.
+        """
         if not start or self.extents.get(name) == start:
             self.extend(name, stop)
 
     def forget(self, name: Name) -> None:
-        """This node has other bytes of one attribute than the leader."""
+        """Stop treating one attribute as equal, because this node may have other bytes for it than the leader."""
         self.extents.pop(name, None)
 
     def end(self) -> None:
-        """This node may encode rows itself. That concerns all attributes, because other nodes may write other ones."""
+        """Stop treating any rows as equal, because this node may encode some itself.
+
+        That concerns all attributes, because other nodes may write other ones than this node.
+        """
         self.end_count += 1
         if self.extents or self.is_untouched:
             self.replace({})

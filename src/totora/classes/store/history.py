@@ -8,7 +8,10 @@ from typing import Any, Final
 import msgspec
 
 HISTORY_BYTES_MAX: Final = 64 << 20
-"""A history keeps no more events than needed to reach this size, apart from an eighth that is removed at once."""
+"""The size of a history beyond which its oldest events are dropped.
+
+It may be exceeded by an eighth, so that many events are removed at once.
+"""
 
 
 class History(msgspec.Struct):
@@ -42,7 +45,10 @@ class History(msgspec.Struct):
         return self.last + 1
 
     def skip_to(self, next_position: int) -> None:
-        """The cluster was restored from a backup."""
+        """Let the next event jump to at least this position, after the cluster was restored from a backup.
+
+        A stream that has never had an event is not changed.
+        """
         if self.last:
             earlier = [jump for jump in self.jumps if jump[0] != self.last]
             self.set_jumps([*earlier, (self.last, max(self.next_position + 1, next_position))])
@@ -58,7 +64,10 @@ class History(msgspec.Struct):
         return found[::-1]
 
     def add(self, events: list[Any], event: object, size_bytes: int, position: int, limit: int) -> None:
-        """Append an event to the kept ones. limit: how many of them must stay."""
+        """Append an event to `events`, and drop old ones when there are too many.
+
+        limit: the number of events to keep, unless they exceed `HISTORY_BYTES_MAX`.
+        """
         events.append(event)
         self.last = position
         self.sizes.append(size_bytes)
@@ -66,7 +75,7 @@ class History(msgspec.Struct):
         self._shorten(events, limit)
 
     def _shorten(self, events: list[Any], limit: int) -> None:
-        """Remove the oldest events, as long as the others reach one of the limits."""
+        """Remove the oldest events once the limit on their number or size is exceeded by more than an eighth."""
         # Removing several at once makes the cost of each event independent of the limits.
         if len(events) <= limit * 9 // 8 and self.size_bytes <= HISTORY_BYTES_MAX * 9 // 8:
             return

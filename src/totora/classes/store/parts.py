@@ -21,7 +21,7 @@ PART_BYTES: Final = 128 << 10
 
 
 class EncodedParts:
-    """An attribute as it is when this object is created. No row is decoded.
+    """Produces the snapshot parts of an attribute as it is when this object is created. No row is decoded.
 
     Its checksum covers all keys and rows in their order, however they are divided into parts. It is computed anew each time, so
     it also shows damage to the memory of a row that no command has changed.
@@ -35,7 +35,7 @@ class EncodedParts:
         self.checksums: Final = {self._label: 0}
 
     def parts(self) -> Iterator[tuple[bytes, Callable[[], None]]]:
-        """Each part, with the function that adds it to the checksum. Another thread may call that."""
+        """Yield each part with a function that adds it to the checksum. Another thread may call the function."""
         if not self._is_table:
             yield self._head + self._rows.first(), partial(self._add, self._rows.first())
             return
@@ -49,7 +49,10 @@ class EncodedParts:
 
 
 class StreamParts:
-    """Like `EncodedParts`, for events. Each part has some of them, and the last one also their positions."""
+    """Produces the snapshot parts of an event stream, and the checksum of their bytes.
+
+    Each part has some of the events, except for the last one, which has their positions.
+    """
 
     def __init__(self, name: Name, stream: Stream) -> None:
         self._label, self._head, self._stream = ".".join(name) + OF_ROWS, head_of(*name), stream.copy()
@@ -79,7 +82,7 @@ def part_of(head: bytes, keys: list[Any], rows: list[bytes]) -> bytes:
 
 
 def short_spans(spans: Iterable[Span]) -> Iterator[Span]:
-    """The rows in spans that have at most `PART_BYTES` without their last row."""
+    """Split spans of rows so that each has at most `PART_BYTES`, not counting its last row."""
     for keys, rows in spans:
         first = size_bytes = 0
         for at, row in enumerate(rows if sum(map(len, rows)) > PART_BYTES else (), 1):

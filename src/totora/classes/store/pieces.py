@@ -26,7 +26,7 @@ _ITEMS: Final = msgspec.msgpack.Decoder(list[msgspec.Raw]).decode
 
 
 def split(value: memoryview) -> Iterator[tuple[int, bytes | memoryview]]:
-    """Encoded collections with the items of a list or mapping, each with the number of items before it.
+    """Split an encoded list or mapping into smaller ones, and yield each with the number of items before it.
 
     Any other value is one piece. Raises ValueError if the items end before or after the bytes.
     """
@@ -54,9 +54,10 @@ def split(value: memoryview) -> Iterator[tuple[int, bytes | memoryview]]:
 
 
 def split_stream(chunks: Iterator[bytes]) -> Iterator[bytes]:
-    """Like `split`, for a value that arrives in chunks. How it is divided into these has no influence on the pieces.
+    """Split an encoded list or mapping that arrives in chunks into smaller encoded collections.
 
-    If the items end before or after the bytes, the decoder of the last piece notices that.
+    The boundaries of the chunks have no influence on the pieces. If the number of items does not match the bytes, the
+    decoder of the last piece notices that.
     """
     buffer = bytearray()
 
@@ -85,7 +86,7 @@ def split_stream(chunks: Iterator[bytes]) -> Iterator[bytes]:
 
 
 def join(pieces: Sequence[bytes]) -> bytes:
-    """The reverse of `split`."""
+    """Join the pieces that `split` has made into one encoded value."""
     if len(pieces) == 1:
         return pieces[0]
     heads = [head for piece in pieces if (head := _read_head(memoryview(piece)))]
@@ -94,7 +95,10 @@ def join(pieces: Sequence[bytes]) -> bytes:
 
 
 def items_of(value: bytes | memoryview | msgspec.Raw) -> tuple[bool, list[msgspec.Raw]] | None:
-    """Whether a collection is a mapping, and its encoded items, or keys and values in turn. None: it is none."""
+    """Return whether an encoded collection is a mapping, and its encoded items.
+
+    The keys and values of a mapping alternate. Returns None if the value is no collection.
+    """
     view = memoryview(value)
     if (head := _read_head(view)) is None:
         return None
@@ -103,7 +107,7 @@ def items_of(value: bytes | memoryview | msgspec.Raw) -> tuple[bool, list[msgspe
 
 
 def first_key(beginning: memoryview) -> memoryview | None:
-    """The encoded first key of a mapping that begins with these bytes. None: they do not contain one."""
+    """Return the encoded first key of a mapping that begins with these bytes, or None if they do not contain it."""
     if not beginning or (head := _read_head(beginning)) is None:
         return None
     items = beginning[head[2] :]

@@ -1,4 +1,7 @@
-"""`Task`: a step that may run code of the user, which a node then keeps from its event loop (docs/design/execution.md)."""
+"""`Task`: a step that may run the user's code, so that a node can move it off its event loop.
+
+See docs/design/execution.md.
+"""
 
 from __future__ import annotations
 
@@ -11,11 +14,13 @@ T = TypeVar("T")
 
 
 class Task(int):
-    """Steps yield it in place of a number of items, and it counts as a whole step.
+    """A function call that a generator of steps yields, so that its driver can run it in another thread.
 
-    Whoever runs the steps may call `run` in any thread before it continues them. Otherwise the steps call it themselves.
+    Steps usually yield the number of items that they have processed. A task is such a number, and counts as a whole
+    step. If the driver continues the generator without calling `run`, the generator calls the function itself.
 
-    name: for messages. hint: the annotation of the values that the function uses.
+    name: describes the task in messages.
+    hint: the annotation of the values that the function uses.
     """
 
     name: str
@@ -52,7 +57,11 @@ class Task(int):
 
 
 def as_task(name: str, hint: Any, function: Callable[[], T]) -> Steps[T]:
-    """Call a function that uses values of this annotation. It must not use the state, which a snapshot may replace meanwhile."""
+    """Call a function as a `Task`, possibly in another thread, and return its result.
+
+    The function must not use the state, which a snapshot may replace meanwhile. `hint` is the annotation of the values
+    that it uses.
+    """
     # The first step of a call runs in a function that passes no task on, so the current step must end before this one.
     yield STEP_ITEMS
     task = Task(name, hint, function)

@@ -26,11 +26,17 @@ RECENT_MAX: Final = 64
 
 _FIRST_NUMBER: Final = 1 << 32
 _PREFIX_BYTES: Final = 10
-"""A row is the array of a number, a key and a value. From that number on, the key begins at this offset."""
+"""The offset of the key in a row, which is the encoded array of a number, a key and a value.
+
+The offset is constant because all numbers from `_FIRST_NUMBER` on take nine bytes.
+"""
 
 _SHARDS: Final = 256
 _BLOCK: Final = 1_024
-"""Python grows a dictionary in one step, so the index has several. This many consecutive IDs are in the same one."""
+"""The index is split into `_SHARDS` dictionaries, and `_BLOCK` consecutive IDs share one of them.
+
+A single large dictionary would cause long pauses, because Python resizes it in one step.
+"""
 
 _ENCODE: Final = msgspec.msgpack.Encoder().encode
 _MISSING: Final[Any] = object()
@@ -54,7 +60,7 @@ class Backlog(MutableMapping[K, V]):
         self._recent: Final[dict[K, V]] = {}
         self._rows: Final = Rows()
         self._index: Final = defaultdict[int, dict[K, Any]](dict)
-        """The same rows by key."""
+        """The rows of `_rows` by the keys of their items, split into shards."""
         self._next = _FIRST_NUMBER
         self.popped = 0
 
@@ -119,7 +125,7 @@ class Backlog(MutableMapping[K, V]):
         return self._read(self._rows.first())[1:] if self._rows.count else next(iter(self._recent.items()))
 
     def popleft(self) -> tuple[K, V]:
-        """Remove and return that item."""
+        """Remove and return the oldest item."""
         key = self.first()[0]
         self.popped += 1
         return key, self.pop(key)
@@ -149,11 +155,14 @@ class Backlog(MutableMapping[K, V]):
         return _Values(self)
 
     def in_order(self) -> Iterator[tuple[K, V]]:
-        """The items. This is faster than a lookup of each key."""
+        """Iterate over the items, the oldest first. This is faster than a lookup of each key."""
         return chain(map(itemgetter(1, 2), map(self._read, _each(self._rows))), self._recent.items())
 
     def frozen(self) -> Iterator[bytes]:
-        """The encoded key and value of each item at this call, whose cost is constant. The iterator may raise TypeError."""
+        """Return an iterator over the encoded key and value of each item, which later changes do not affect.
+
+        This call takes constant time. The iterator raises TypeError if an item cannot be encoded.
+        """
         return _encoded(self._rows.copy(), self._recent.copy())
 
     def __repr__(self) -> str:
@@ -193,7 +202,10 @@ class _Values(ValuesView[V]):
 
 
 def _row_of(item: tuple[int, Any, Any]) -> bytes:
-    """This makes a copy, because msgspec keeps up to half as much memory again behind the bytes that it returns."""
+    """Encode a number, a key and a value as a row.
+
+    The result is copied, because the bytes that msgspec returns can occupy up to 50 % more memory than they need.
+    """
     return b"".join((_ENCODE(item), b""))
 
 

@@ -15,7 +15,7 @@ from .untracking import untrack, untrack_key
 CHUNK_MAX: Final = 512
 
 _UNTRACKED_MIN: Final = 32
-"""A smaller chunk costs a garbage collection too little to be worth `untracking`."""
+"""The number of rows from which a chunk is hidden from the garbage collector. Smaller ones cost it too little."""
 
 Span: TypeAlias = tuple[list[Any], list[bytes]]
 """Neighbouring keys in their order, and their rows."""
@@ -29,12 +29,12 @@ class Derived(Protocol):
     def emptied(self) -> Derived: ...
 
     def replace(self, key: Any, old: bytes | None, new: bytes | None) -> None:
-        """One row changes. None: it does not exist."""
+        """Update the data for a change of one row. `old` is None for an added row, and `new` for a deleted one."""
         ...
 
 
 class _Chunk:
-    """A span. Only the `Rows` that has the token `owner` may change it.
+    """Some consecutive keys and their rows. Only the `Rows` whose token is `owner` may change them in place.
 
     A chunk that is filled at once has tuples and no owner. Neither keys nor rows may refer to a chunk, because the garbage
     collector does not visit them.
@@ -97,11 +97,14 @@ class Rows:
         return Rows(self)
 
     def unshared(self) -> Rows:
-        """A copy that may be changed and then discarded. The copies of a subclass may share more than chunks."""
+        """Return a copy that may be changed and then discarded, without any effect on the original.
+
+        In a subclass, `copy` may not be enough for that, because it may share more than chunks.
+        """
         return self.copy()
 
     def emptied(self) -> Rows:
-        """New rows that replace these."""
+        """Return new, empty rows with the same kind of derived data, to replace these."""
         return Rows(None, None if self.derived is None else self.derived.emptied())
 
     def get(self, key: Any) -> bytes | None:
@@ -196,18 +199,19 @@ class Rows:
             self.count += len(chunk.keys)
 
     def items(self, start: Any = None, stop: Any = None) -> Iterator[tuple[Any, bytes]]:
-        """Each key of `spans` with its row."""
+        """Yield each key from `start` on that is less than `stop`, with its row. A bound of None means no limit."""
         for span in self.spans(start, stop):
             yield from zip(*span, strict=True)
 
     def spans(
         self, start: Any = None, stop: Any = None, *, reverse: bool = False, limit: int = maxsize
     ) -> Iterator[Span]:
-        """The rows from `start` on whose keys are less than `stop`, in spans that are not empty. None: there is no limit.
+        """Yield the rows from `start` on whose keys are less than `stop`, in spans that are not empty.
 
         Each span is a copy, and the next one is looked up by its key. So rows may be changed during the iteration.
 
-        limit: the number of rows after which it ends. A page then copies only its own part of a chunk.
+        start, stop: None means that the range is open at that end.
+        limit: the maximum number of rows, so that a page copies only its own part of a chunk.
         """
         while start is None or stop is None or start < stop:
             bounds = self._bounds

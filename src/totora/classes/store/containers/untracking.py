@@ -13,7 +13,10 @@ from uuid import UUID
 
 
 def untrack_key(key: object, is_inner: bool = False) -> None:
-    """Only a `UUID`, or a tuple whose items are all untracked, is known to lead back to nothing."""
+    """Hide a key from the garbage collector if it cannot be part of a reference cycle.
+
+    That is known only for a `UUID`, and for a tuple whose items are all untracked.
+    """
     if type(key) is tuple:
         if not is_inner and {int, str}.issuperset(map(type, key)):
             return  # The first collection that meets it untracks it, which is faster than `ctypes`.
@@ -26,13 +29,19 @@ def untrack_key(key: object, is_inner: bool = False) -> None:
 
 
 def untrack(value: object) -> None:
-    """The caller guarantees that the value is never part of a cycle, which could not be collected."""
-    if is_tracked(value):  # The function of the interpreter must get no other object.
+    """Hide a value from the garbage collector.
+
+    The caller guarantees that the value is never part of a reference cycle, which could not be collected.
+    """
+    if is_tracked(value):  # The interpreter's function must only be called for a tracked object.
         _UNTRACK(value)
 
 
 def _interpreter_function() -> Callable[[object], object]:
-    """It belongs to the stable interface of CPython. Without it, objects stay tracked."""
+    """Return `PyObject_GC_UnTrack` from CPython's stable interface.
+
+    If it cannot be loaded, return a function without an effect, so that objects stay tracked.
+    """
     try:
         import ctypes  # Imported here because some builds of Python lack it.
 
@@ -42,4 +51,8 @@ def _interpreter_function() -> Callable[[object], object]:
 
 
 _UNTRACK: Final = _interpreter_function()
-"""It is loaded with this module, because an import opens files and could fail in the middle of a change of the state."""
+"""The function that hides an object from the garbage collector.
+
+It is loaded with this module, because a later import would open files, and could fail in the middle of a change of the
+state.
+"""
