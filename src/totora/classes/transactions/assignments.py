@@ -11,17 +11,18 @@ from ...raft.api.bytecode import instructions
 from ...raft.api.lines import Line
 
 FUNCTIONS_MAX: Final = 200
-"""The search follows the names in a function to this many others, the nearest first."""
+"""The maximum number of functions that the search examines. It follows the names in each, the nearest first."""
 
 _WRAPPERS_MAX: Final = 10
 
 
 def line_of_change(name: str, functions: Iterable[object], classes: Sequence[type]) -> Line | None:
-    """The nearest line that assigns an attribute with this name, or else reads one, as `order.tags.append(...)` does.
+    """Guess the line that has changed an attribute, in these functions or in those that they refer to.
 
-    Failing that, it is the first line of the first function. None: there is no function.
+    This is the nearest line that assigns an attribute with this name, or else reads one, as `order.tags.append(...)`
+    does. Failing that, it is the first line of the first function. Returns None if there is no function.
 
-    classes: those whose methods the functions may call.
+    classes: the classes whose methods the functions may call.
     """
     reached = _reachable(functions, classes)
     found = _first("STORE_ATTR", name, reached) or _first("LOAD_ATTR", name, reached)

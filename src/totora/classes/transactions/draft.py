@@ -24,7 +24,7 @@ Encoded: TypeAlias = list[tuple[Any, bytes]]
 _MISSING: Final = object()
 
 _NOT_ENCODED_YET: Final = b""
-"""The row of a new key in the copy of a draft. Meanwhile the draft has its value."""
+"""The placeholder row of a new key in a draft's copy of the rows. The value itself is in `Draft.values`."""
 
 
 class Codec(Protocol):
@@ -93,12 +93,12 @@ class Observer(Protocol):
 
     @property
     def touched(self) -> list[Any]:
-        """The draft appends each key whose value it has decoded, or whose value or row it has replaced."""
+        """The list to which the draft appends each key whose value it decodes, or whose value or row it replaces."""
         ...
 
 
 class Lent:
-    """The values that a command has given to a query, with their content at that time."""
+    """The mutable values that a query has read while a command calls it, kept to detect changes by the query."""
 
     def __init__(self) -> None:
         self._contents: Final[dict[tuple[RowStore, Any], tuple[Any, bytes | None]]] = {}
@@ -183,11 +183,11 @@ class Draft:
     # -- reading
 
     def checked(self, key: Any) -> Any:
-        """The key of a row that is read or removed, as the table has it. Raises TypeError."""
+        """Check a key that is read or removed, and return it as the table stores it. Raises TypeError."""
         return self.store.checked(key)
 
     def contains(self, key: Any) -> bool:
-        """Like `has`, for a key that is not checked yet."""
+        """Check the type of a key, and return whether it has a row."""
         return self.has(self.checked(key))
 
     def has(self, key: Any) -> bool:
@@ -218,7 +218,7 @@ class Draft:
         return self._exists.keys()
 
     def in_order(self) -> Rows:
-        """Rows with exactly the keys that exist. Their values may be outdated."""
+        """Return rows that have exactly the keys of this draft, for ordered access. Their bytes may be outdated."""
         if self._exists:
             if self.observer is not None:
                 self.observer.touched.extend(self._exists)
@@ -261,11 +261,17 @@ class Draft:
         return chain.from_iterable(starmap(self._span, self.rows.spans(start, stop, reverse=reverse)))
 
     def scan_keys(self, keys: list[Any]) -> Iterator[tuple[Any, Any]]:
-        """Like `scan`, for one or more keys that exist."""
+        """Iterate over these keys with their values, in a draft that is only read.
+
+        There must be at least one key, and all must exist.
+        """
         return self._span(keys, self.rows.existing(keys))
 
     def _span(self, keys: list[Any], rows: list[bytes]) -> Iterator[tuple[Any, Any]]:
-        """The items of a span. A large scan keeps no values, because they would need several times the memory of the table."""
+        """Decode the rows of a span, and pair them with their keys.
+
+        A large scan keeps no values, because they would need several times the memory of the table.
+        """
         values = self.values
         decoded: Iterator[Any] = map(self.store.codec.decode, rows)
         if self._keeps_scans and len(values) < SCAN_KEPT_MAX and self._scanned_bytes < SCAN_KEPT_BYTES_MAX:
@@ -349,7 +355,11 @@ class Draft:
         return [(key, row) for key, row in encoded if row != (known[key] if key in known else find(key))]
 
     def require_read_as_stored(self, changed: Encoded, before: Rows) -> None:
-        """Raises InvalidRequest if one of these rows may differ because of its decoding, which can depend on any setting."""
+        """Check that none of the changed rows is altered merely by decoding it, or raise InvalidRequest.
+
+        A `__post_init__` can depend on any setting. Without this check, a command that only reads such a row would
+        overwrite its stored value.
+        """
         if self.is_cleared:
             return
         for key, _ in changed:
@@ -376,7 +386,10 @@ class Draft:
         self.store.table.rows = self.applied_to(self.store.table.rows, encoded)
 
     def applied_to(self, rows: Rows, encoded: Encoded) -> Rows:
-        """Make the changes to the rows that the draft began with, or to the copy that it has taken. Returns those."""
+        """Apply the changes to `rows`, or to the draft's own copy if it has one, and return the changed rows.
+
+        `rows` must be the rows with which the draft began.
+        """
         target = self.rows if self._has_copy else rows
         self._write_to(target, encoded)
         return target
@@ -399,4 +412,7 @@ class Draft:
         self.observer = None
 
     def drop(self) -> None:
-        """The transaction ends without a commit. Only the draft of a conversion has something to undo."""
+        """Clean up after a transaction that ends without a commit.
+
+        Only the subclass for a plain class that is being converted has something to undo.
+        """

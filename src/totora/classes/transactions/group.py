@@ -14,7 +14,7 @@ from .lost_changes import LostChanges
 
 
 class Calls(Protocol):
-    """See `stored_calls.StoredCalls`."""
+    """Encodes and executes the calls inside timers and idempotency keys (`stored_calls.StoredCalls`)."""
 
     def encode(self, replica: Any, method: str, args: Sequence[Any], kwargs: Mapping[str, Any]) -> bytes: ...
 
@@ -32,14 +32,16 @@ class Calls(Protocol):
 
 
 class Group:
-    """objects: by name, because a command may use any of them.
+    """The objects, data and settings that all transactions of one state machine share.
 
+    objects: all objects by name, because a command may use any of them.
     stored: encodes and executes the calls inside timers and idempotency keys.
-    version: the one in force (`version_numbers`).
-    used_rules: the latest ones that were passed to `depend_on`.
+    version: the version in force (`version_numbers`).
+    used_rules: the latest rules that were passed to `depend_on`.
     on_rules, on_timer: tell the node that `used_rules` has risen, or that a timer was set. Any thread may call them.
-    next_number: where numbers continue since the last restore from a backup; 0: there was none.
-    restrict: refuses a write set with an addition whose version is not in force; None: there is no such version.
+    next_number: where numbers continue since the last restore from a backup, or 0 if there was none.
+    restrict: refuses writes that contain an addition whose version is not in force. It is None while the latest version
+        of this program is in force.
     """
 
     stored: Calls
@@ -55,7 +57,7 @@ class Group:
         self.on_timer: Callable[[], None] = lambda: None
 
     def depend_on(self, rules: int) -> None:
-        """The current entry has an effect that it would not have before these rules. So the log must require them."""
+        """Make the log require these rules, because the current entry would have another effect under earlier ones."""
         if rules > self.used_rules:
             self.used_rules = rules
             self.on_rules()

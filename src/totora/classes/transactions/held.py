@@ -20,23 +20,31 @@ from typing import Final
 from ...schema.type_info import fields_of
 
 UNCHECKED_MAX: Final = 256
-"""Dropped values are freed when there are this many values more than twice those that the program had the last time."""
+"""The number of values that may accumulate before a search frees those that the program has dropped.
+
+It is added to a multiple of the number that remained after the last search.
+"""
 
 _SEARCHED_MAX: Final = 16
 """The search for cycles ends when it has seen this many objects for each value."""
 
 _IN_ONE_PLACE: Final = max(map(getrefcount, [object()])) + 1
-"""The count of a value that only one container and the list of the caller refer to."""
+"""The reference count of a value that only one container and the caller's list refer to."""
 
 _STEP_MAX: Final = 64
-"""A search takes so many values at once. No other thread runs during a step, and a value may have many parts."""
+"""The number of values that a search examines in one step.
+
+It is small because no other thread runs during a step, and a value may have many parts.
+"""
 
 _IN_ONE_STEP: Final = _IN_ONE_PLACE + 1
-"""The list of a step refers to its values too."""
+"""The reference count `_IN_ONE_PLACE` during a step of a search, whose own list adds one reference."""
 
 
 class Held:
-    """Several threads may use this at once. Their references can only make it keep a value longer.
+    """The decoded values of a table that the user's program still refers to after their call has ended.
+
+    Several threads may use this at once. Their references can only make it keep a value longer.
 
     changing: the classes of the values that can be changed in place, or may contain one that can.
     is_flat: nothing inside a value can be changed, so the search need not look there.
@@ -49,7 +57,10 @@ class Held:
         self._limit = UNCHECKED_MAX
 
     def add(self, values: list[object]) -> None:
-        """Keep what the program refers to. The caller has each of the values in one container besides this list."""
+        """Remember those of the values, and of their parts, that the program still refers to.
+
+        The reference counts are only right if the caller has each value in exactly one container besides this list.
+        """
         if not values or (self._is_flat and max(map(getrefcount, values)) <= _IN_ONE_PLACE):
             return
         if len(self.values) > self._limit:
@@ -69,9 +80,10 @@ class Held:
         return list(found.values())
 
     def _referenced(self, values: list[object]) -> list[object]:
-        """The values, and those inside them, that have a further reference. A cycle has one, so the search ends there.
+        """Return the values, and the parts inside them, whose reference counts show that something else uses them.
 
-        Those of equal depth keep their order, which `Scanned.noting` needs.
+        The search does not look inside such a value, so it also ends at a cycle. Values of equal depth keep their
+        order, which `Scanned.noting` needs.
         """
         found: list[object] = []
         waiting = deque([values])
@@ -136,16 +148,23 @@ class Held:
 
 
 class Scanned(Held):
-    """noted: the values that long scans have decoded, as far as their query may still have them."""
+    """Tracks the values of a scan that is too large for its draft to keep them.
+
+    noted: the decoded values that the query may still refer to.
+    """
 
     def __init__(self, changing: frozenset[type], is_flat: bool) -> None:
         super().__init__(changing, is_flat)
         self.noted: Final[list[object]] = []
 
     def noting(self, values: Iterator[object]) -> Iterator[object]:
-        """The values of the next span. A search for cycles is slow, so it continues only if the latest values have some."""
+        """Return an iterator that adds each of these values to `noted` as it passes.
+
+        If `noted` has grown too large, first free the values that the query has dropped. A search for cycles is slow,
+        so it covers all values only if it finds some among the latest.
+        """
         if len(noted := self.noted) > self._limit:
-            # The loop still has the last one, and the search is faster if it finds none.
+            # Skip the last value, which the query's loop still refers to. The search is faster if it finds nothing.
             noted[:-1] = self._referenced(noted[:-1])
             if len(noted) > UNCHECKED_MAX and self._drop_cycles(UNCHECKED_MAX):
                 self._drop_cycles(len(noted))
@@ -170,7 +189,10 @@ def _referents(values: list[object]) -> Iterator[object]:
 
 
 def _stored_parts(value: object) -> list[object]:
-    """Only the fields of a record count, because its other attributes may be the program's own objects."""
+    """Return the objects directly inside a value.
+
+    Of a record, only the fields count, because its other attributes may be the program's own objects.
+    """
     names = fields_of(type(value))
     return [getattr(value, name, None) for name in names] if names else get_referents(value)
 

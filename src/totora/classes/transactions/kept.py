@@ -21,7 +21,7 @@ from .held import Held, in_steps
 from .running import HERE
 
 CHEAP_MAX: Final = 2_000
-"""More kept values of one table give a warning, because comparing them takes milliseconds."""
+"""The number of kept values of one table above which a warning is given. Comparing more takes milliseconds."""
 _DELETED: Final = object()
 
 
@@ -30,10 +30,14 @@ class KeptRecords:
 
     def __init__(self) -> None:
         self._held: Final[dict[tuple[str, frozenset[type]], Held]] = {}
-        """By the label and the classes of a table. Its store would keep all rows in memory after a restore has replaced them."""
+        """The kept values of each table, by its label and its mutable classes.
+
+        The table's store is not used as the key, because that would keep all its rows in memory after a restore has
+        replaced them.
+        """
 
     def add(self, drafts: Iterable[Draft]) -> None:
-        """The call with these drafts has ended."""
+        """Remember the values of these drafts that the program still refers to, now that their call has ended."""
         for draft in drafts:
             if (codec := draft.store.codec).may_change:
                 if (key := (draft.store.label, codec.changing)) not in self._held:
@@ -45,7 +49,7 @@ class KeptRecords:
         return not any(held.values for held in self._held.copy().values())
 
     def watch(self) -> list[Watched]:
-        """A command begins that may use kept values."""
+        """Record the content of all kept values before a command begins, so that its changes can be detected."""
         watched: list[Watched] = []
         for (label, changing), held in self._held.copy().items():
             if held.values and (values := held.current()):
@@ -77,7 +81,7 @@ class Watched:
                     values += compress(parts, map(changing.__contains__, map(type, parts)))
 
     def changed(self) -> Iterator[tuple[Any, list[Any]]]:
-        """The values that have other parts now, each with its former ones."""
+        """Yield each value that has changed since the command began, with its former fields or items."""
         for values, counts, parts in self._before:
             if _differ(values, counts, parts):
                 for value, count, end in zip(values, counts, accumulate(counts), strict=True):
@@ -110,7 +114,10 @@ class MigrationWatch:
         self._rows_left = 0
 
     def end_row(self, drafts: Iterable[Draft]) -> None:
-        """Also watch the values that this call has kept, or has stored again. Raises like `compare`."""
+        """Begin to watch the values that the migration of one row has kept or stored again.
+
+        From time to time this calls `compare`, which may raise ConfigurationError.
+        """
         if self._kept.is_empty:
             return
         (new := KeptRecords()).add(drafts)
@@ -122,7 +129,7 @@ class MigrationWatch:
             self._rows_left = sum(len(each.ids) for each in self.watched)
 
     def compare(self) -> None:
-        """Raises ConfigurationError if a value has changed since it was last stored."""
+        """Check that no watched value has changed since it was last stored, or raise ConfigurationError."""
         later: set[int] = set()
         for each in reversed(self.watched):
             require_unchanged(each, (), later)
@@ -131,13 +138,20 @@ class MigrationWatch:
 
 
 def undo(watched: Sequence[Watched]) -> None:
-    """The current call has failed. If it has expired, later commands have run beside it, and their changes must stay."""
+    """Undo the changes that a failed call has made to kept records.
+
+    Nothing is undone if the call has expired, because later commands have run beside it, and their changes must stay.
+    """
     for each in () if HERE.call.is_expired else reversed(watched):
         each.undo()
 
 
 def require_unchanged(watched: Watched, drafts: Collection[Draft], stored_ids: Collection[int] = ()) -> None:
-    """Raises ConfigurationError if the command with these drafts has changed one of the values, and does not store it."""
+    """Check that the command with these drafts stores every kept value that it has changed.
+
+    Raises ConfigurationError otherwise, because the change would be lost. Values whose IDs are in `stored_ids` are
+    exempt.
+    """
     changed = {id(value) for value, _ in watched.changed() if id(value) not in stored_ids}
     for draft in drafts if changed else ():
         codec = draft.store.codec

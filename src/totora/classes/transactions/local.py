@@ -16,7 +16,7 @@ from .transaction import APPLIED, Transaction
 
 
 class LocalTransaction(Transaction):
-    """No log gets its changes, so it makes them when it commits.
+    """A transaction that applies its changes to the objects when it commits, instead of passing them to a log.
 
     effects: a function for each of its `changes`. None of them may fail.
     """
@@ -33,7 +33,10 @@ class LocalTransaction(Transaction):
 
     @property
     def protected(self) -> KeptRecords | None:
-        """Replicas keep different records, so only a leader that executes a command alone may refuse a change of one."""
+        """No kept records are protected from changes here, so this is None.
+
+        Replicas keep different records, so only a leader that executes a command alone may refuse a change of one.
+        """
         return None
 
     def add(self, change: Change, effect: Callable[..., object], values: tuple[Any, ...]) -> None:
@@ -41,7 +44,10 @@ class LocalTransaction(Transaction):
         self.effects.append(partial(effect, *values))
 
     def encoded(self) -> list[tuple[Draft, Encoded]]:
-        """It has no agreed types to keep to, so it refuses the additions of a later version itself."""
+        """Encode and check the rows, and refuse the additions of a version that is not in force.
+
+        A leader does that with the agreed types, which this transaction does not have.
+        """
         encoded = super().encoded()
         restrict = None if self.group is None else self.group.restrict
         if restrict is not None and self.keeps_to_version:
@@ -49,13 +55,17 @@ class LocalTransaction(Transaction):
         return encoded
 
     def commit(self, encoded: list[tuple[Draft, Encoded]]) -> None:
-        """This runs no code of the user."""
+        """Store the rows, and make the other changes. This runs no code of the user."""
         super().commit(encoded)
         for effect in self.effects:
             effect()
 
     def commit_in_steps(self) -> Steps[None]:
-        """Each row may have added a job or a timer. Even freeing so many functions would take too long for one step."""
+        """Commit a migration, and make its changes other than rows one at a time.
+
+        Each migrated row may have added a job or a timer. Even freeing so many functions would take too long for one
+        step.
+        """
         remaining = self.effects[::-1]
         self.effects = []
         self.commit(self.encoded())
@@ -65,7 +75,11 @@ class LocalTransaction(Transaction):
 
 
 class ConstructorTransaction(LocalTransaction):
-    """A constructor also runs before old entries are replayed, so it gets none of the refusals of later rules."""
+    """The transaction in which the constructor of a transactional object runs.
+
+    A constructor also runs before old entries are replayed, so it must not fail because of checks that later rules have
+    added.
+    """
 
     __slots__ = ()
 

@@ -21,23 +21,31 @@ NAME_CHARS_MAX: Final = 100
 
 FIRST_QUERIES: Final = 10
 QUERY_INTERVAL: Final = 251
-"""A node checks the first calls of each query, and then one in so many, because that encodes its rows again.
+"""A node checks the first calls of each query for lost changes, and then one in this many.
 
-It is a prime, so that calls which repeat in a cycle all get their turn.
+Checking every call would be slow, because the check encodes the rows again. The number is a prime, so that calls which
+repeat in a cycle are all checked eventually.
 """
 
 QUERY_ROWS_MAX: Final = 1_000
-"""Of each table, the check of a query compares only so many rows, unless it is thorough."""
+"""The maximum number of rows per table that are checked for changes by a query, except in thorough mode."""
 
 SEARCH_ERRORS: Final = (TypeError, AttributeError, LookupError, RuntimeError)
-"""They end a search, but must not fail the call. Earlier rules accept values of other types, and the stack may be too small."""
+"""The errors that end a search for lost changes without failing the call.
+
+They can occur because earlier rules accept values of other types, and because the stack may be too small.
+"""
 
 RecordFinder: TypeAlias = Callable[[Any], list[Any]] | None
-"""See `sharing.record_finder`."""
+"""A function that lists the mutable records in a value, or None if none can be inside (`sharing.record_finder`)."""
 
 
 class LostChange(NamedTuple):
-    """cause: what is lost, and how to correct it."""
+    """A report of a change that is not stored.
+
+    cause: what is lost, and how to correct it.
+    line: the line of the user's code that has probably made the change.
+    """
 
     cause: str
     line: Line
@@ -47,11 +55,11 @@ class LostChange(NamedTuple):
 
 
 class LostChanges:
-    """The reports about one state machine. Each is made once.
+    """Collects the reports of lost changes in one state machine. Each is made once.
 
-    log, warn: get each new report, in the thread of the call. The first belongs to the node, and the second to a test.
-    query_interval: see `QUERY_INTERVAL`.
-    is_thorough: whether it also makes the checks that are too slow for production.
+    log, warn: get each new report, in the thread of the call. A node sets the first, and a test the second.
+    query_interval: one in this many calls of a query is checked (`QUERY_INTERVAL`).
+    is_thorough: whether the checks that are too slow for production are made too.
     """
 
     def __init__(self) -> None:
@@ -62,7 +70,7 @@ class LostChanges:
         self._found: Final[dict[Hashable, LostChange]] = {}
 
     def check_thoroughly(self) -> None:
-        """For tests and `--dev`."""
+        """Check every query, and turn on the slow checks. Tests and `--dev` use this."""
         self.query_interval = 1
         self.is_thorough = True
 
@@ -76,7 +84,7 @@ class LostChanges:
             self.warn(change)
 
     def describe(self) -> tuple[str, ...]:
-        """For the status. Any thread may call it."""
+        """Return the reports as texts for the node's status. Any thread may call this."""
         texts = map(str, self._found.copy().values())
         return tuple(text.encode(errors="backslashreplace").decode() for text in texts)
 
@@ -88,7 +96,7 @@ class Reporting(Protocol):
 
 
 class _Call:
-    """One call whose records are examined. method: None: it is a migration or a constructor."""
+    """Examines the records of one call for lost changes. `method` is None for a migration or a constructor."""
 
     def __init__(self, method: object, group: Reporting | None) -> None:
         self._method: Final = method
@@ -104,7 +112,7 @@ class _Call:
         return self._reports.is_thorough
 
     def check_attributes(self, draft: Draft, values: Mapping[Any, Any]) -> None:
-        """Report the attributes that are no fields."""
+        """Report the attributes of these records that are not fields, and so are not stored."""
         store = draft.store
         for value in values.values():
             for kind, name in lost_attributes(value, store.codec, store.records_in, self._reports):
@@ -158,7 +166,7 @@ class _Call:
 
 
 def check_command(drafts: Collection[Draft], method: object, group: Reporting | None) -> None:
-    """Call this when the rows of a command, a migration or a constructor have been encoded."""
+    """Report the lost changes of a command, a migration or a constructor. Call this after its rows are encoded."""
     try:
         for draft in drafts:
             unknown = draft.store.codec.unknown_attributes
@@ -173,7 +181,7 @@ def check_command(drafts: Collection[Draft], method: object, group: Reporting | 
 
 
 def check_query(drafts: Iterable[Draft], method: object, group: Reporting | None) -> None:
-    """Call this when a query has ended."""
+    """Report the changes that a query has made to its records, which are never stored. Call this after its end."""
     call = _Call(method, group)
     with suppress(*SEARCH_ERRORS):
         for draft in drafts:
@@ -204,9 +212,10 @@ def lost_attributes(
 def _changed_since_decoding(
     value: Any, row: bytes, codec: Codec, records_in: RecordFinder
 ) -> list[tuple[type, str]]:
-    """The attributes from `__post_init__` whose content is neither that in the stored row, nor that of the next reader.
+    """Find the attributes that `__post_init__` has set outside of fields, and that the call has changed.
 
-    So a derived value may become outdated, and may be computed again.
+    A content counts only if it differs both from what the stored row decodes to, and from what the next reader will
+    get. So a derived value may become outdated or be computed again without a report.
     """
     now = contents_outside_of_fields(_records(value, records_in))
     if not now:
@@ -250,7 +259,7 @@ def _members_of(kind: type) -> list[object]:
 
 
 def no_field(kind: type, name: str) -> str:
-    """The cause for an attribute that is no field."""
+    """Build the message, with a remedy, for an attribute that is not stored because it is not a field."""
     if is_annotated(kind, name):
         remedy = "repeat the decorator on the subclass that declares it, and do not make it a ClassVar"
     elif hasattr(kind, name):

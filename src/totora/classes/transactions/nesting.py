@@ -10,7 +10,10 @@ from .running import running_here
 
 
 def require_depth(group: Group | None, what: str, data: bytes, depth_max: int) -> None:
-    """Raises InvalidRequest if new data is nested too deeply. group: None: this is a unit test."""
+    """Refuse new data that is nested too deeply with InvalidRequest, unless the entry's rules predate that limit.
+
+    `group` is None in a unit test.
+    """
     if is_too_deep(data, depth_max):
         running = running_here()
         if running is None or running.rules >= Rule.DEPTH_LIMIT:

@@ -13,19 +13,24 @@ class _Omitted:
 
 
 OMITTED: Final[Any] = _Omitted()
-"""The default of `before`. It means the same as None, which earlier releases refuse like any other value."""
+"""The default of the argument `before`, which has the same meaning as None.
+
+It must be distinguishable, because earlier releases lack the argument, and so refuse even `before=None`.
+"""
 
 
 def require_limit(limit: int) -> None:
-    """Raises ValueError."""
+    """Check that the limit of a page is a positive integer, or raise ValueError."""
     if type(limit) is not int or limit < 1:
         raise ValueError(f"the limit of a page is 1 or more, not {limit!r}")
 
 
 def accepted_before(before: Any, owner: str) -> Any:
-    """The argument `before`, or None. Raises the error of `Running.allow_page_before`.
+    """Return the argument `before` of a page, or None if it was omitted.
 
-    owner: the class that has the method `page`.
+    owner: the name of the class that has the method `page`.
+
+    Raises TypeError if every node executes the entry, and its rules predate that argument.
     """
     if before is OMITTED:
         return None

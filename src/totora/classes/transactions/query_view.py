@@ -10,16 +10,20 @@ from .running import HERE
 
 
 class QueryView(View):
-    """It is pinned if the query uses objects without rows. The event loop waits at first, so a short query needs none of this.
+    """The execution of a query in a thread, during which commands may change the state.
 
-    numbers: copies of the numbers that objects have outside of rows, taken before the event loop goes on. None: it waits.
+    The view is pinned if the query uses objects without rows, which have no earlier versions. The event loop waits for
+    the query at first, so a short query needs none of this.
+
+    numbers: copies of the counters that objects have outside of rows, taken before the event loop continues. It is None
+        while the loop waits.
     """
 
     numbers: Mapping[Hashable, int] | None = None
 
 
 def as_of_query(key: Hashable, current: int) -> int:
-    """A number as it was when this thread's query began.
+    """Return the value that a counter outside of rows had when this thread's query began.
 
     current: its value now. The caller has read it first, so it is the right one if there is no copy yet.
     """
@@ -28,7 +32,10 @@ def as_of_query(key: Hashable, current: int) -> int:
 
 
 def use_live_state() -> None:
-    """Call this before an object without rows is used. Raises CallInterrupted in a query that must begin again."""
+    """Note that the current query is about to use an object without rows, which has no earlier versions.
+
+    Raises CallInterrupted if the state may have changed since the query began, so that it must begin again.
+    """
     if (view := HERE.call.view) is not None:
         view.is_pinned = True
         if view.is_outdated:

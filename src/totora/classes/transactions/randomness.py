@@ -15,7 +15,7 @@ from ...state.machine.moment import Moment
 T = TypeVar("T")
 
 _EXTRA_BYTES: Final = 16
-"""So many more bytes than a range needs make its remainders equally likely, up to 2 ** -128."""
+"""The random bytes that `randint` draws beyond what its range needs, to keep the modulo bias below 2 ** -128."""
 
 
 class Random:
@@ -28,7 +28,7 @@ class Random:
         self._moment: Final = moment
 
     def randbytes(self, count: int) -> bytes:
-        """This many random bytes."""
+        """Return `count` random bytes."""
         if count < 0:
             raise ValueError(f"the number of bytes is 0 or more, not {count}")
         moment, batch = self._moment, self._moment.batch
@@ -43,22 +43,22 @@ class Random:
         return shake_128(seed).digest(count)
 
     def random(self) -> float:
-        """A number from 0 up to, but not including, 1."""
+        """Return a random number from 0 up to, but not including, 1."""
         return (int.from_bytes(self.randbytes(7)) >> 3) / (1 << 53)
 
     def uniform(self, low: float, high: float) -> float:
-        """A number between the two."""
+        """Return a random number between `low` and `high`."""
         return low + (high - low) * self.random()
 
     def randint(self, low: int, high: int) -> int:
-        """An integer from `low` to `high`, including both."""
+        """Return a random integer from `low` to `high`, including both."""
         count = index(high) - index(low) + 1
         if count < 1:
             raise ValueError(f"there is no integer from {low} to {high}")
         return low + int.from_bytes(self.randbytes(count.bit_length() // 8 + 1 + _EXTRA_BYTES)) % count
 
     def choice(self, items: Sequence[T]) -> T:
-        """One of the items."""
+        """Return a random item. Raises IndexError if there is none."""
         if not items:
             raise IndexError("there is no item to choose")
         return items[self.randint(0, len(items) - 1)]

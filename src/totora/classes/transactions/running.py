@@ -82,9 +82,9 @@ HERE: Final = _Here()
 class Running(Protocol):
     """A state machine that is executing a command or query in one thread.
 
-    rules: the rules that it follows (`rules.RULES`).
-    moment: None: it executes neither a command nor a migration.
-    group: its objects (`Group`); None: they are not known.
+    rules: the rules that the call follows (`rules.RULES`).
+    moment: the batch and time of the current entry, or None outside of a command or migration.
+    group: the `Group` of its objects, or None if it is not known.
     """
 
     @property
@@ -98,23 +98,35 @@ class Running(Protocol):
 
     @property
     def allows_helpers(self) -> bool:
-        """Whether every node executes its entry, and with rules under which other threads can read the state."""
+        """Whether other threads may read the state during this call.
+
+        They may only if every node executes the entry, and its rules predate `Rule.OWN_THREAD`.
+        """
         ...
 
     def is_here(self) -> bool:
-        """Whether the current thread is that thread."""
+        """Whether this state machine is executing its call in the current thread."""
         ...
 
     def new_transaction(self, replica: Any, writes: bool) -> Any:
-        """The `Transaction` for a call of this object that every node executes. The leader uses `CurrentCall.new_command`."""
+        """Create the `Transaction` for a call of this object that every node executes.
+
+        A leader that executes a command alone uses `CurrentCall.new_command` instead.
+        """
         ...
 
     def new_atomic_transaction(self, replica: Any) -> Any:
-        """The same for a migration or a hook. No member runs those as a plain class does."""
+        """Create the `Transaction` for a migration or a hook that every node executes.
+
+        It is always atomic, because no member runs those as a plain class does.
+        """
         ...
 
     def query_time_ns(self) -> int | None:
-        """The time of the query that it executes, since the epoch. It is the same for each call. None: it executes none."""
+        """Return the time of the current query since the epoch, or None outside of a query.
+
+        The time does not advance during the query.
+        """
         ...
 
     def unsaved(self, attribute: str) -> None:
@@ -134,7 +146,11 @@ class Running(Protocol):
         ...
 
     def allow_page_before(self, owner: str) -> None:
-        """Raises the TypeError of earlier releases for `page(before=...)`, if every node executes an entry of their rules."""
+        """Check that the current call may use `page(before=...)`.
+
+        If every node executes the entry, and its rules predate that argument, this raises the same TypeError as the
+        earlier releases.
+        """
         ...
 
     def may_have_older_members(self, version: int) -> bool:
@@ -154,7 +170,10 @@ class Running(Protocol):
         ...
 
     def ignored(self, call: str) -> Awaitable[Any]:
-        """The result of a call within a command or query, with rules 0: a future that never completes. Nothing is sent."""
+        """Return a future that never completes, for a client-style call inside a command or query.
+
+        Nothing is sent. This is the behaviour of rules 0; later rules refuse such a call.
+        """
         ...
 
 
@@ -163,7 +182,7 @@ RUNNING: Final[dict[Running, None]] = {}
 
 
 def marked_steps(running: Running, steps: Steps[T]) -> Steps[T]:
-    """The same steps, with the state machine in `RUNNING` during each, but not between them."""
+    """Run these steps with the state machine registered in `RUNNING` during each, but not between them."""
     while True:
         RUNNING[running] = None
         try:
@@ -176,7 +195,7 @@ def marked_steps(running: Running, steps: Steps[T]) -> Steps[T]:
 
 
 def require_moment(what: str) -> Moment:
-    """The moment of the command that this thread executes. Raises ConfigurationError if there is none."""
+    """Return the batch and time of the command that this thread executes, or raise ConfigurationError."""
     running = running_here()
     if running is None or running.moment is None:
         raise ConfigurationError(

@@ -20,12 +20,12 @@ from .lost_changes import SEARCH_ERRORS, LostChange, LostChanges, RecordFinder, 
 from .sharing import record_finder
 
 WATCHERS: Final[list[LostChanges]] = []
-"""The last one gets the reports of this process."""
+"""The active collectors of reports in this process. Only the last one gets new reports."""
 
 
 @contextmanager
 def watching(reports: LostChanges) -> Generator[None]:
-    """Within the block, `check_sent` reports here."""
+    """Send the reports of `check_sent` to `reports` within the `with` block."""
     WATCHERS.append(reports)
     try:
         yield
@@ -35,7 +35,7 @@ def watching(reports: LostChanges) -> Generator[None]:
 
 def check_sent(*values: object) -> None:
     """Report what the encoding of these values will lose, with the line that sends them. They may have any type."""
-    for reports in WATCHERS[-1:]:  # Another thread may end its block.
+    for reports in WATCHERS[-1:]:  # A slice is safe even if another thread empties the list.
         with suppress(*SEARCH_ERRORS):
             for record in _outermost_records(values):
                 _check_record(record, reports)
@@ -57,7 +57,10 @@ def _check_record(record: object, reports: LostChanges) -> None:
 
 @lru_cache(maxsize=256)
 def _search_for(kind: Any) -> tuple[RowCodec, RecordFinder] | None:
-    """None: such a record cannot have other attributes, or it cannot be stored at all."""
+    """Return the codec and the record finder with which records of this class are searched for lost attributes.
+
+    Returns None if such a record cannot have attributes besides its fields, or cannot be stored at all.
+    """
     found: list[tuple[RowCodec, RecordFinder]] = []
     failure_of(lambda: found.append((RowCodec(kind), record_finder(layout_of(kind)))))
     return found[0] if found and found[0][0].unknown_attributes.is_possible else None

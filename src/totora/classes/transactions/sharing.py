@@ -14,7 +14,9 @@ from .draft import Draft, Encoded
 
 
 def require_unshared(encoded: Sequence[tuple[Draft, Encoded]], *, looks_inside: bool) -> None:
-    """Raises InvalidRequest. The values must have passed their check, so that they have their types and no cycles.
+    """Check that no mutable record is part of two written rows, or raise InvalidRequest.
+
+    The values must have passed their own check, so that they have their types and no cycles.
 
     looks_inside: False under earlier rules, which compare only whole rows.
     """
@@ -62,7 +64,11 @@ def _refusal(*rows: tuple[Draft, Any]) -> InvalidRequest:
 
 
 class _Way(NamedTuple):
-    """What to do with a value of one class. steps: each takes some values from it, and has their plan."""
+    """How to find the mutable records in a value of one class.
+
+    is_record: whether the value itself is one.
+    steps: functions that take inner values from it, each with the plan for those values.
+    """
 
     is_record: bool
     steps: list[tuple[Callable[[Any], Iterable[Any]], _Plan]]
@@ -78,7 +84,10 @@ def record_finder(layout: Layout) -> Callable[[Any], list[Any]] | None:
 
 
 def _records_in(plan: _Plan, value: Any) -> list[Any]:
-    """This needs no recursion, because the room on the stack differs between replicas."""
+    """List the mutable records in a value.
+
+    This uses no recursion, because the room on the stack differs between replicas.
+    """
     found: list[Any] = []
     waiting: list[tuple[_Plan, Iterable[Any]]] = [(plan, (value,))]
     for ways, values in waiting:

@@ -52,11 +52,11 @@ class State(Protocol):
     """What a transaction reads besides rows, and what it commits to: `effects.leader_state.LeaderState`, or `APPLIED`."""
 
     def counters_of(self, owner: object) -> object:
-        """The object that has the counters of this one, such as the last ID of a queue."""
+        """Return the object that holds this state's counters for `owner`, such as the last ID of a queue."""
         ...
 
     def has_timer(self, id: int, applied: Mapping[int, bytes]) -> bool:
-        """Whether a timer is pending. applied: the timers of the applied state."""
+        """Whether a timer is pending in this state. `applied` has the timers of the applied state."""
         ...
 
     def add_transaction(
@@ -238,19 +238,29 @@ class Transaction:
             draft.drop()
 
     def add(self, change: Change, effect: Callable[..., object], values: tuple[Any, ...]) -> None:
-        """See `at_commit`."""
+        """Add a change other than rows, such as a job or an event, to be made at the commit.
+
+        Only a transaction without a log uses `effect`, which it calls with `values` (`at_commit`).
+        """
         self.changes.append(change)
 
     def sends(self, value: object) -> None:
-        """The next event, job or timer that is added has this value."""
+        """Announce the unencoded value of the next event, job or timer that is added. Only a subclass uses it."""
 
     def refused(self, error: Exception) -> None:
-        """Rows refuse something that a plain class accepts. The command may catch the error."""
+        """Note that rows have refused something that a plain class accepts, in case the command catches the error.
+
+        Only the subclass for a class that is being converted uses this.
+        """
 
     # -- calls with `.direct`
 
     def call(self, name: str, replica: Any, function: Callable[[], R]) -> R:
-        """Run a command of this object within this one. If it fails, so does this one, which has the same drafts."""
+        """Run a command of `replica` as a part of this transaction.
+
+        If it fails, the whole transaction fails even if the caller catches the error, because both have changed the
+        same drafts.
+        """
         return self._required(name, function)
 
     def _required(self, name: str, function: Callable[[], R]) -> R:
@@ -302,7 +312,10 @@ def current() -> Transaction | None:
 
 
 def refuse_helper(owner: Owner, what: str) -> None:
-    """Call this before the state is used without a transaction. Raises ConfigurationError if this thread may work for one."""
+    """Refuse access to the state from a thread that may be working for a command or query of another thread.
+
+    Call this before the state is used without a transaction. Raises ConfigurationError.
+    """
     inherited = _INHERITED.get()
     has_context_of_call = inherited is not None and inherited.is_running
     may_be_helper = has_context_of_call or (owner.helpers is not None and owner.helpers.is_here())
@@ -316,7 +329,7 @@ def refuse_helper(owner: Owner, what: str) -> None:
 
 
 def within_call(items: Iterator[T]) -> Iterator[T]:
-    """The same iterator over rows, which raises an error once the current call of a node has ended or expired."""
+    """Wrap an iterator over rows, so that it raises an error once the node's current call has ended or expired."""
     call = HERE.call
     transaction = current()
     if transaction is None or running_here() is None:
@@ -333,7 +346,7 @@ def within_call(items: Iterator[T]) -> Iterator[T]:
         return True
 
     def while_running() -> Iterator[T]:
-        """This is faster than a call of `check` for each item."""
+        """Yield items while the call runs. This is faster than a call of `check` for each item."""
         has_ended = call.is_expired or not transaction.is_running
         if has_ended:
             return
@@ -347,7 +360,7 @@ def within_call(items: Iterator[T]) -> Iterator[T]:
 
 
 def writing(what: str) -> Transaction | None:
-    """Like `current`, before a change. Raises ConfigurationError in a query."""
+    """Return the current transaction, or None, before a change. Raises ConfigurationError in a query."""
     transaction = current()
     if transaction is not None and not transaction.writes:
         raise ConfigurationError(f"a query cannot change the state, as {what} does: use @command")

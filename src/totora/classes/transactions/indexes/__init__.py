@@ -10,6 +10,9 @@
 - `sorting`: sorts the entries of an index in pieces.
 - `unique`: refuses new duplicates in unique indexes, and finds existing ones.
 
+Here an *entry* is the sort key of one row in one index. Its *head* holds the indexed fields, and the key of the row
+follows. Both are *packed*: encoded as bytes that sort like the values.
+
 A node decodes only the indexed fields, without code of the user. A build sorts in portions, because one large sort
 would keep the interpreter's lock and cause an election.
 

@@ -15,7 +15,7 @@ def cursor_of(index: Definition, entry: bytes) -> str:
 
 
 def entry_of(index: Definition, cursor: object) -> bytes:
-    """Raises InvalidRequest unless `cursor_of` gives exactly this text."""
+    """Decode a cursor into an index entry. Raises InvalidRequest unless `cursor_of` gives exactly this text."""
     if isinstance(cursor, str):
         with suppress(ValueError):
             entry = urlsafe_b64decode(cursor + "==")[:-4]

@@ -29,7 +29,11 @@ class _Record:
 
 
 def _fields_named_by(function: Callable[[Any], object]) -> tuple[str, ...]:
-    """The function can only read attributes, so one call shows what it does. It must return exactly the fields that it reads."""
+    """Return the names of the fields that the function of an index selects.
+
+    The function may only read attributes, so one call with a dummy record shows what it does. Raises ConfigurationError
+    unless it returns exactly the fields that it reads, each once.
+    """
     reads: list[tuple[str, _Field]] = []
     refusal = ConfigurationError(
         "the function of an index only names fields, each of them once, as in `lambda c: (c.account, c.name)`: store a "
@@ -50,9 +54,10 @@ def _fields_named_by(function: Callable[[Any], object]) -> tuple[str, ...]:
 
 
 class Declaration:
-    """Raises ConfigurationError if the function does more than to name fields.
+    """An index as the body of a class declares it.
 
     table: the `Table()` in the body of the class.
+    function: selects the indexed fields of a record. If it does anything else, ConfigurationError is raised.
     """
 
     def __init__(self, table: object, function: Callable[[Any], object], *, is_unique: bool) -> None:

@@ -30,11 +30,12 @@ Fields: TypeAlias = Any
 
 
 class Definition:
-    """One index.
+    """The fields of one index, and how their values are packed into sortable bytes.
 
-    position: among the indexes of its table.
+    position: the number of the index among those of its table.
     keys: the `key_form` of its table.
-    mark: depends on the names and stored types of the fields and on `keys`, so that no cursor is read with other ones.
+    mark: a checksum of `keys`, and of the names and stored types of the fields. Cursors include it, so that an index
+        with other fields refuses them.
     """
 
     def __init__(
@@ -60,12 +61,15 @@ class Definition:
         return b"".join([pack(getattr(fields, name)) for name, pack in self._packs])
 
     def unique_head(self, fields: Fields) -> bytes | None:
-        """None: a field is None or NaN, so the row is no duplicate of any other."""
+        """Pack the indexed fields of a row for the check of uniqueness.
+
+        Returns None if a field is None or NaN, because such a row is no duplicate of any other.
+        """
         parts = [pack(getattr(fields, name)) for name, pack in self._packs]
         return None if NONE in parts else b"".join(parts)
 
     def packed(self, at: int, value: object) -> bytes:
-        """A value of the user for the field at this position. Raises TypeError."""
+        """Pack a value that the user has given for the field at position `at`. Raises TypeError for a wrong type."""
         try:
             return self.orders[at].checked(value)
         except TypeError as error:
@@ -73,12 +77,16 @@ class Definition:
 
 
 class Definitions:
-    """Raises ConfigurationError if the records cannot have these indexes.
+    """All indexes of one table, with a decoder for just their fields.
 
-    owner: the name of the class. key_hint, row_hint: the types of the table.
-    orders: those of all indexed fields.
-    decode: gives the `Fields` of a row, which can always be packed. It runs no code of the user, and raises one of `UNREADABLE`.
+    owner: the name of the class that has the table.
+    key_hint, row_hint: the types of the table.
+    orders: the `Order` of each indexed field.
+    decode: returns the `Fields` of a row, which can always be packed. It runs no code of the user, and may raise one of
+        `UNREADABLE`.
     edits: what `decode` does to the indexed fields because of a `Reading`.
+
+    Raises ConfigurationError if the records cannot have these indexes.
     """
 
     def __init__(self, owner: str, declared: Mapping[str, Declaration], key_hint: Any, row_hint: Any) -> None:
@@ -114,7 +122,10 @@ class Definitions:
         self.edits: list[object] = []
 
     def with_reading(self, reading: Reading | None) -> Definitions:
-        """The definitions for one replica, whose rows need this step. It is left out if it changes no indexed field."""
+        """Return definitions that first pass each row through `reading`, which fills in missing fields.
+
+        Returns `self` if that would change no indexed field.
+        """
         if reading is None or not (edits := reading.effect_on(self.orders)):
             return self
         definitions, decode = copy(self), self.decode
@@ -122,7 +133,7 @@ class Definitions:
         return definitions
 
     def fields_in(self, row: bytes | None) -> Fields | None:
-        """None: there is no row, or this release cannot read its indexed fields."""
+        """Decode the indexed fields of a row. Returns None if there is no row, or this release cannot read them."""
         try:
             return self.decode(row) if row else None
         except UNREADABLE:
@@ -158,7 +169,10 @@ def _projection(
 
 
 def _default_of(field: mi.Field, order: Order) -> object:
-    """The value in a row that is older than the field. NODEFAULT: there is none that all nodes would agree on."""
+    """Return the value of an indexed field in a row that was stored before the field was added.
+
+    Returns NODEFAULT if there is no value that all nodes would agree on.
+    """
     default, factory = field.default, field.default_factory
     if factory is not msgspec.NODEFAULT:
         default = factory() if is_constant(factory) else msgspec.NODEFAULT

@@ -14,7 +14,7 @@ from .sorting import Sorter
 
 
 class Entries:
-    """A function of the rows. A row has one entry in each index, unless it is unreadable.
+    """The contents of all indexes of a table. Each readable row has one entry in each index.
 
     It is always complete, so neither a read nor a copy ever has to build it.
 
@@ -56,7 +56,10 @@ class Entries:
 
     @classmethod
     def build(cls, definitions: Definitions, rows: Rows) -> Steps[Entries]:
-        """Each call of a built-in function handles only a few thousand rows, so that other threads can run in between too."""
+        """Build all indexes of these rows, in steps.
+
+        Each call of a built-in function handles only a few thousand rows, so that other threads can run in between too.
+        """
         sorters = [Sorter() for _ in definitions.all]
         unreadable = 0
         for keys, stored in rows.spans():
@@ -84,7 +87,7 @@ class Entries:
 
 
 def entries_of(rows: Rows) -> Entries:
-    """Those of the rows of a table that has indexes."""
+    """Return the index contents that belong to these rows. Their table must have indexes."""
     entries = rows.derived
     assert isinstance(entries, Entries), "all rows of a table have its indexes"
     return entries

@@ -67,7 +67,7 @@ class Page(Generic[V]):
 
     @staticmethod
     def __totora_reader__(model: Any) -> Callable[[Any], Any] | None:
-        """Decodes a page of models. None: `reader_of` can decode these items."""
+        """Return a decoder for a page of pydantic models, or None for other items, which `reader_of` handles."""
         if not is_model(model):
             return None
         split, read_item = reader_of(Page[Raw]), reader_of(model)
@@ -91,7 +91,7 @@ class Index(Generic[K, V, *Fields]):
     __slots__ = ("_depth", "_index", "_start", "_stop", "_store")
 
     __contains__: ClassVar[None] = None
-    """`email in index` would compare the text with records, and always be false."""
+    """The operator `in` is disabled: `email in index` would compare a text with records, and always be false."""
 
     def __init__(
         self, store: IndexedStore, index: Definition, depth: int = 0, start: bytes = b"", stop: bytes = END
@@ -99,7 +99,10 @@ class Index(Generic[K, V, *Fields]):
         self._store: Final = store
         self._index: Final = index
         self._depth: Final = depth
-        """The number of fields that are chosen. While a further one can be, `_start` consists of their values."""
+        """The number of leading fields that are already selected.
+
+        While a further field can be selected, `_start` consists of their packed values.
+        """
         self._start: Final = start
         self._stop: Final = stop
 
@@ -121,7 +124,10 @@ class Index(Generic[K, V, *Fields]):
     def where(self: Index[K, V, A, B, C, D, *Rest], a: A, b: B, c: C, d: D, /) -> Index[K, V, *Rest]: ...
 
     def where(self, first: Any, /, *others: Any) -> Any:
-        """The records whose next fields have these values. None is a value too."""
+        """Select the records whose indexed fields have these values. None is a value too.
+
+        The values belong to the first fields of the index that no earlier `where` has used.
+        """
         depth = self._depth
         head = self._start + self._packed(depth, first)
         for value in others:
@@ -129,9 +135,10 @@ class Index(Generic[K, V, *Fields]):
         return Index(self._store, self._index, depth + 1, head, head + END)
 
     def range(self: Index[K, V, A, *Rest], start: A | None = None, stop: A | None = None) -> Index[K, V]:
-        """The records whose next field is `start` or greater, and less than `stop`. None: there is no limit.
+        """Select the records whose next indexed field is `start` or greater, and less than `stop`.
 
-        A field that is None or NaN is in no range.
+        The next field is the first one that `where` has not used. A bound of None leaves that end open. A field that is
+        None or NaN is in no range.
         """
         self._require_field(self._depth)
         first = SOME if start is None else self._packed(self._depth, start)
@@ -139,7 +146,7 @@ class Index(Generic[K, V, *Fields]):
         return self._between(first, first if first == NONE else last)
 
     def prefix(self: Index[K, V, str, *Rest] | Index[K, V, str | None, *Rest], text: str) -> Index[K, V]:
-        """The records whose next field begins with this text."""
+        """Select the records whose next indexed field, after those used by `where`, begins with this text."""
         stem = self._packed(self._depth, text)
         if self._index.orders[self._depth].declared is not str or stem == NONE:
             raise TypeError(f"a prefix of {self._index.label} needs text, and a next field of type str")
@@ -200,7 +207,10 @@ class Index(Generic[K, V, *Fields]):
         return self._store.within_call(self._records(reverse=True))
 
     def _records(self, *, reverse: bool) -> Iterator[V]:
-        """Those that match when the loop begins, unless it deletes them. So a loop ends, however it changes them."""
+        """Iterate over the records that match when the loop begins, except for those that it deletes.
+
+        So a loop always ends, however it changes the indexed fields.
+        """
         draft, entries = self._read()
         if not self._store.is_only_read:
             return self._existing(chain.from_iterable(self._keys(entries.copy(), reverse=reverse)))
@@ -214,7 +224,7 @@ class Index(Generic[K, V, *Fields]):
                 yield draft.get(key)
 
     def one(self) -> V:
-        """The only record. Raises KeyError if there is none, and NotUnique if there are several."""
+        """Return the only selected record. Raises KeyError if there is none, and NotUnique if there are several."""
         draft, entries = self._read()
         keys: list[Any] = []
         for _, found in entries.spans(self._start, self._stop):
@@ -227,12 +237,14 @@ class Index(Generic[K, V, *Fields]):
     def page(
         self, limit: int, *, after: str | None = None, before: str | None = OMITTED, reverse: bool = False
     ) -> Page[V]:
-        """The first `limit` records. Raises InvalidRequest for a cursor that is damaged, or belongs to other fields.
+        """Return a page of up to `limit` records, with cursors for the next and the previous page.
 
         after: `next` of the previous page. It stays valid if its record is gone, and never leads out of this selection.
-            None or "": begin at the start.
+            With None or "", the page begins at the start.
         before: `previous` of a page, in place of `after`. The result has the last `limit` records before that page.
         reverse: begin with the last record.
+
+        Raises InvalidRequest for a cursor that is damaged, or belongs to an index with other fields.
         """
         before = accepted_before(before, "Index")
         require_limit(limit)

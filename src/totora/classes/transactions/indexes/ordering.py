@@ -19,16 +19,16 @@ from msgspec import inspect as mi
 Pack: TypeAlias = Callable[[Any], bytes]
 
 NONE: Final = b"\0"
-"""None and NaN."""
+"""The packed form of None and NaN, which sorts before all other values."""
 SOME: Final = b"\1"
-"""Any other value begins with this."""
+"""The first byte of every packed value other than None and NaN."""
 END: Final = b"\xff"
-"""Greater than whatever can follow a field, or a part of a text."""
+"""A suffix that turns packed fields, or the start of a packed text, into an upper bound for all that begin so."""
 
 TEXT_END: Final = b"\0\0"
 
 _ZERO: Final = 1 << 64
-"""Stored integers have at most 64 bits, so their sum with this one is positive."""
+"""The offset that makes every stored integer positive before it is packed. They have at most 64 bits."""
 _SOME_INTEGER: Final = 1 << 72
 _SOME_UUID: Final = 1 << 128
 _SIGN: Final = 1 << 63
@@ -90,7 +90,11 @@ _CLASSES: Final[dict[type, type]] = {
 
 
 def pack_all(pack: Pack, values: list[Any]) -> list[bytes]:
-    """The same as `pack` for each value. The usual ones need no call of Python code, which would dominate a start."""
+    """Apply `pack` to each value.
+
+    Texts, integers and UUIDs are usually packed without a call of Python code, which would dominate the time for
+    building indexes at a start.
+    """
     with suppress(TypeError, AttributeError):  # A value is None.
         if pack is _text and "\0" not in "".join(values):
             return list(map(b"\1%b\0\0".__mod__, map(str.encode, values)))
@@ -118,7 +122,7 @@ class Order(NamedTuple):
     pack: Pack
 
     def checked(self, value: Any) -> bytes:
-        """Like `pack`, for a value that comes from the user. Raises TypeError."""
+        """Pack a value that comes from the user. Raises TypeError if it does not have the type of the field."""
         stored = self.stored
         if value is None or value is UNSET:
             return NONE
@@ -144,7 +148,7 @@ def bare(info: mi.Type) -> mi.Type:
 
 
 def order_of(info: mi.Type) -> Order:
-    """Raises TypeError with a remedy if an index cannot have a field of this type."""
+    """Return the `Order` for a field of this type. Raises TypeError with a remedy if it cannot be indexed."""
     info = bare(info)
     if isinstance(info, mi.UnionType):
         others = [each for each in info.types if not isinstance(bare(each), mi.NoneType)]
@@ -177,7 +181,7 @@ def key_form(info: mi.Type) -> str:
 
 
 def key_packer(info: mi.Type) -> Pack:
-    """The function for the keys of a table, which the table has checked."""
+    """Return the function that packs the keys of a table. It expects keys that the table has checked."""
     if isinstance(info := bare(info), mi.TupleType):
         packs = list(map(key_packer, info.item_types))
         return lambda key: b"".join([pack(each) for pack, each in zip(packs, key, strict=True)])

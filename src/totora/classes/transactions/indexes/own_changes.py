@@ -29,7 +29,10 @@ def index_for_command(draft: Draft, index: Definition) -> Rows:
 
 
 class OwnChanges:
-    """Uses the stored entries until a record differs from its row. Then it changes a copy of them, which is never committed.
+    """Keeps the indexes of a table up to date with the uncommitted changes of one command.
+
+    It uses the stored entries until a record differs from its row. Then it changes a copy of them, which is never
+    committed.
 
     Nothing reports a change in place. So each read compares the fields of all mutable records that the command has.
 
@@ -40,9 +43,12 @@ class OwnChanges:
         self.touched: Final[list[Any]] = [*draft.noted_keys(), *draft.values]
         self._definitions: Final = entries_of(draft.rows).definitions
         self._copy: Rows | None = None
-        """Its rows stay as they are, while its entries follow the command."""
+        """A copy of the draft's rows, in which only the index entries are updated with the command's changes."""
         self._heads: Final[dict[Any, list[bytes]]] = {}
-        """Those of each key whose entries differ from its row there. Empty: it has none."""
+        """The current packed fields in each index, for the keys whose entries were moved in `_copy`.
+
+        The list is empty for a deleted row.
+        """
         self._watched: Final = _Watched(self._definitions.orders)
         self._comparisons = 0
 
@@ -51,7 +57,8 @@ class OwnChanges:
         if watched.keys:
             touched.extend(watched.changed_keys())
             self._count(len(watched.keys), index)
-        while touched:  # A key stays there if its record is refused, because the command may catch the error.
+        # A key stays in `touched` if its record is refused, because the command may catch the error.
+        while touched:
             self._update(draft, touched[-1])
             touched.pop()
         return index_in(self._copy or draft.rows, index)
@@ -122,7 +129,7 @@ class _Watched:
             items[at : at + 1] = (value,)
 
     def discard(self, key: Any) -> None:
-        """The last record takes its position."""
+        """Stop watching a record. The last record moves into its position, so that no list is shifted."""
         if key in self._positions:
             at = self._positions[self.keys[-1]] = self._positions[key]
             del self._positions[key]

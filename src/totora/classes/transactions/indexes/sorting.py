@@ -11,7 +11,7 @@ from ....state.machine.steps import Steps
 from ...store.containers.rows import Rows
 
 PIECE_ENTRIES: Final = 8_192
-"""About so many entries are sorted at once."""
+"""The approximate number of entries that are sorted in one step."""
 
 _SAMPLE_STEP: Final = 128
 
@@ -20,7 +20,11 @@ _Run: TypeAlias = tuple[list[bytes], list[Any]]
 
 
 class Sorter:
-    """Sorts each run of added entries, and then merges the parts of all runs that lie between two samples."""
+    """Sorts index entries in short steps.
+
+    It sorts each run of added entries, and takes samples of all runs as boundaries. Each step then merges the entries
+    between two boundaries.
+    """
 
     def __init__(self) -> None:
         self._runs: Final[list[_Run]] = []
@@ -37,7 +41,7 @@ class Sorter:
         self._last = [], []
 
     def result(self) -> Steps[Rows]:
-        """The key for each entry. The sorter is empty afterwards."""
+        """Merge the runs into `Rows` that map each entry to the key of its row. The sorter is empty afterwards."""
         self._end_run()
         samples = sorted(each for entries, _ in self._runs for each in entries[_SAMPLE_STEP::_SAMPLE_STEP])
         step = max(1, PIECE_ENTRIES // _SAMPLE_STEP)

@@ -19,7 +19,7 @@ from .ordering import END
 
 
 def not_unique(index: Definition, one: Any, other: Any) -> NotUnique:
-    """The error for the rows with these keys."""
+    """Build the error for two rows, given by their keys, that have the same values in an index."""
     keys = " and ".join(map(_KEYS.repr, (one, other)))
     return NotUnique(index.label, f"the rows {keys} have the same {' and '.join(index.fields)}")
 
@@ -29,10 +29,10 @@ _KEYS.maxstring = _KEYS.maxother = 100
 
 
 def require_unique(before: Rows, draft: Draft, encoded: Encoded, waiting: Collection[str] = ()) -> None:
-    """Raises NotUnique if the commit of a draft would add a duplicate. This changes nothing.
+    """Check that the commit of a draft would add no duplicate to a unique index, or raise NotUnique.
 
     before: the rows with which the draft began.
-    waiting: the fields that cannot be stored yet. All rows have their default, so their indexes do not bind.
+    waiting: the fields that cannot be stored yet. All rows have their default, so their indexes are not checked.
     """
     if before.derived is None:
         return
@@ -72,7 +72,10 @@ def _head(index: Definition, fields: Any) -> bytes | None:
 
 
 def require_no_new_duplicates(before: Rows, after: Rows) -> None:
-    """Like `require_unique`, for two versions of a table that may differ in all rows."""
+    """Check that `after` has no duplicate in a unique index that `before` did not have, or raise NotUnique.
+
+    Unlike `require_unique`, this reads the whole index, so the two versions of the table may differ in all rows.
+    """
     for index, head, keys in duplicates_in(after):
         former = {key for _, key in index_in(before, index).items(head, head + END)}
         for key in keys:
@@ -81,7 +84,7 @@ def require_no_new_duplicates(before: Rows, after: Rows) -> None:
 
 
 def duplicates_in(rows: Rows) -> Iterator[tuple[Definition, bytes, list[Any]]]:
-    """Each head that several rows have in a unique index, with their keys."""
+    """Yield each group of duplicates in a unique index: the index, the packed fields, and the keys of the rows."""
     if rows.derived is None:
         return
     definitions = entries_of(rows).definitions
