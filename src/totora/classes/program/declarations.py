@@ -20,7 +20,11 @@ def declarations_of(release: Release) -> Declarations:
 
 
 def _added_defaults(release: Release) -> Iterator[Fact]:
-    """Calls leave out an added field that has its default, so all members need the same one. A set may be in any order."""
+    """Yield a fact for the default of each field that a later version has added to a command.
+
+    Calls leave out such a field if it has its default, so all members need the same one. Its bytes are sorted, because
+    a set may be encoded in any order.
+    """
     for name, command in release.catalog.commands.items():
         for field in (each for record in command.schema.records for each in record.fields if each.since > 1):
             yield Fact(field.since, (name, field.name, sorted(field.default or b"")))

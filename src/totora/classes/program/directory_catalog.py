@@ -1,4 +1,4 @@
-"""The catalog of a data directory, where the log has one too. That of the log decides, but lacks the ready-made commands.
+"""Reconciles the catalog of a data directory with that of the log, which decides but lacks ready-made commands.
 
 The directory records each program that was started on it, also one that joined the cluster and could not use its data.
 
@@ -22,9 +22,12 @@ from .edits.release_diff import upgrade_conflicts
 
 
 def directory_conflicts(stored: Catalog, now: Catalog, logged: Catalog, version: int) -> Iterator[Conflict]:
-    """The conflicts in what only the directory has: the ready-made objects, and the commands of a version that the log lacks.
+    """Find the conflicts of this program with what only the data directory records.
 
-    stored, now: the catalogs of the directory and of this program. version: the one in force.
+    That is the ready-made objects, and the commands of a version whose catalog the log lacks.
+
+    stored, now, logged: the catalogs of the directory, of this program and of the log.
+    version: the version in force.
     """
     stored = _with_marks_of(now, corrected(stored, logged), logged)
     stored, now = shared_parts(stored, now, program_of(version) or 1)
@@ -35,7 +38,7 @@ def directory_conflicts(stored: Catalog, now: Catalog, logged: Catalog, version:
 
 
 def corrected(stored: Catalog, logged: Catalog) -> Catalog:
-    """The catalog of a data directory, without what its programs had and their cluster never did."""
+    """Return the catalog of a data directory without what local programs declared, but the cluster never adopted."""
     result = _without_unused_objects(stored, logged)
     result = _without_stale_removals(result, logged)
     result = _with_logged_values(result, logged)
@@ -48,7 +51,10 @@ def corrected(stored: Catalog, logged: Catalog) -> Catalog:
 
 
 def _with_logged_history(stored: Catalog, logged: Catalog) -> Catalog:
-    """Only the directory knows the migrations of a version whose catalog the log does not have yet."""
+    """Replace the directory's history of migrations by that of the log.
+
+    The migrations of a version whose catalog the log does not have yet are kept, because only the directory knows them.
+    """
     if logged.history is None:
         return replace(
             stored, history=None
@@ -59,7 +65,7 @@ def _with_logged_history(stored: Catalog, logged: Catalog) -> Catalog:
 
 
 def _without_unused_objects(stored: Catalog, logged: Catalog) -> Catalog:
-    """An addition without a mark holds no data until the log has it."""
+    """Drop the objects that were added without a mark and that the log lacks, because they can hold no data yet."""
     unmarked = {
         _owner_of(name)
         for name, command in stored.commands.items()
@@ -72,7 +78,10 @@ def _without_unused_objects(stored: Catalog, logged: Catalog) -> Catalog:
 
 
 def _without_stale_removals(stored: Catalog, logged: Catalog) -> Catalog:
-    """A new host may have recorded the removal of a ready-made object that the log still has in that version."""
+    """Cancel the recorded removal of each ready-made object that the log still has in that version.
+
+    A new host may have recorded such a removal from its program.
+    """
     commands = dict(stored.commands)
     for name, command in _ready_made_commands(stored).items():
         if _owner_of(name) in logged.objects and 0 < command.removed <= logged.version:
@@ -81,7 +90,10 @@ def _without_stale_removals(stored: Catalog, logged: Catalog) -> Catalog:
 
 
 def _with_logged_values(stored: Catalog, logged: Catalog) -> Catalog:
-    """Values can only have the types that the log has recorded, or those from before its catalog."""
+    """Replace the value types of each object by those that the log has recorded, and those from before its catalog.
+
+    Stored values can have no other types.
+    """
     objects = dict(stored.objects)
     for name in objects.keys() & logged.objects.keys():
         values = logged.objects[name].values
@@ -91,13 +103,16 @@ def _with_logged_values(stored: Catalog, logged: Catalog) -> Catalog:
 
 
 def _contradicts(stored: Catalog, logged: Catalog) -> bool:
-    """Whether the log refuses the last program of the directory, which then says nothing about the user's classes."""
+    """Whether the directory's last program conflicts with the log, so that its record of the user's classes is void."""
     commands = {name: each for name, each in stored.commands.items() if not each.is_builtin}
     return next(upgrade_conflicts(logged, replace(stored, commands=commands)), None) is not None
 
 
 def _with_marks_of(now: Catalog, stored: Catalog, logged: Catalog) -> Catalog:
-    """A queue needs no mark, so members may differ in it. Each mark is right with which a node can execute the whole log."""
+    """Copy this program's `Since` marks into the directory's catalog, as far as they fit the log.
+
+    A queue needs no mark, so members may differ in it. Any mark is right with which a node can execute the whole log.
+    """
     commands = dict(stored.commands)
     for name in commands.keys() & now.commands.keys():
         since = now.commands[name].since

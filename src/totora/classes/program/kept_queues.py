@@ -61,9 +61,11 @@ def later_parts(queue: Queue) -> tuple[DeadLetters, Claims, Delays, Endings, Set
 
 
 class KeptQueues:
-    """It adds to the objects of `group`, and to `listed`, `run` and `stored` of the `Program`.
+    """Runs the queues that the log's catalog has and this release lacks, so that their jobs are not lost.
 
-    undeclared: the reverse: the parts of this release's queues that the catalog lacks. Nothing may use or save them.
+    It adds them to the objects of `group`, and to `listed`, `run` and `stored` of the `Program`.
+
+    undeclared: the parts of this release's queues that the catalog lacks. Nothing may use or save them.
     on_added: tells the node that it may have a new queue, whose leases expire. Any thread may call it.
     """
 
@@ -91,7 +93,7 @@ class KeptQueues:
         return bool(self._readers)
 
     def reader(self, own: EntryReader[Any]) -> EntryReader[Any]:
-        """One that also decodes the commands of the kept objects."""
+        """Return an entry reader that decodes the commands of the kept queues, besides those that `own` knows."""
         if not (readers := self._readers):
             return own
         both = copy(own)
@@ -99,7 +101,10 @@ class KeptQueues:
         return both
 
     def follow(self, before: Catalog | None) -> Steps[None]:
-        """An entry has replaced this catalog. All replicas discard what it removes, and give new queues the same numbers."""
+        """Update the ready-made objects and timers after an entry has replaced the catalog `before`.
+
+        All replicas discard what the new catalog removes, and let new queues begin with the same numbers.
+        """
         if before is None or (now := self._group.database.catalog) is None:
             self.show()
             return
@@ -134,7 +139,10 @@ class KeptQueues:
         )
 
     def show(self) -> None:
-        """Have exactly the queues of the release and of the present catalog. Raises ConfigurationError."""
+        """Add or remove kept queues, so that the program has exactly those of the release and the current catalog.
+
+        Raises ConfigurationError if a mark or a name of the release conflicts with the catalog.
+        """
         catalog = self._group.database.catalog
         if catalog is None:
             self.undeclared = set()
@@ -149,7 +157,7 @@ class KeptQueues:
         )
 
     def _keep(self, queues: list[str]) -> None:
-        """Have these queues beside the objects of the release, and no others."""
+        """Create the named queues beside the objects of the release, and remove all other kept queues."""
         if not queues and not self._readers:
             return
         declared = self._release.objects.keys()

@@ -8,21 +8,27 @@ from typing import Final
 from ..transactions.running import running_here
 
 SHOWN_MAX: Final = 16
-"""The status has this many of them. The log names all."""
+"""The maximum number of possible copies in the node's status. Its log messages name all of them."""
 
 ROWS_MAX: Final = 100
-"""The log names this many rows for each call and field."""
+"""The maximum number of rows that a log message names for one call and field."""
 
 
 class PossibleCopies:
-    """Those that this process has executed as the leader. They are no replicated state."""
+    """Collects the commands that may have copied a record without a field that a release lacks.
+
+    It has only those that this process has executed as the leader, and is not replicated.
+    """
 
     def __init__(self) -> None:
         self._found: tuple[tuple[str, str], ...] = ()
-        """Each command with a field. It is replaced as a whole, because another thread reads it."""
+        """Pairs of a command and a field. The tuple is replaced as a whole, because another thread reads it."""
 
     def report(self, command: str, fields: Mapping[str, Collection[str]]) -> None:
-        """fields: each has the names of the rows that had a value in it."""
+        """Record and log that a command may have lost these fields in a copy.
+
+        fields: for each field, the names of the rows that had a value in it.
+        """
         for field in sorted(fields):
             if (command, field) not in self._found and len(self._found) < SHOWN_MAX:
                 self._found += ((command, field),)

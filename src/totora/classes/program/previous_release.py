@@ -47,8 +47,10 @@ from ..values.attributes import read_part, state_of
 class PreviousRelease:
     """Compares the stored types of a program with those of an earlier version. Its methods take the version in force.
 
-    latest: the version of this program. saves_since: see `Signature`.
-    releases: see `Catalog`. Going back is promised only if they prove that it is possible.
+    latest: the version of this program.
+    saves_since: the last version that removed an attribute or a field. Before it, this program writes no snapshots.
+    releases: the last program of each version that has run on the data. Going back is promised only if they prove that
+        it is possible.
     """
 
     def __init__(
@@ -70,7 +72,10 @@ class PreviousRelease:
         self._compared: tuple[object, str | None] = None, None
 
     def type_of(self, place: Name, version: int, agreed: Mapping[Name, Agreed]) -> Schema | None:
-        """The type that a new value must fit; None: only the marks of this program say what it must leave out."""
+        """Return the type that a new value of a stored name must fit, so that the previous release can read it.
+
+        Returns None if this program's version is in force, or if only its marks say what the value must leave out.
+        """
         if version >= self.latest:
             return None
         if place in agreed and place[1] != VALUES:
@@ -154,7 +159,7 @@ class PreviousRelease:
         return self._watched[version]
 
     def forget(self) -> None:
-        """The state is replaced."""
+        """Forget what `watch` has found, because the state is being replaced."""
         self._found.clear()
 
     def _is_read(self, place: Name, version: int) -> bool:
@@ -176,10 +181,10 @@ class PreviousRelease:
         *,
         runs_once: bool,
     ) -> dict[int, Release]:
-        """The releases with the code of this program, and with the obstacles that it causes.
+        """Return the records of the releases, with this program's decoding code and its obstacles to going back.
 
-        They are stored before it runs, because its values remain if a corrected program replaces it. Later versions
-        count too, because the log may not yet show the one in force.
+        The node stores them before the program runs, because its values remain if a corrected program replaces it.
+        Later versions count too, because the log may not yet show the one in force.
         """
         own = replace(releases.get(self.latest, Release()), decoding=decoding)
         self.releases = {**releases, self.latest: own}
@@ -193,10 +198,11 @@ class PreviousRelease:
         }
 
     def obstacle(self, version: int, rules: int, agreed: Mapping[Name, Agreed] | None) -> str | None:
-        """Why the release of this version may be unable to read what is stored now or later; None: it can.
+        """Return why the release of this version may be unable to read what is stored now or later, or else None.
 
-        rules: those in force.
-        agreed: None: every node executes commands. Empty: the leader does, and its types are not known yet.
+        rules: the rules in force.
+        agreed: the agreed types, or None if every node executes commands. It is empty if the leader executes them, but
+            its types are not known yet.
         """
         if version >= self.latest:
             return None
@@ -206,7 +212,10 @@ class PreviousRelease:
         return self._found.get(version) or self._compared[1] or self._release(version).obstacle
 
     def condition(self, version: int) -> str | None:
-        """What a plain class must not store, because nothing refuses it; None: there is no such value."""
+        """Describe the values that a plain class must not store if going back is to remain possible.
+
+        Nothing refuses such values. Returns None if there are none.
+        """
         if version < self.latest and version not in self._conditions:
             names = (
                 ".".join(place)
@@ -220,7 +229,7 @@ class PreviousRelease:
         return self._conditions.get(version)
 
     def _expected(self, version: int, rules: int, agreed: Mapping[Name, Agreed] | None) -> str | None:
-        """The first obstacle that the types and the code show."""
+        """Return the first obstacle to going back that the types and the code show, or None."""
         if version >= self.latest:
             return None
         found = chain(
@@ -259,7 +268,7 @@ class PreviousRelease:
                 )
 
     def _stored_additions(self, version: int, rules: int) -> Iterator[str]:
-        """Marked additions that nothing refuses, or that are stored although no command names them."""
+        """Yield an obstacle for each marked addition that nothing refuses, or that is stored as a default."""
         for (name, stored), schema in self._attributes_in(version):
             if not _has_additions(schema, version):
                 continue
@@ -291,7 +300,10 @@ class PreviousRelease:
             yield from self._changed_attributes(name, former, version, agreed)
 
     def _changed_values(self, name: str, former: Schema | None, version: int) -> Iterator[str]:
-        """former: their type in the previous release; None: only the marks of this program describe it."""
+        """Yield an obstacle if clients can put values into a ready-made object that this version cannot read.
+
+        former: the type of the values in the previous release, or None if only the marks of this program describe it.
+        """
         values = self._types[name].values
         if not values or not self._exists_in(name, version):
             return
@@ -315,7 +327,10 @@ class PreviousRelease:
                 yield f"{name}.{stored} can get values that version {version} cannot read{_where(found)}"
 
     def _changed_code(self, version: int) -> Iterator[str]:
-        """No node has the former code, so none can tell whether it would accept a value."""
+        """Yield an obstacle for each `__post_init__` or validator that may have changed since this version.
+
+        No node has the former code, so none can tell whether it would accept a value.
+        """
         former = self.releases.get(version, Release()).decoding
         own = self.releases.get(self.latest, Release()).decoding
         for name, code in former.items():
@@ -327,7 +342,7 @@ class PreviousRelease:
     def _differences(
         self, place: Name, former: Schema, version: int, agreed: Mapping[Name, Agreed] | None
     ) -> list[Difference]:
-        """Those for which a command can store a value that the former type lacks, and that has no mark."""
+        """Find the unmarked type changes that let a command store a value which the former type cannot read."""
         own = self._types[place[0]].attributes[place[1]].at(version)
         if agreed is None:
             return SchemaComparison(own, former, Use.RESTORED).conflicts

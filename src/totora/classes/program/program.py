@@ -50,14 +50,19 @@ from .usability import Usability
 
 
 class Program:
-    """Raises ConfigurationError if two objects have the same name. needs_marks: see `Catalog`.
+    """The objects of one release, with their data, the types of their calls, and their catalog.
 
-    objects: all objects by name. listed: those without the timers, keys, events and records that every program has.
-        Both include the `kept` queues of other releases.
-    plain: the user's objects that are not transactional. plain_classes: the names of their classes, unless they are `Removed`.
+    needs_marks: whether other members may run the previous program, so that additions must wait for a version.
+    objects: all objects by name, including the `kept` queues of other releases.
+    listed: `objects` without the timers, keys, events and records that every program has.
+    plain: the user's objects that are not transactional.
+    plain_classes: the names of their classes, unless they are `Removed`.
     stores: the typed views of the tables in `database`.
-    commands, queries: by the types of their messages. run: the function for each of those types.
-    unique_indexes: the names of those of all classes.
+    commands, queries: the `CallType` of each call, by the type of its message.
+    run: the function that executes each type of message.
+    unique_indexes: the names of the unique indexes of all classes.
+
+    Raises ConfigurationError if two objects have the same name, or if there is no command.
     """
 
     def __init__(self, objects: Iterable[Listed], *, needs_marks: bool) -> None:
@@ -84,7 +89,7 @@ class Program:
         self.group: Final = Group(self.objects, self.database)
         self.adopt()
 
-        # Their calls.
+        # The commands and queries of the objects.
         kinds = [
             CallType(each, method) for each in self.objects.values() for method in methods_of(type(each))
         ]
@@ -97,7 +102,7 @@ class Program:
         if not listed_commands:
             raise ConfigurationError(NOTHING_TO_REPLICATE)
 
-        # Who can execute them.
+        # What decides whether the leader alone can execute the commands.
         self.has_transactions: Final = any(isinstance(each, Transactional) for each in replicas)
         self.plain: Final = list(filter(is_plain, self.listed.values()))
         self.plain_classes: Final = sorted(
@@ -125,7 +130,7 @@ class Program:
         self.records.lacked = lambda: lacked_data(self.database, self.usability.lacked)
 
     def _common_objects(self) -> list[Replicated]:
-        """Those that every program has. Each exists from the rules on that have introduced it."""
+        """Return the objects that every program has, each marked with the rules that introduced it."""
         return [
             *Since(library_version(Rule.TIMERS), self.timers, self.keys, EventReader()).replicated,
             *Since(library_version(Rule.IMPORTS), self.records).replicated,
@@ -139,7 +144,10 @@ class Program:
         return self.signature.interface
 
     def adopt(self) -> None:
-        """Let the objects use the timers and leases of this group. They may have been passed to another one meanwhile."""
+        """Attach the objects to this program's group and leases.
+
+        They may have been passed to another program meanwhile.
+        """
         for replica in self.objects.values():
             as_owner(replica).group = self.group
             if isinstance(replica, Leases):
@@ -279,7 +287,7 @@ class Program:
 
 
 def _by_name(replicas: Iterable[Replicated]) -> dict[str, Replicated]:
-    """They are sorted, because the order must be the same on every node."""
+    """Return the objects by name, sorted so that their order is the same on every node."""
     found: dict[str, Replicated] = {}
     for replica in sorted(replicas, key=object_name):
         if (name := object_name(replica)) in found:

@@ -45,7 +45,7 @@ class Place(NamedTuple):
         return self.attribute.indexes if isinstance(self.attribute, RowAttribute) else None
 
     def has_form_of(self, agreed: Agreed) -> bool:
-        """Whether both are events or both rows. A table must also have the keys of what is stored."""
+        """Whether this attribute and its agreed type both have events or both rows, and for a table the same keys."""
         has_keys = self.is_table or agreed.is_split
         is_same = not has_keys or key_class_of(agreed.schema) == key_class_of(self.attribute.schema)
         return is_same and agreed.has_rows == (self.store is not None)
@@ -71,8 +71,10 @@ class Release:
         }
 
     def storage_digest(self, *, runs_once: bool) -> int:
-        """Covers what the stored types do not show: which dictionaries are tables, who executes commands, and how many
-        classes each type has that do or do not forbid unknown fields.
+        """Return a checksum of the choices about storage that the stored types do not show.
+
+        It covers which dictionaries are tables, who executes commands, and how many classes each type has that do or do
+        not forbid unknown fields.
         """
         tables = sorted(name for name, each in self.places.items() if each.is_table)
         types = {name: each.attribute.schema for name, each in self.places.items()}
@@ -108,7 +110,7 @@ class Release:
         return found
 
     def catalog_at(self, version: int) -> Catalog:
-        """With only the objects that this version of the program has."""
+        """Return the catalog with only the objects that this version of the program has."""
         lifetimes = ((name, lifetime_of(each)) for name, each in self.objects.items())
         names = (
             name
@@ -119,5 +121,5 @@ class Release:
 
 
 def narrowed(agreed: Schema, now: Schema) -> list[Difference]:
-    """Where the agreed type has values that the other one does not decode."""
+    """Return the places where the agreed type allows values that the type `now` cannot decode."""
     return SchemaComparison(agreed, now, Use.RESTORED).conflicts

@@ -65,10 +65,14 @@ class Findings:
 
 
 class Usability:
-    """code_of: gives the fingerprint of the code that decodes the values of a name; 0: there is none.
-    is_edited: whether the other members have another release. A new host has no former program that would show this.
-    findings: for each name whose values are all known to this release.
-    unread: the writes that the findings lack. Whoever changes the database must run `read_written` before the next change.
+    """Tracks whether this release can use the data of a database, by its types and, if necessary, its values.
+
+    code_of: returns the fingerprint of the user's code that decodes the values of a name, or 0 if there is none.
+    is_edited: tells whether the other members have another release. A new host has no former program that would show
+        this.
+    findings: the `Findings` of each name whose values are all known to this release.
+    unread: the writes that the findings lack. Whoever changes the database must run `read_written` before the next
+        change.
     """
 
     def __init__(self, release: Release, database: Database) -> None:
@@ -85,7 +89,7 @@ class Usability:
         """The stored names that the release lacks, as of the last call of `conflicts`."""
 
     def conflicts(self) -> list[Conflict]:
-        """Empty: the release can use the data. This is cheap while the types stay."""
+        """Return the reasons why the release cannot use the data, if any. This is cheap unless the types change."""
         database = self._database
         # With a catalog, a node keeps what it lacks, so the other members do not matter.
         is_edited = database.catalog is None and bool(database.agreed) and self.is_edited()
@@ -110,9 +114,12 @@ class Usability:
         self.lacked = ()
 
     def early_conflicts(self, former: Mapping[str, Mapping[str, Schema]]) -> list[Conflict]:
-        """Before the first catalog, a node cannot keep what it lacks. So an edited release needs all of the agreed types.
+        """Return the conflicts of an edited release with the agreed types, before the log has a catalog.
 
-        former: the schemas of the previous program. Release 0.5.0 may have accepted it although it lacks some.
+        Until then, a node cannot keep what its release lacks, so all agreed types count as required.
+
+        former: the schemas of the previous program. If they are unchanged, there is no conflict, because release 0.5.0
+            may have accepted that program although it lacks something.
         """
         if self._database.catalog is not None:
             return []
@@ -136,7 +143,11 @@ class Usability:
         return conflicts(Catalog(version=version), agreed, self._release)
 
     def index_filler(self, name: Name) -> Callable[[Any, bytes], bytes] | None:
-        """For the copy before the first catalog, because release 0.5.0 asked for no migration. None: no row needs it."""
+        """Return a function that adds to a row the indexed fields that only decoding fills, or None if not needed.
+
+        The leader uses it when it copies all rows before the first catalog, because release 0.5.0 asked for no
+        migration of such rows.
+        """
         place = self._release.places[name]
         agreed = self._database.agreed.get(name)
         # Decoding would drop the fields that only the earlier types have.
@@ -147,9 +158,10 @@ class Usability:
         return _Reader(self._database, name, place, Findings(), rounds=False).filled
 
     def require_held(self) -> None:
-        """The catalog ends, so only what the objects hold remains. Raises ConfigurationError unless that is all.
+        """Check that the objects hold all stored data before the catalog ends, or raise ConfigurationError.
 
-        The leader has checked the releases that the members had then. A node may apply that entry with a later one.
+        Afterwards, only what the objects hold remains. The leader has checked the releases that the members had when it
+        appended the entry, but a node may apply it with a later one.
         """
         if self._database.catalog is None:
             return
@@ -184,7 +196,7 @@ class Usability:
                 )
 
     def follow(self, change: CatalogChange | None = None) -> Steps[None]:
-        """The database has got this change; None: it was restored."""
+        """Update the findings after a change of the catalog, or after a restore if `change` is None."""
         if change is None or self._database.catalog is None:
             self.findings = {}
             self.unread = []
@@ -240,7 +252,7 @@ class Usability:
         self._database.observers[name] = lambda keys: self.unread.append(partial(reader.read, keys))
 
     def after(self, batches: Iterable[Batch]) -> Usability:
-        """The same for the end of a log whose remaining batches these are. It applies them to a copy."""
+        """Return the `Usability` at the end of the log, by applying its remaining batches to a copy of the database."""
         database = self._database.copy()
         later = Usability(self._release, database)
         later.code_of = self.code_of
@@ -277,12 +289,16 @@ class Usability:
             finish(self.read_written())
 
     def corrected(self, former: Catalog) -> Catalog:
-        """The catalog of a data directory, without what its programs had and their cluster never did."""
+        """Return a data directory's catalog without what local programs declared, but the cluster never adopted."""
         assert self.catalog is not None, "the log decides"
         return corrected(former, self.catalog)
 
     def conflicts_at_start(self, former: Catalog, own: Catalog, version: int) -> list[Conflict]:
-        """`conflicts`, and those in what only the catalog of the data directory has. version: the one in force."""
+        """Return the conflicts with the log, and with what only the data directory records.
+
+        former, own: the catalogs of the directory and of this program.
+        version: the version in force.
+        """
         assert self.catalog is not None, "the log decides"
         return [*self.conflicts(), *directory_conflicts(former, own, self.catalog, version)]
 
@@ -292,7 +308,11 @@ class Usability:
 
 
 class _Verdict(NamedTuple):
-    """rejection: why this release would not keep a value. filled: the indexed fields that only decoding gives it."""
+    """The result of checking one stored value.
+
+    rejection: why this release would not keep the value, or None if it would.
+    filled: the indexed fields that get their values only through decoding.
+    """
 
     rejection: str | None = None
     filled: tuple[str, ...] = ()
@@ -302,7 +322,10 @@ _KEPT: Final = _Verdict()
 
 
 class _Reader:
-    """Decodes values of one name as this release would, and keeps its findings up to date. rounds: an int became a float."""
+    """Decodes the values of one name as this release would, and keeps its findings up to date.
+
+    rounds: whether an `int` has become a `float` in the type, so that values may be rounded.
+    """
 
     def __init__(
         self, database: Database, name: Name, place: Place, found: Findings, *, rounds: bool
@@ -326,7 +349,7 @@ class _Reader:
         self._indexes = place.indexes
 
     def read(self, keys: Iterable[Any] | None) -> Steps[None]:
-        """keys: those that have changed; None: all."""
+        """Check the values with these keys, or all values if `keys` is None, and update the findings."""
         found = self._found
         table = self._database.tables.get(self._name)
         if table is not None and self._store is not None and table.is_table != self._store.table.is_table:
@@ -369,7 +392,7 @@ class _Reader:
             yield from zip(latest, stream.events[-1:], strict=False)
 
     def _judge_all(self, values: list[tuple[Any, bytes | None]]) -> list[_Verdict]:
-        """This may run in another thread, so it uses neither the database nor the findings."""
+        """Check each of these values. This may run in another thread, so it uses neither database nor findings."""
         return [self._judge(key, value) if value else _KEPT for key, value in values]
 
     def _judge(self, key: Any, stored: bytes) -> _Verdict:
@@ -393,7 +416,10 @@ class _Reader:
         return _Verdict(filled=tuple(self._filled_fields(self._indexes, data, value)))
 
     def _filled_fields(self, indexes: Definitions, data: bytes, value: Any) -> Iterator[str]:
-        """An index is built from the stored bytes, so it would miss what decoding fills in."""
+        """Yield the indexed fields whose decoded values differ from the stored ones.
+
+        An index is built from the stored bytes, so it would miss what decoding fills in.
+        """
         stored = indexes.fields_in(data)
         decoded = indexes.fields_in(self._to_stored(encode(value)))
         for field, order in indexes.orders.items():

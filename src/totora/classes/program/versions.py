@@ -37,9 +37,10 @@ class _NeedsRules(Protocol):
 
 
 class Versions:
-    """failed_migration: the last attempt to raise the version, if it has failed. Snapshots contain it.
+    """Switches the objects to the version in force, runs migrations, and tells which version the state needs.
 
-    current_migration: the name of the one that is running, for messages.
+    failed_migration: describes the last attempt to raise the version, if it has failed. Snapshots contain it.
+    current_migration: the name of the running migration, for messages.
     """
 
     def __init__(self, program: Program) -> None:
@@ -99,17 +100,23 @@ class Versions:
         require_finished_hooks("use_version", results)
 
     def _restrict(self, encoded: list[tuple[Draft, Encoded]], changes: list[Change]) -> None:
-        """A migration may store the additions of all versions that come into force with its own."""
+        """Refuse writes with additions of a version that is not in force, except during a migration.
+
+        A migration may store the additions of all versions that come into force with its own.
+        """
         if self.current_migration is None:
             self.previous.restrict(encoded, changes, self._in_force)
 
     def migrate(
         self, before: int, now: int, recorded: Steps[None] | None, *, is_tentative: bool
     ) -> Steps[bool]:
-        """The steps of `Objects.migrate`.
+        """Run the migrations after version `before` up to `now`, and reset the objects that those versions remove.
 
-        is_tentative: no other replica runs them if they fail. So errors that would stop the node are failures too.
-        recorded: the leader has run the migrations, and these steps apply their effects.
+        recorded: the steps that apply the effects, if the leader has already run the migrations.
+        is_tentative: no other replica runs the migrations if they fail here. So errors that would stop the node count
+            as failures too.
+
+        Returns whether a migration has run.
         """
         if recorded is not None:
             self.use_version(now)
@@ -153,7 +160,7 @@ class Versions:
             if not isinstance(replica, Transactional):
                 results.append((replica, skip(next_number)))
             elif type(replica).skip_numbers is not Replicated.skip_numbers:
-                # A transaction ends `equal_rows`.
+                # Only an overridden hook gets a transaction, because that makes no rows count as equal any more.
                 results.append((replica, atomic_transaction(replica).run(skip, (next_number,))))
         require_finished_hooks("skip_numbers", results)
 
@@ -170,8 +177,10 @@ class Versions:
         )
 
     def needed_version(self) -> int:
-        """The version that the state needs; 0: none. It needs one if objects are in use
-        that an older totora does not know, or whose commands have another effect there.
+        """Return the version that the log must require for this state, or 0 if there is none.
+
+        The state needs one if objects are in use that an older totora does not know, or whose commands have another
+        effect there.
         """
         versions = [version for version, is_needed in self._needs() if is_needed]
         return joined(*versions) if any(versions) else 0
@@ -200,11 +209,14 @@ class Versions:
             yield lifetime_of(each).since, self.is_used(each)
         for with_rules in self._with_rules:
             yield library_version(with_rules.needed_rules()), True
-            yield library_version(RULES), False  # It does not tell which rules it may need later.
+            yield library_version(RULES), False  # The object does not tell which rules it may need later.
 
 
 def run_migration(replica: Replicated, name: str, version: int, *, is_tentative: bool) -> Steps[None]:
-    """Raises MigrationFailed. is_tentative: see `Versions.migrate`."""
+    """Run one migration of an object, and turn its errors into MigrationFailed.
+
+    is_tentative: also do that for errors that would otherwise stop the node, such as MemoryError.
+    """
     method = getattr(replica, name)
     try:
         if (table := table_of(method)) is not None:
@@ -233,7 +245,7 @@ def _prepare_migrated(replica: Replicated) -> None:
 
 
 def _has_only_skipped(replica: Replicated, next_number: int) -> bool:
-    """Whether this is an object of totora whose state follows from that number alone."""
+    """Whether this is a ready-made object whose only change is that its numbers have skipped to `next_number`."""
     name = getattr(type(replica), "__totora_number__", None)
     if name is None or getattr(replica, name) != next_number - 1:
         return False

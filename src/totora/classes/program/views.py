@@ -33,13 +33,19 @@ def apply_change(program: Program, change: CatalogChange) -> Steps[None]:
 
 
 def end_catalog(program: Program) -> Steps[None]:
-    """The objects hold the state from now on (`end_agreement`). Raises ConfigurationError if they lack a part of it."""
+    """End the catalog of the log, so that the objects themselves hold the state from now on (`end_agreement`).
+
+    Raises ConfigurationError if they lack a part of it.
+    """
     program.usability.require_held()
     yield from end_agreement(program.group)
 
 
 def show(program: Program, names: Iterable[Name]) -> Steps[None]:
-    """These names have other types or values. An attribute that is not stored shows the initial value of this release."""
+    """Update the attributes of the objects after these names have got other types or values in the database.
+
+    An attribute that is not stored shows the initial value of this release.
+    """
     database = program.database
     for name in filter(program.release.places.__contains__, names):
         replica, attribute, store, log = place = program.release.places[name]

@@ -33,7 +33,11 @@ from .wording import describe, with_additions_as_reason
 class Outcome(enum.Enum):
     REFUSED = enum.auto()
     REFUSED_WITH_ADDITIONS = enum.auto()
-    """The release lacks an addition, as after going back. If it also adds something, that may be a rename."""
+    """The release is refused only if it also adds something.
+
+    It lacks an addition of another release, which is normal after a rollback. Together with a new name, that may be an
+    undeclared rename.
+    """
 
 
 def outcome_of(problem: kinds.Problem) -> Outcome:
@@ -70,7 +74,7 @@ def outcome_of(problem: kinds.Problem) -> Outcome:
 
 
 def conflicts(logged: Catalog, agreed: Mapping[Name, Agreed], release: Release) -> list[Conflict]:
-    """Why a release cannot use the data with this catalog and these types. Empty: it can."""
+    """Return the reasons why a release cannot use the data with this catalog and these types, if there are any."""
     edits = list(ReleaseDiff(logged, agreed, release).edits())
     additions = [edit for edit in edits if isinstance(edit, kinds.Addition)]
     problems = [edit for edit in edits if not isinstance(edit, kinds.Addition)]
@@ -85,7 +89,10 @@ def conflicts(logged: Catalog, agreed: Mapping[Name, Agreed], release: Release) 
 
 
 def can_use(name: Name, agreed: Agreed, schema: Schema, version: int) -> bool:
-    """The part of `conflicts` that needs only the type of one name, for a release of the version in force."""
+    """Whether a release of the version in force can use one stored name with the type `schema`.
+
+    This is the part of `conflicts` that needs nothing but that type.
+    """
     if name[1] == VALUES:
         return not unreadable_values(agreed.schema, schema, version, is_set=False)
     diff = TypeDiff(".".join(name), agreed, schema, version, version + 1)
@@ -94,14 +101,17 @@ def can_use(name: Name, agreed: Agreed, schema: Schema, version: int) -> bool:
 
 
 def conflicts_of_marks(logged: Catalog, release: Release) -> list[Conflict]:
-    """The marks with which a release could not execute the commands of the ready-made objects in a log."""
+    """Find the `Removed` and `Since` marks that would keep a release from executing the log's ready-made commands."""
     executed = [name for name, each in release.objects.items() if not each.__totora_transactional__]
     problems = chain(early_removals(logged, release, executed), late_marks(logged, release))
     return _described(problems, logged.version, release)
 
 
 def conflicts_before_catalog(agreed: Mapping[Name, Agreed], release: Release) -> Iterator[Conflict]:
-    """The only conflicts of a running node before the first catalog, because release 0.5.0 has accepted the others."""
+    """Find the types that exclude the first default of a field, while the log has no catalog yet.
+
+    A running node is not refused for the other edits here, because release 0.5.0 has accepted them.
+    """
     for name, place in release.places.items():
         if name in agreed:
             problems = lost_defaults(place.attribute.label, agreed[name], place.attribute.schema)

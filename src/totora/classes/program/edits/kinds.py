@@ -35,41 +35,41 @@ class VersionAdded(Struct, frozen=True):
 
 
 class AdditionMissing(Struct, frozen=True):
-    """An object, a command or a parameter that another release has added in this version."""
+    """The release lacks an object, a command or a parameter that another release has added in this version."""
 
     name: str
 
 
 class ValueFieldMissing(Struct, frozen=True):
-    """The same for a field of jobs, or of the values of a `Dict`."""
+    """The release lacks a field of jobs, or of the values of a `Dict`, that another release has added."""
 
     record: str
     field: str
 
 
 class FieldMissing(Struct, frozen=True):
-    """A field in an attribute, whose removal is not declared."""
+    """The release lacks a field in the type of an attribute, and does not declare its removal."""
 
     attribute: str
     difference: Difference
 
 
 class RequiredFieldMissing(Struct, frozen=True):
-    """Such a field, if the version began with it, or if its class now forbids unknown fields."""
+    """The release lacks a field that the version began with, or whose class now forbids unknown fields."""
 
     attribute: str
     difference: Difference
 
 
 class KeyFieldMissing(Struct, frozen=True):
-    """A field of the keys of a dictionary or the members of a set, with or without a declaration."""
+    """The release lacks a field of dictionary keys or set members, whether or not it declares the removal."""
 
     attribute: str
     field: str
 
 
 class AttributeMissing(Struct, frozen=True):
-    """An attribute whose removal is not declared for a later version.
+    """The release lacks a stored attribute, and does not declare its removal for a later version.
 
     successor: the new attribute that it has probably become.
     is_required: the version began with it, or a mark shows that the release has not merely gone back.
@@ -82,7 +82,10 @@ class AttributeMissing(Struct, frozen=True):
 
 
 class MadePlain(Struct, frozen=True):
-    """An object with a stored attribute is no longer transactional. is_required: see `AttributeMissing`."""
+    """An object with a stored attribute is no longer transactional.
+
+    is_required: the version began with the attribute, or a mark shows that the release has not merely gone back.
+    """
 
     name: str
     is_required: bool
@@ -107,7 +110,10 @@ class FormChanged(Struct, frozen=True):
 
 
 class NarrowedWithoutMigration(Struct, frozen=True):
-    """was_widened: the release allows all that the version began with, so it may be a previous one that is to return."""
+    """The type of an attribute allows fewer values than its agreed type, and the release has no migration for it.
+
+    was_widened: the release allows all values that the version began with, so it may be a rollback.
+    """
 
     attribute: str
     difference: Difference

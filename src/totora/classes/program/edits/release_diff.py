@@ -27,7 +27,7 @@ from .type_diff import TypeDiff, has_led, unreadable_values
 
 
 class ReleaseDiff:
-    """logged, agreed: the catalog and the agreed types of the log."""
+    """Compares a release with the catalog (`logged`) and the agreed types (`agreed`) of a log."""
 
     def __init__(self, logged: Catalog, agreed: Mapping[Name, Agreed], release: Release) -> None:
         self._logged: Final = logged
@@ -40,7 +40,7 @@ class ReleaseDiff:
         """The catalog of the release, without the objects of other versions."""
 
     def edits(self) -> Iterator[kinds.Edit]:
-        """The order is that of the messages, and a start shows only the first one."""
+        """Yield all edits of the release. Their order matters, because a start shows only the first message."""
         if self._must_respect_removals:
             yield from self._reused_leases()
             yield from self._reused_value_fields()
@@ -58,12 +58,18 @@ class ReleaseDiff:
 
     @property
     def _has_code_of_version(self) -> bool:
-        """False: a later `Baseline` has deleted the code of the version in force, so the release may lack any of it."""
+        """Whether the release still has the code of the version in force.
+
+        If a later `Baseline` has deleted that code, the release may lack any of it.
+        """
         return self._present.baseline <= self._version
 
     @property
     def _must_respect_removals(self) -> bool:
-        """False: no other release runs at the same time, or this one is older than the removals."""
+        """Whether the release must not reuse removed names.
+
+        That does not apply if no other release runs at the same time, or if this one is older than the removals.
+        """
         return self._present.needs_marks and self._present.version >= self._version
 
     def _names_in(self, catalog: Catalog, *, not_in: Catalog) -> set[str]:
@@ -72,7 +78,10 @@ class ReleaseDiff:
     # -- removed names that are used again
 
     def _reused_leases(self) -> Iterator[kinds.Edit]:
-        """A member whose leases are removed cannot execute the commands of a new queue."""
+        """Find a queue or lock that is added after the last one was removed together with the leases.
+
+        A member whose leases are removed could not execute the commands of the new one.
+        """
         if LEASES in self._required.objects or LEASES not in self._present.objects:
             return
         removed_in = self._required.withdrawn.get(LEASES, 0)
@@ -81,7 +90,10 @@ class ReleaseDiff:
             yield kinds.LeasesReused()
 
     def _reused_value_fields(self) -> Iterator[kinds.Edit]:
-        """Nothing rewrites jobs and the values of a `Dict`, so not even a later version frees their fields."""
+        """Find new fields of jobs or `Dict` values that take the place of removed ones.
+
+        Nothing rewrites such values, so not even a later version frees their fields.
+        """
         for owner in sorted(self._required.objects.keys() & self._present.objects.keys()):
             stored = self._required.objects[owner].values
             for values in self._present.objects[owner].values:
@@ -89,7 +101,10 @@ class ReleaseDiff:
                     yield kinds.ValueFieldReused(owner, field.name)
 
     def _reused_ready_made_objects(self) -> Iterator[kinds.Edit]:
-        """Every node executes their commands, so the entries of a removed one must not reach a new one."""
+        """Find the ready-made objects that have the name of a removed one.
+
+        Every node executes their commands, so the entries of the removed object must not reach the new one.
+        """
         removed = self._required.withdrawn.keys() - self._required.objects.keys() - {LEASES}
         for name in _without_parts(removed & self._release.objects.keys()):
             lifetime = lifetime_of(self._release.objects[name])
@@ -101,7 +116,10 @@ class ReleaseDiff:
                 yield kinds.ReadyMadeObjectReused(name, removed_in)
 
     def _reused_names(self, added: set[str]) -> Iterator[kinds.Edit]:
-        """A member that still declares a name as removed could not keep the data of a new one."""
+        """Find the added names that an earlier version, or the one in force, has removed.
+
+        A member that still declares a name as removed could not keep the data of the new one.
+        """
         # `_reused_ready_made_objects` has a stricter rule for queues.
         names = added.difference(queues_in(self._present))
         for name, removed_in in self._required.withdrawn.items():
@@ -111,7 +129,10 @@ class ReleaseDiff:
     # -- objects, commands and their fields
 
     def _replaced_additions(self) -> Iterator[kinds.Edit]:
-        """Another name in a position is usually a rename. In that of an addition it may be another one, after going back."""
+        """Find the fields of array-like records that have the position of another release's addition.
+
+        Another name in a position is usually a rename. But after a rollback, it may be a different addition.
+        """
         if self._logged.required is None or not self._present.needs_marks:
             return
         required = _types_in(self._required)
@@ -144,12 +165,19 @@ class ReleaseDiff:
                 yield kinds.AdditionMissing(name)
 
     def _lacks_more_than_additions(self) -> bool:
-        """If a record lacks a required field and has an added one, only a comparison with the whole catalog shows the loss."""
+        """Whether the release lacks a name of the log that is not an addition within this version.
+
+        If a record lacks a required field and has an added one, only this comparison with the whole catalog shows the
+        loss.
+        """
         lacked = self._names_in(self._logged, not_in=self._release.catalog)
         return bool(lacked and lacked - self._names_in(self._logged, not_in=self._required))
 
     def _without_additions(self) -> Catalog:
-        """The catalog of the release, to compare with the required one. Types of values that have led were accepted already."""
+        """Return the catalog of the release without its additions, for a comparison with the required catalog.
+
+        Value types that a leader of this version has had are left out too, because they were accepted already.
+        """
         rest = Additions(self._release.catalog, self._required, self._version).rest
         objects = dict(rest.objects)
         for owner, types in self._present.objects.items():
@@ -256,7 +284,11 @@ def upgrade_conflicts(logged: Catalog, now: Catalog) -> Iterator[kinds.UpgradeCo
 
 
 def early_removals(logged: Catalog, release: Release, among: Iterable[str]) -> Iterator[kinds.Problem]:
-    """The log lacks the commands of ready-made objects, but it has only the objects that its version has not removed."""
+    """Find the objects in `among` that the release marks as removed, although the version in force uses them.
+
+    The log's catalog lacks the commands of ready-made objects. But it lists only the objects that its version has not
+    removed, so that list decides.
+    """
     in_use = (name for name in among if name in logged.objects and name != LEASES)
     removed = {name for name in in_use if lifetime_of(release.objects[name]).is_removed(logged.version)}
     yield from map(kinds.ObjectRemovedTooEarly, _without_parts(removed))
@@ -314,7 +346,10 @@ def _replaced_fields(required: Schema, logged: Schema, now: Schema) -> Iterator[
 
 
 def _fields_over_removed_ones(stored: tuple[ValueType, ...], now: Schema) -> Iterator[Field]:
-    """The new fields of a type that would read the data of a removed one. stored: the former types, the current one last."""
+    """Yield the new fields of a type that would read the data of a removed field.
+
+    stored: the types with which values were stored, the latest one last.
+    """
     if not stored:
         return
     added = {field for _, field in _added_fields(stored[-1].schema, now)}

@@ -14,9 +14,11 @@ from . import kinds
 
 
 class TypeDiff:
-    """The edits that lead from the agreed type of an attribute to its type in a release.
+    """Finds the edits that lead from the agreed type of an attribute to its type in a release.
 
-    attribute: its label. version: the one in force. next_version: see `Release.next_version`.
+    attribute: the label of the attribute, such as "Shop.orders".
+    version: the version in force.
+    next_version: the version that a new mark must name.
     """
 
     def __init__(self, attribute: str, agreed: Agreed, now: Schema, version: int, next_version: int) -> None:
@@ -53,7 +55,10 @@ class TypeDiff:
                 yield kinds.RequiredFieldMissing(self._attribute, loss)
 
     def _renamed_members(self) -> Iterator[kinds.Problem]:
-        """A declaration is missing if the number of an enum member has another name. One that is gone only narrows the type."""
+        """Find the enum members whose number has another name without a declaration of the rename.
+
+        A member that is simply gone only narrows the type.
+        """
         for members in self._comparison.lost.values():
             for difference in members.values():
                 if difference.missing:
@@ -71,9 +76,10 @@ class TypeDiff:
                     yield kinds.FieldRemovedTooEarly(self._attribute, pair.now.label, field)
 
     def reused_fields(self) -> Iterator[kinds.Problem]:
-        """Only a mark shows that a caller who has removed the former field lacks the new one.
+        """Find the fields that reuse the name of a removed field without a mark for a later version.
 
-        This asks about names, not about new fields: in an array, a former field may have got the removed name.
+        Only such a mark shows that a caller who has removed the former field lacks the new one. All names are checked,
+        not just new fields: in an array, a former field may have got the removed name.
         """
         first = self._agreed.required or self._agreed.schema
         first_removals = {record.label: record.removed for record in first.records}
@@ -92,7 +98,7 @@ class TypeDiff:
         # The fields of an earlier leader are not new. They only wait until all members have them.
         if not self._comparison.added or has_led(self._now, self._agreed):
             return
-        # Nor are those that all members have had.
+        # Fields that all members have had are not new either.
         common = self._agreed.common or self._agreed.schema
         for path in self._comparison.added & SchemaComparison(common, self._now, Use.STATE).added:
             yield kinds.NameAdded(f"{self._attribute}.{path}")
@@ -109,7 +115,10 @@ def lost_defaults(attribute: str, agreed: Agreed, now: Schema) -> Iterator[kinds
 
 
 def unreadable_values(agreed: Schema, now: Schema, version: int, *, is_set: bool) -> list[Difference]:
-    """No migration rewrites a `Dict` or `Set`, so its type never narrows."""
+    """Find the changes with which the type `now` could not read the stored values of a `Dict` or `Set`.
+
+    No migration rewrites those values, so their type may never narrow.
+    """
     differences = narrowed(agreed, now)
     comparison = SchemaComparison(agreed, now, Use.STATE, version + 1)
     for pair in comparison.record_pairs:

@@ -13,7 +13,11 @@ NAMES_SHOWN_MAX: Final = 12
 
 
 def describe(problem: kinds.Problem, version: int, next_version: int) -> Conflict:
-    """version: the one in force. next_version: see `Release.next_version`."""
+    """Build the message for an edit, with its remedy.
+
+    version: the version in force.
+    next_version: the version that a new mark must name.
+    """
     match problem:
         case kinds.AdditionMissing(name):
             return Conflict(
@@ -121,7 +125,10 @@ def describe(problem: kinds.Problem, version: int, next_version: int) -> Conflic
 def with_additions_as_reason(
     conflict: Conflict, lacked: Collection[str], additions: Iterable[kinds.Addition]
 ) -> Conflict:
-    """The conflict for something that a release could lack if it added nothing. lacked: all that it lacks."""
+    """Extend the message for a missing name with the reason for the refusal: the release also adds something.
+
+    lacked: all names that the release lacks.
+    """
     added = {
         each.name if isinstance(each, kinds.NameAdded) else f"version {each.version}" for each in additions
     }

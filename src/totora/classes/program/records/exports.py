@@ -11,21 +11,28 @@ from ...store.containers.pages import page_of
 from .sources import Record
 
 EXPORTS_MAX: Final = 4
-"""Each may keep one former state in memory. A further one ends the export that was read least recently."""
+"""The maximum number of exports in progress, each of which may keep a former state in memory.
+
+A further export ends the one that was read least recently.
+"""
 
 PIECE_BYTES: Final = 4 << 20
-"""A longer value is read in pieces, because the size of an answer is limited. It is part of the protocol."""
+"""The size of the pieces in which a long value is read, because answers are limited. It is part of the protocol."""
 
 IDLE_NS: Final = 600_000_000_000
 """An export ends if the log gets this much older without a request for a page, because its client may be gone."""
 
 Page: TypeAlias = tuple[tuple[int, Record], ...]
-"""Records, each with the position of its source in the request. Empty: there are no more."""
+"""A page of an export: records, each with the position of its source in the request. An empty page is the end."""
 
 
 @dataclass
 class _Export:
-    """number, page: the latest page, which a client asks for again if the answer was lost."""
+    """An export in progress.
+
+    records: the records that are in no page yet.
+    number, page: the latest page, which a client asks for again if the answer was lost.
+    """
 
     records: Iterator[tuple[int, Record]]
     number: int = 0
@@ -42,7 +49,10 @@ class Exports(dict[bytes, _Export]):
             del self[next(iter(self))]
 
     def page(self, id: bytes, number: int) -> Page:
-        """The page with this number, from 1 on. Raises InvalidRequest."""
+        """Return a page of an export, counted from 1.
+
+        Raises InvalidRequest if the export is unknown, or the page is neither the latest nor the next one.
+        """
         export = self.pop(id, None)
         if export is None or number not in (export.number, export.number + 1):
             raise InvalidRequest(

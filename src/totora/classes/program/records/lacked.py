@@ -20,7 +20,7 @@ def _stored_types(database: Database) -> dict[Name, list[Schema]]:
 
 
 def lacked_data(database: Database, lacked: Sequence[str]) -> dict[Name, list[str]]:
-    """For each stored name, those among the lacked names that are its object, itself, or its fields."""
+    """Map each stored name to what the release lacks of it: its object, the attribute itself, or some fields."""
     found: dict[Name, list[str]] = {}
     for name, types in _stored_types(database).items():
         fields = {
@@ -33,7 +33,10 @@ def lacked_data(database: Database, lacked: Sequence[str]) -> dict[Name, list[st
 
 
 def lacked_in_values(database: Database, source: Source, names: list[str]) -> Callable[[bytes], list[str]]:
-    """A function that returns these lacked fields of a source, unless a value has only defaults in them."""
+    """Return a function that tells which fields the export of a value would lose.
+
+    That function returns the lacked fields `names`, or nothing if the value has only defaults in them.
+    """
     has_keys, own = source.attribute is not None and source.key_hint is not None, encode(source.schema)
     types = [encode(each.parameter(1) if has_keys else each) for each in _stored_types(database)[source.name]]
     return lambda value: [] if any(reads(each, own, value) for each in types) else names

@@ -26,10 +26,10 @@ from .sources import Record, Source, sources_of
 from .uploads import Uploads
 
 RECORDS: Final = object_entries.RECORDS
-"""The name of the object. No class can have it."""
+"""The name of the `Records` object. No class of the user can have it."""
 
 CHANGES_MAX: Final = 1_000
-"""The records of one entry. They are checked in steps, and stored in one."""
+"""The maximum number of records in one entry. They are checked in several steps, but stored in a single one."""
 
 _BYTES_PER_ITEM: Final = 32
 """Checking this much of a value counts as one item of a step."""
@@ -40,7 +40,7 @@ Numbered: TypeAlias = Sequence[tuple[int, RecordChange]]
 
 
 decode_undo: Final = msgspec.msgpack.Decoder(tuple[int, list[Name], list[ReturnedRecord]]).decode
-"""The joined pieces of `Records.undo`: the version of the program, the names of the sources, and the records."""
+"""Decodes the joined pieces of `Records.undo`: the program version, the names of the sources, and the records."""
 
 
 class Described(msgspec.Struct, frozen=True):
@@ -71,7 +71,11 @@ class Description(msgspec.Struct, frozen=True):
 
 
 class Records(Replicated):
-    """It has no replicated state. latest: the version of this program. type_in_force: see `PreviousRelease.type_of`."""
+    """The object that serves `totora export`, `import` and `undo`. It has no replicated state of its own.
+
+    latest: the version of this program.
+    type_in_force: returns the type that new values of a name must fit (`PreviousRelease.type_of`).
+    """
 
     __totora_uncompared__: ClassVar[tuple[str, ...]] = (
         "exports",
@@ -101,14 +105,14 @@ class Records(Replicated):
         return self._sources
 
     def sources(self) -> list[Source]:
-        """Those of this program, whichever version is in force."""
+        """Return all sources of records in this program, whichever version is in force."""
         return list(self._all().values())
 
     def _available(self) -> dict[Name, Source]:
         return {name: each for name, each in self._all().items() if each.is_available(self._version)}
 
     def names_checksum(self) -> int:
-        """Of the names of all sources of this program, and never 0. It does not read the state."""
+        """Return a checksum of the names of all sources of this program. It is never 0, and reads no state."""
         self._checksum = self._checksum or 1 + crc32(msgspec.msgpack.encode(sorted(self._all())))
         return self._checksum
 
@@ -121,7 +125,7 @@ class Records(Replicated):
 
     @query
     def describe(self) -> Description:
-        """The sources of this node."""
+        """Describe the sources of records that exist in the version in force, as this node has them."""
         described = (
             Described(
                 name,
@@ -156,13 +160,17 @@ class Records(Replicated):
 
     @query
     def begin_record(self, id: bytes, name: Name, key: bytes) -> None:
-        """Like `begin_export`, for one record."""
+        """Begin an export of a single record, so that `page` can read its value in pieces."""
         value = self._find((name,))[0].get(key)
         self.exports.begin(id, iter([] if value is None else [(0, (key, value, 0))]))
 
     @query
     def page(self, id: bytes, number: int, piece: int | None = None) -> Page:
-        """See `Exports.page`. piece: give only this part of `PIECE_BYTES` of each value, counted from 0."""
+        """Return a page of an export, counted from 1 (`Exports.page`).
+
+        piece: return only this slice of `PIECE_BYTES` of the page's last value, counted from 0. The other records of
+            the page come only with piece 0.
+        """
         page = self.exports.page(id, number)
         if piece is None or not page:
             return page
@@ -172,7 +180,7 @@ class Records(Replicated):
 
     @query
     def end_export(self, id: bytes) -> None:
-        """Free the records."""
+        """End an export, and free the records that it keeps."""
         self.exports.pop(id, None)
 
     # -- import
@@ -181,9 +189,10 @@ class Records(Replicated):
     def read(
         self, names: tuple[Name, ...], keys: tuple[tuple[int, bytes], ...], may_cut: bool = False
     ) -> tuple[bytes | None, ...]:
-        """The values of the first of these keys, as many as fit into a page. None: the record does not exist.
+        """Return the values of as many of these keys as fit into a page, with None for a missing record.
 
-        may_cut: give at most `PIECE_BYTES` of a value.
+        keys: encoded keys, each with the position of its source in `names`.
+        may_cut: return at most `PIECE_BYTES` of each value.
         """
         sources = self._find(names)
         values = (sources[position].get(key) for position, key in keys)
@@ -199,7 +208,10 @@ class Records(Replicated):
 
     @query
     def holders(self, name: Name, values: tuple[tuple[str, bytes], ...]) -> tuple[tuple[bytes, ...], ...]:
-        """The keys of the rows that have each of these `Source.unique_values`, for as many as fit into a page."""
+        """For each pair of a unique index and packed fields, return the keys of the rows that have those fields.
+
+        The result covers only as many pairs as fit into a page.
+        """
         (source,) = self._find((name,))
         found = (source.holders(index, head) for index, head in values)
         return tuple(page_of(found, lambda keys: sum(map(len, keys))))
@@ -209,10 +221,13 @@ class Records(Replicated):
     def write(
         self, version: int, names: tuple[Name, ...], changes: tuple[RecordChange, ...], is_forced: bool
     ) -> Steps[list[int]]:
-        """Write all of these records, or none. Returns the positions of those that have changed; empty: all were written.
+        """Write all of these records, or none of them.
 
-        version: that of the program for which the records were checked.
-        is_forced: write the records whatever values they have.
+        version: the program version for which the records were checked.
+        is_forced: write the records whatever values they have now.
+
+        Returns the positions of the records that do not have their expected values. If there are none, all were
+        written.
         """
         self.require_valid(version, changes)
         group_of(self).depend_on(Rule.IMPORTS)
@@ -236,18 +251,22 @@ class Records(Replicated):
 
     @command(since=library_version(Rule.LARGE_IMPORTS))
     def write_piece(self, id: bytes, offset: int, data: bytes, is_last: bool) -> list[int] | None:
-        """Take a piece of the encoded arguments of `write`, and do that with the last one. None: send all pieces again.
+        """Receive a piece of the encoded arguments of `write`, and write the records after the last piece.
 
-        A leader does that in `record_piece`. If every node executed it, the pieces would have to be in the snapshots.
+        A result of None tells the client to send all pieces again.
+
+        The leader implements this in `record_piece`. This body only refuses the call: if every node executed it, the
+        pieces would have to be in the snapshots.
         """
         raise InvalidRequest("every node executes the commands of this program")
 
     @command(since=library_version(Rule.UNDO))
     @in_steps
     def undo(self, id: bytes, offset: int, data: bytes, is_last: bool) -> Steps[list[int] | None]:
-        """Like `write_piece`, for the arguments of `decode_undo`. A leader does that in `record_undo`.
+        """Receive a piece of an encoded undo, and return its records to their former values after the last piece.
 
-        If every node executes it, it has one piece, and only records of ready-made objects.
+        The result is that of `write_piece`. The leader implements this in `record_undo`. This body runs if every node
+        executes the call, which then must have one piece, and only records of ready-made objects.
         """
         if offset or not is_last:
             raise InvalidRequest(
@@ -264,14 +283,18 @@ class Records(Replicated):
     def prepare_undo(
         self, version: int, names: Sequence[Name], changes: Sequence[tuple[int, ReturnedRecord]]
     ) -> Steps[tuple[list[int], list[Callable[[], object]]]]:
-        """For records of ready-made objects: the positions of those that have changed, and the functions that write all."""
+        """Check the undo of records of ready-made objects, without writing them.
+
+        Returns the positions of those that do not have their expected values, and a function for each record that
+        writes it.
+        """
         group_of(self).depend_on(Rule.UNDO)
         sources = self.sources_for(names, changes)
         conflicts, _ = yield from compare(sources, changes, version, is_forced=False)
         return conflicts, [sources[each.source].returned(each) for _, each in changes]
 
     def require_valid(self, version: int, changes: Sequence[RecordChange]) -> None:
-        """Raises InvalidRequest if no state would accept these arguments of `write`."""
+        """Check the version and the number of records of an import or undo, or raise InvalidRequest."""
         if require_moment("an import").batch.rules < Rule.IMPORTS or version != self._version:
             raise InvalidRequest("another version is in force than at the start of the import")
         if len(changes) > CHANGES_MAX:

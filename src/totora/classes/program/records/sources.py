@@ -42,12 +42,15 @@ from ...values.written.before_rules_7 import checks_of
 from ...values.written.check import Checks
 
 Record: TypeAlias = tuple[bytes, bytes, int]
-"""The key, the value, and the nanoseconds until it expires; 0: never."""
+"""An exported record: its encoded key and value, and the nanoseconds until it expires, or 0 for never."""
 
 NO_KEY: Final = b""
 
 HOLDERS_MAX: Final = 1_000
-"""Several rows have the same value in a unique index only if they are older than the index."""
+"""The maximum number of keys that `holders` returns for one value of a unique index.
+
+There are several only if the rows are older than the index.
+"""
 
 
 class Source(ABC):
@@ -108,7 +111,7 @@ class Source(ABC):
         return None
 
     def _strict(self, version: int) -> ToStored:
-        """Raises VersionTooNew for a value that programs of this version cannot read."""
+        """Return a translation of values that raises VersionTooNew if programs of this version cannot read one."""
         if version not in self._translations:
             self._translations[version] = ToStored(self.schema, version, is_strict=True)
         return self._translations[version]
@@ -117,11 +120,14 @@ class Source(ABC):
 
     @abstractmethod
     def decode(self, value: bytes) -> Any:
-        """Raises anything if the value has another type, or `__post_init__` of the user rejects it."""
+        """Decode a stored value.
+
+        This may raise any exception if the value has another type, or the user's `__post_init__` rejects it.
+        """
 
     @abstractmethod
     def encode(self, key: bytes, value: Any, version: int) -> bytes:
-        """A new value, for programs of this version. Raises InvalidRequest, VersionTooNew."""
+        """Check and encode a new value for programs of this version. Raises InvalidRequest or VersionTooNew."""
 
     def expectation(self, value: bytes, version: int) -> bytes:
         """A stored value in the form in which all replicas can compare it with their own."""
@@ -132,15 +138,18 @@ class Source(ABC):
         return one == other
 
     def initial(self, key: bytes) -> bytes | None:
-        """The value in a new cluster. Only a client may ask, because it executes no commands."""
+        """Return the value that a record has in a new cluster, or None.
+
+        Only a client may call this, because its objects execute no commands, and so still have their initial state.
+        """
         return None
 
     def unique_values(self, value: bytes | None) -> list[tuple[str, bytes]]:
-        """What no other record may have if one has this value: the names of unique indexes, each with the packed fields."""
+        """Return the name of each unique index, with the packed fields that this value would occupy in it."""
         return []
 
     def holders(self, index: str, head: bytes) -> tuple[bytes, ...]:
-        """The keys of the records that have one of the `unique_values`."""
+        """Return the encoded keys of the records that have the packed fields `head` in the named unique index."""
         return ()
 
     # -- records
@@ -150,7 +159,10 @@ class Source(ABC):
         return 0
 
     def returned(self, record: ReturnedRecord) -> Callable[[], object]:
-        """Like `prepared`, for an undo. The leader writes rows by itself."""
+        """Return the function that gives a record its former value, for an undo.
+
+        Only ready-made objects support this. The rows of transactional objects are written by the leader instead.
+        """
         raise InvalidRequest(f"{self.label} cannot be undone while every node executes its commands")
 
     @abstractmethod
@@ -158,7 +170,7 @@ class Source(ABC):
 
     @abstractmethod
     def get(self, key: bytes) -> bytes | None:
-        """None: there is no such record. Raises ValueError or TypeError for an invalid key."""
+        """Return the encoded value of a key, or None. Raises ValueError or TypeError for an invalid key."""
 
     @abstractmethod
     def frozen(self) -> Steps[Iterator[Record]]:
@@ -170,7 +182,7 @@ class Source(ABC):
 
 
 class RowSource(Source):
-    """An attribute of a transactional object. Equal replicas have different bytes for its rows."""
+    """The records of an attribute of a transactional object. Equal replicas may have different bytes for them."""
 
     def __init__(self, replica: Replicated, attribute: RowAttribute) -> None:
         key_hint, value_hint = (None, attribute.hint) if attribute.keys is None else get_args(attribute.hint)
@@ -224,7 +236,11 @@ class RowSource(Source):
         return self._decoders[version](self.expectation(row, version))
 
     def are_equal(self, one: bytes | None, other: bytes | None, version: int) -> bool:
-        """Even equal bytes are decoded, because that may fail, and another replica has other bytes."""
+        """Whether two rows decode to the same value.
+
+        Even equal bytes are decoded. Decoding may fail, and must then also fail here, as on a replica that has other
+        bytes for the value.
+        """
         if one is None or other is None:
             return one == other
         first, second = (self.form.compared(self._decode_at(_shallow(row), version)) for row in (one, other))
@@ -247,7 +263,7 @@ class RowSource(Source):
         return ()
 
     def _rows(self) -> Rows:
-        """Those that the current call sees."""
+        """Return the rows of the attribute as the current call sees them."""
         tables = HERE.call.rows
         return self.store.rows if tables is None else tables[self.store.table]
 
@@ -281,7 +297,10 @@ class RowSource(Source):
 
 
 def _shallow(value: bytes) -> bytes:
-    """Check the depth before a value is decoded, which may fail on some versions of Python only."""
+    """Return an encoded value, or raise InvalidRequest if it is nested too deeply.
+
+    Otherwise decoding might fail on some versions of Python only.
+    """
     if is_too_deep(value):
         raise InvalidRequest(f"the value has more than {DEPTH_MAX} levels")
     return value
@@ -325,7 +344,7 @@ class DictSource(_ValueSource):
         )
 
     def prepared(self, record: Record, version: int) -> Callable[[], object]:
-        """A key that exists keeps the time at which it expires."""
+        """Return the function that stores a record. A key that already exists keeps the time at which it expires."""
         key = self.decode_key(record[0])
         ttl_ns = record[2] if self._machine.items.get(key) is None else self.ttl_ns(record[0])
         return partial(self._machine.put.direct, key, record[1], ttl_ns)
@@ -344,7 +363,7 @@ class DictSource(_ValueSource):
 
 
 class SetSource(_ValueSource):
-    """The key of a record is its encoded value."""
+    """The members of a `Set` as records. The key of each record is its encoded value."""
 
     def __init__(self, machine: Members) -> None:
         super().__init__(machine, None, value_types_of(machine).hint)

@@ -14,7 +14,7 @@ from .exports import IDLE_NS
 
 UPLOADS_MAX: Final = 4
 UPLOADS_BYTES_MAX: Final = 2 << 30
-"""For all uploads together. It has room for the largest row and the one that it replaces."""
+"""The maximum size of all uploads together. It has room for the largest row and the one that it replaces."""
 
 
 @dataclass
@@ -24,10 +24,16 @@ class _Upload:
 
 
 class Uploads(dict[bytes, _Upload]):
-    """By the random IDs that their clients chose, the least recently used first. `expire` may run in another thread."""
+    """The unfinished uploads by the random IDs that their clients chose, the least recently used first.
+
+    `expire` may run in another thread.
+    """
 
     def add(self, id: bytes, offset: int, piece: bytes) -> bytearray | None:
-        """All pieces so far. None: an earlier one is missing, as after a change of the leader. A piece may come twice."""
+        """Add a piece to an upload, and return all its bytes so far. A piece may come twice.
+
+        Returns None if an earlier piece is missing, as after a change of the leader.
+        """
         data = self.pop(id, _Upload()).data
         if not 0 <= offset <= len(data):
             return None
@@ -41,7 +47,10 @@ class Uploads(dict[bytes, _Upload]):
         return data
 
     def joined(self, id: bytes, offset: int, piece: bytes, is_last: bool) -> bytearray | None:
-        """Like `add`, but empty until the last piece has come. That ends the upload."""
+        """Add a piece to an upload. With the last piece, end the upload and return all its bytes.
+
+        Until then, the result is empty. It is None if an earlier piece is missing.
+        """
         whole = self.add(id, offset, piece)
         if whole is not None and not is_last:
             return bytearray()
