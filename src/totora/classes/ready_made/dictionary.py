@@ -27,11 +27,15 @@ CHANGES_BYTES_MAX: Final = 4 << 20
 """Maximum number and size of the latest changes that are kept for watchers."""
 
 EXAMINED_MAX: Final = 2 * CHANGES_MAX
-"""The keys that `unchanged_page` examines. A reader that keeps up with the changes meets fewer new ones between two pages."""
+"""The maximum number of keys that one call of `unchanged_page` examines.
+
+A reader that keeps up with the changes meets fewer new keys than this between two pages.
+"""
 
 PASSED_OVER: Final = 16
-"""A watcher that asks again gets a new revision, even without a matching change, when more than 1/16 of the kept
-changes have passed. So it can continue at another node.
+"""Decides when a watcher that asks again gets a new revision, even without a matching change.
+
+That happens once more than 1/16 of the kept changes have passed, so that the watcher can continue at another node.
 """
 
 
@@ -62,7 +66,7 @@ class Dictionary(Replicated):
     __totora_builtin__ = True
 
     value_form = Form(0)
-    """The encoded form of the values, see `Form`; 0: unknown."""
+    """The encoded forms that the values can have, or 0 if they are not known."""
 
     items: Buckets[Item]
     revision: int
@@ -152,7 +156,7 @@ class Dictionary(Replicated):
         self._plan_review()
 
     def _plan_review(self) -> None:
-        """The changes are reviewed when they reach three quarters of a limit, and when they exceed it."""
+        """Set when `_review_changes` runs next: at three quarters of a limit of the history, and beyond the limit."""
         count, size_bytes = CHANGES_MAX * 3 // 4 - 1, CHANGES_BYTES_MAX * 3 // 4
         self._review_count = count if len(self.changes) <= count else CHANGES_MAX
         self._review_bytes = size_bytes if self._changes_bytes <= size_bytes else CHANGES_BYTES_MAX
@@ -172,7 +176,7 @@ class Dictionary(Replicated):
         self._idle.report_progress(self.revision - len(changes), self.revision)
 
     __totora_number__ = "revision"
-    """The attribute that `skip_numbers` raises."""
+    """The name of the attribute that `skip_numbers` increases."""
 
     def skip_numbers(self, next_number: int) -> None:
         """Continue at a higher revision. The changes in between are unknown, so a watcher of an earlier revision must read the
@@ -225,9 +229,10 @@ class Dictionary(Replicated):
     def unchanged_page(
         self, revision: int, prefix: str, after: str | None
     ) -> tuple[tuple[Item, ...], str | None]:
-        """Like `page`, without the items that have changed since `revision`. So new keys do not add pages.
+        """Return the next items with this prefix that have not changed since `revision`, so new keys add no pages.
 
-        Returns the items, which may be none, and `after` for the next page; None: this is the last one.
+        The result has the items, which may be none, and the value of `after` for the next page, or None after the last
+        page.
         """
         keys, last = self.keys_after(prefix, after), after
 
@@ -242,7 +247,7 @@ class Dictionary(Replicated):
         return page, None if next(keys, None) is None else last
 
     def keys_after(self, prefix: str, after: str | None) -> Iterator[str]:
-        """The keys that begin with `prefix`, in order. after: the last key to leave out; None: none."""
+        """Iterate in order over the keys that begin with `prefix`, starting behind `after` unless that is None."""
         keys = self._keys.after(prefix, inclusive=True) if after is None else self._keys.after(after)
         return takewhile(lambda key: key.startswith(prefix), keys)
 
@@ -273,7 +278,10 @@ class Dictionary(Replicated):
 
     @query
     def changes_now(self, revision: int | None, prefix: str) -> tuple[int, int, tuple[Item, ...]]:
-        """The latest revision, and the result of `changes_since` even if nothing has changed. revision: None: the latest."""
+        """Return the latest revision followed by the result of `changes_since`, without waiting for a change.
+
+        If `revision` is None, the latest one is used.
+        """
         try:
             return self.revision, *self.changes_since.direct(
                 self.revision if revision is None else revision, prefix

@@ -15,8 +15,10 @@ from ..transactions.running import running_here
 from .queues import Queue
 
 RETURNS_MAX: Final = 5
-"""So many endings of a job count as no delivery, and so often it returns to the front of the queue. A different number needs
-new rules."""
+"""How often a job may come back without that counting as a delivery, and may return to the front of its queue.
+
+A different number would change the effect of entries, and so needs new rules.
+"""
 
 ERROR_CHARS_MAX: Final = 1_024
 
@@ -75,11 +77,11 @@ class Endings(Replicated):
         return True
 
     def last_error(self, job: int) -> tuple[str, int] | None:
-        """See `errors`; None: no worker has reported one."""
+        """Return the last reported error of a job and the number of that delivery, or None if there was none."""
         return self.errors.get(job)
 
     def job_left(self, job: int) -> None:
-        """The job is done, or has become a dead letter."""
+        """Forget a job that is done, or has become a dead letter."""
         self.returns.pop(job, None)
         self.last_leases.pop(job, None)
         self.errors.pop(job, None)

@@ -13,13 +13,16 @@ from ..declaring.metadata import Waiting
 
 SIZE_BYTES_MAX: Final = 64 << 20
 PREFIX_BYTES: Final = 768
-"""The memory for all prefixes of an object, and that for each one apart from its characters."""
+"""The memory limit for all watched prefixes of an object, and the cost of each apart from its characters."""
 
 UNUSED_NS: Final = 60_000_000_000
 """A prefix may be forgotten when no watch has asked for it for this time."""
 
 RANGES_MAX: Final = 4
-"""Several watches of one prefix continue at different times, so the latest range is not enough."""
+"""The number of earlier unchanged ranges of revisions that are kept for each prefix.
+
+Several watches of one prefix continue at different times, so the latest range is not enough.
+"""
 
 
 class _Prefix:
@@ -61,15 +64,16 @@ class IdlePrefixes:
         return type(self), (self._own,)
 
     def wake(self, key: str | None, revision: int) -> None:
-        """Wake the watches of a key; None: of all keys. revision: the last one before the change."""
+        """Wake the watches of a key, or all watches if it is None. `revision` is the last one before the change."""
         if self.prefixes:
             self._revision = revision
             self._own.waiters.wake(key)
 
     def report_progress(self, oldest: int, latest: int) -> None:
-        """Give all watches the `latest` revision if one may be before `oldest`.
+        """Wake all watches to give them the `latest` revision, if one may still have a revision before `oldest`.
 
-        Other nodes do not know their prefixes, so there they need a revision within the history.
+        A watch may have to continue at another node. That node does not know that its prefix was idle, so the watch
+        needs a revision within the history.
         """
         if self.reported < oldest:
             self.reported = latest
@@ -98,7 +102,7 @@ class IdlePrefixes:
         known.topic.waiters.add(known.topic, known.changed)
 
     def not_yet(self, prefix: str, why: str) -> NotYet:
-        """The error of a watch that waits for the next change of a prefix that was added."""
+        """Return the error with which a watch waits for the next change of a prefix. Call `add` for it first."""
         return Topic(self._own.waiters, prefix=prefix, reports_progress=True).not_yet(why)
 
     def _evict(self) -> None:

@@ -50,7 +50,10 @@ def put_in_transaction(delays: Delays, given: V, encode: Callable[[V], bytes], d
 
 
 def _in_group(group: Group, delays: Delays) -> Delays:
-    """Raises ConfigurationError, InvalidRequest or VersionTooNew if the queue does not exist there now."""
+    """Return the group's own `Delays` object with the same name.
+
+    Raises ConfigurationError, InvalidRequest or VersionTooNew if its queue does not exist there now.
+    """
     found = group.objects.get(object_name(delays))
     if not isinstance(found, Delays):
         name = object_name(delays.queue)

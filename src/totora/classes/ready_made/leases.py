@@ -79,7 +79,7 @@ class Leases(Replicated):
         return self._deadlines.earliest()
 
     __totora_number__ = "last"
-    """The attribute that `skip_numbers` raises."""
+    """The name of the attribute that `skip_numbers` increases."""
 
     def skip_numbers(self, next_number: int) -> None:
         """Continue with higher numbers. Lease numbers are fencing tokens, so they must not be reused."""
@@ -121,7 +121,10 @@ class Leases(Replicated):
         self._deadlines.put(lease, self.log_age_ns + self.ttls[lease])
 
     def _ended(self, lease: int) -> list[tuple[LeaseHolder, object]]:
-        """Tell all holders. Returns those whose method has not run, each with its result."""
+        """Remove a lease, and call `lease_ended` of all holders.
+
+        Returns the holders whose method gave a coroutine or a generator instead of running, each with that result.
+        """
         del self.ttls[lease]
         unfinished: list[tuple[LeaseHolder, object]] = []
         for holder in self.holders:

@@ -54,7 +54,7 @@ class Extension(Protocol):
 
 
 class History(Protocol):
-    """See `endings.Endings`."""
+    """Tracks how the deliveries of a queue's jobs have ended. `endings.Endings` implements this."""
 
     def excuse(self, job: int, lease: int, *, was_received: bool) -> bool: ...
 
@@ -66,7 +66,7 @@ class History(Protocol):
 
 
 class Aside(Protocol):
-    """See `set_aside.SetAside`."""
+    """Holds the jobs that wait for a worker with another release. `set_aside.SetAside` implements this."""
 
     def next_job(self) -> int | None: ...
 
@@ -94,7 +94,7 @@ class Queue(LeaseHolder):
     __totora_builtin__ = True
 
     value_form = Form(0)
-    """The encoded form of the values, see `Form`; 0: unknown."""
+    """The encoded forms that the values can have, or 0 if they are not known."""
 
     jobs: Backlog[int, Job]
     ready: Backlog[int, None]
@@ -182,7 +182,7 @@ class Queue(LeaseHolder):
         return self.leases.end.direct(lease)
 
     __totora_number__ = "last"
-    """The attribute that `skip_numbers` raises."""
+    """The name of the attribute that `skip_numbers` increases."""
 
     def skip_numbers(self, next_number: int) -> None:
         """Continue with higher job IDs."""

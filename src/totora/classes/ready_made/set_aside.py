@@ -25,11 +25,13 @@ TYPES_MAX: Final = 64
 
 
 class SetAside(Replicated):
-    """A worker that would ignore a part of a job gives it back, and names its type of jobs from then on.
+    """The jobs of one queue that workers have given back because their release would ignore a part of them.
 
-    Any other worker gets these jobs first. So nothing has to resume them, and they cost no entries meanwhile.
+    Such a worker names its type of jobs from then on. Any other worker gets these jobs first. So nothing has to resume
+    them, and they cost no entries meanwhile.
 
-    jobs: the digests of the types that cannot read each job, by its ID. tried: the same for those that are taken, by lease.
+    jobs: the digests of the types that cannot read each job, by its ID.
+    tried: those digests for the jobs that are taken again, by lease.
     readers: the digest of each worker that has named its type, by lease.
     types: the encoded schemas with which jobs may have been written, once there are several.
     is_used: whether a command has changed the queue. From then on the log requires `Rule.SET_ASIDE`.
@@ -73,7 +75,7 @@ class SetAside(Replicated):
     def take(
         self, ttl_ns: int, deliveries_max: int | None, wait: bool, reader: bytes
     ) -> tuple[int, Job | None]:
-        """Take a job like `Claims.take`, but none that this type cannot read."""
+        """Take a job like `Claims.take`, except one that a worker with the type digest `reader` has set aside."""
         self.is_used, self._reader = True, reader
         try:
             if wait:
@@ -90,7 +92,11 @@ class SetAside(Replicated):
 
     @command
     def add_type(self, schema: bytes) -> None:
-        """Jobs may have this type. Workers judge all jobs again, because their unknown fields may be its defaults."""
+        """Record a type with which jobs may have been written.
+
+        If it is new, the jobs that were set aside return to the queue. Workers then judge them again, because their
+        unknown fields may just have the defaults of this type.
+        """
         if schema not in self.types:
             self.types = [*self.types[1 - TYPES_MAX :], schema]
             self._groups.clear()
