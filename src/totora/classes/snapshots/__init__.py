@@ -14,4 +14,7 @@
 - `stored_types`: the schemas in a snapshot, stored so that earlier releases ignore them.
 - `table_sums`: gives restored tables the checksums of their values.
 - `tables`: the parts of one table in one snapshot, and the checksums of its decoded values.
+
+A *part* is one byte string of a snapshot, which encodes an object's name, an attribute's name and a value. A *tree* is
+a copy of a value without its reference cycles. *Corrections* record what decoding alone would not restore.
 """

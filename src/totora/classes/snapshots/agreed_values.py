@@ -41,13 +41,16 @@ def values_of(attribute: Attribute, schema: Schema) -> Schema:
 
 
 def reading_of(attribute: Attribute, agreed: Agreed) -> Reading | None:
-    """None: no value needs one."""
+    """Return the `Reading` that fills missing fields with their agreed defaults, or None if no value needs that."""
     found = Reading(attribute.schema, values_of(attribute, attribute.schema), agreed.schema, agreed.common)
     return found if found.is_needed else None
 
 
 def write_out(replica: Replicated, stored: str) -> Steps[None]:
-    """The attribute has no agreed type any more. So its bytes get the meaning that this type has given them."""
+    """Write the defaults of the agreed type into the rows or events of an attribute, before that type is dropped.
+
+    Otherwise the fields that they lack would get the defaults of this release, which may differ.
+    """
     attribute = state_of(type(replica)).stored.get(stored)
     if isinstance(attribute, RowAttribute):
         yield from attribute.write_out(stores_of(replica)[attribute.name])
@@ -68,7 +71,10 @@ def agree(group: Group, change: TypeAgreed) -> Steps[None]:
 
 
 def end_agreement(group: Group) -> Steps[None]:
-    """This node may execute a command of the user, so the stored values may get other types."""
+    """Drop all agreed types, after writing their defaults into the stored values.
+
+    This node may execute the user's commands itself from now on, so the values may get other types.
+    """
     for owner, stored in group.database.agreed:
         if owner in group.objects:
             yield from write_out(group.objects[owner], stored)

@@ -21,10 +21,12 @@ from .fragments import groups
 
 
 class BacklogCapture:
-    """A backlog as it is when this object is created. That takes microseconds, and commands may continue afterwards.
+    """Saves a backlog as it is when this object is created. That takes microseconds, and commands may then continue.
 
-    checksums, strict: the latter belongs to the whole snapshot. After all fragments were verified, both have what
-        `Capture.verify` gives for the whole part.
+    checksums: the checksums of this backlog.
+    strict: the strict checksums of the whole snapshot, to which this adds.
+
+    After all fragments were verified, both have what `Capture.verify` gives for the whole part.
     """
 
     def __init__(self, owner: str, attribute: Attribute, replica: Replicated, strict: dict[str, int]) -> None:
@@ -38,7 +40,10 @@ class BacklogCapture:
         self.checksums: Final = {self._label: 0}
 
     def fragments(self, on_wide: Callable[[str], None]) -> Iterator[Fragment]:
-        """on_wide: see `Attribute.part`. Raises SnapshotFailed."""
+        """Yield the snapshot part of the backlog in fragments. Raises SnapshotFailed if an item cannot be encoded.
+
+        on_wide: called with the attribute's label if it has an integer of more than 64 bits, or a lone surrogate.
+        """
         names, left = encode((self._owner, self._attribute.stored, None))[:-1], self._count
         head = names + shortest_head(left, is_list=False)
         try:

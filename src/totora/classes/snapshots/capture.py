@@ -69,7 +69,7 @@ class Capture:
         self.sums: Final[dict[Path, dict[str, int]]] = {}
         """The checksums of each attribute, after all parts were verified."""
         self._former_sums: dict[Path, dict[str, int]] = {}
-        """See `add_checksums`."""
+        """The checksums that release 0.3.0 computes instead for recursive types (`add_checksums`)."""
         self._strict_sums = {"corrections": 0}
         """The checksums of what `sums` lacks: corrections, the order of dictionaries, and the calls of timers."""
         self._uncompared: set[Path] = set()
@@ -77,19 +77,22 @@ class Capture:
         self._table_parts: dict[int, tuple[bytes, Callable[[], None]]] = {}
         """The IDs of the parts with rows that await verification, each with its checksum function."""
         self._encoded_events: dict[Path, Callable[[], None]] = {}
-        """The checksum function of each attribute with such events."""
+        """The checksum function of each attribute whose events are kept as bytes."""
         self._has_tables = self._is_after_marker = False
         self._steps = self._capture()
         self.losses: Final = self._found.losses
         """A sentence for each kind of value that a restart would change. Complete after the last part."""
         self.changes: Final = self._found.changes
-        """The same for small changes, which do not prevent checkpoints."""
+        """A sentence for each kind of value of which a restart drops a detail. These do not prevent checkpoints."""
         self.lost: Final = self._found.lost
-        """The attributes that have losses."""
+        """The attributes with values that a restart would change, as `losses` describes."""
         self.wide_label: str | None = None
-        """An attribute with `wide_values`; None: there is none. Known after the last part."""
+        """The label of an attribute with a huge integer or a lone surrogate (`wide_values`), or None.
+
+        It is known only after the last part.
+        """
         self.watch: Callable[[bytes], None] | None = None
-        """Gets each part that is verified."""
+        """An optional function that is called with each part during its verification."""
 
     def _on_wide(self, label: str) -> None:
         self.wide_label = label
@@ -103,7 +106,7 @@ class Capture:
         self._head[:0] = reversed(parts)
 
     def step(self) -> bool:
-        """Do a short piece of the work during which the state must not change. False: it is done."""
+        """Do a short piece of the work during which the state must not change. Returns False when it is done."""
         return next(self._steps, False) is None
 
     def parts(self) -> Iterator[bytes]:
@@ -111,7 +114,7 @@ class Capture:
         return whole_parts(self.fragments())
 
     def fragments(self) -> Iterator[Fragment]:
-        """The same bytes in short steps, each with its own verification."""
+        """Return the parts of the snapshot in short fragments, each with the function that verifies it."""
         deque(self._steps, maxlen=0)
         return (
             each if isinstance(each, Fragment) else Fragment(each, partial(self.verify, each), ends_part=True)
@@ -119,7 +122,7 @@ class Capture:
         )
 
     def unverified_fragments(self) -> Iterator[Fragment]:
-        """Like `fragments`, for a caller that does not verify them. So none stays in memory for that."""
+        """Return the fragments for a caller that will not verify them, so that none is kept in memory for that."""
         return map(self._released, self.fragments())
 
     def _released(self, fragment: Fragment) -> Fragment:
@@ -161,7 +164,7 @@ class Capture:
             sums[label] = crc32(memoryview(value), sums.get(label, 0))
 
     def verify_all(self, parts: Iterable[bytes] | None = None) -> Self:
-        """Verify these parts in one step, for their checksums. None: those of the whole state."""
+        """Verify these parts at once, to compute their checksums. The default is all parts of the state."""
         for part in self.parts() if parts is None else parts:
             self.verify(part)
         return self
@@ -184,17 +187,25 @@ class Capture:
 
     @property
     def saved_checksums(self) -> dict[str, int]:
-        """The same for the footer. They include what only differs between replicas, because an edit must not change it."""
+        """The checksums for the footer of the snapshot.
+
+        Unlike `checksums`, they include values that only differ between replicas, because an edit of the program must
+        not change those either.
+        """
         return self._checksums_without(self._found.incomparable)
 
     @property
     def all_checksums(self) -> Checksums:
-        """The same, including those that may differ between equal replicas (`Findings.incomparable`)."""
+        """The checksums of all attributes, even those that may differ between equal replicas."""
         return self._checksums_without(set())
 
     @property
     def compared_checksums(self) -> dict[str, int]:
-        """`checksums`, and the strict ones. A difference in the latter is only a reason for doubt."""
+        """The checksums that replicas compare: the ordinary ones, and the strict ones.
+
+        The strict ones also cover what may differ between equal replicas, so a difference in them is only a reason for
+        doubt.
+        """
         ordinary, everything = self.checksums, self.all_checksums
         strict = {STRICT + name: checksum for name, checksum in (everything | self._strict_sums).items()}
         former = {
@@ -216,7 +227,8 @@ class Capture:
     def _each_part(self) -> Iterator[bytes | Fragment]:
         while self._parts:
             yield from self._parts.popleft()
-        # Earlier releases keep the log of such a state, which is exact.
+        # Fail instead of saving with losses. The log then stays, as in earlier releases, and restores the state
+        # exactly.
         if self._has_cycle_or_rejected and self.losses:
             raise SnapshotFailed(self.losses[0])
         if self._made_inspector is not None:
@@ -246,7 +258,8 @@ class Capture:
                     yield from self._capture_attribute(attribute, path, getattr(replica, attribute.name))
 
     def _capture_backlog(self, attribute: Attribute, path: Path, replica: Replicated) -> Iterator[None]:
-        # Earlier releases save wide values only in so small a dictionary, and give it another head then.
+        # A small backlog is saved as an ordinary dictionary, to get the bytes of earlier releases. They save wide
+        # values only in so small a dictionary, and give it another header then.
         if len(items := getattr(replica, attribute.name)) <= PIECE_ITEMS:
             yield from self._capture_attribute(attribute, path, dict(items))
             return
@@ -262,7 +275,8 @@ class Capture:
             self.sums.setdefault(path, {}), self._strict_sums, self._former_sums.setdefault(path, {})
         )
         is_scanned = not is_encoded and (is_plain(replica) or bool(kept and log.may_keep_encoded))
-        is_unshared = is_scanned and self._inspector().are_unshared(value[0])  # Before the list is copied.
+        # This must be checked before `HistoryCapture` copies the list.
+        is_unshared = is_scanned and self._inspector().are_unshared(value[0])
         history = HistoryCapture(owner, attribute, value, totals, self._watch, is_ordered=self._is_ordered)
         if is_scanned:
             self._parts.append(self._each_decoded(attribute, path, log, history, is_unshared=is_unshared))
@@ -287,7 +301,10 @@ class Capture:
             yield from without_data(self._scanned(attribute, path, value, value[0] if is_unshared else None))
 
     def _capture_rows(self, attribute: RowAttribute, path: Path, store: Store) -> None:
-        """Rows were checked when they were written, and cannot change. So they need no scan, and nothing can fail."""
+        """Add the rows of an attribute to the snapshot.
+
+        Rows were checked when they were written, and cannot change. So they need no scan, and nothing can fail.
+        """
         self._found.has_models |= attribute.has_models
         extent = self._equal.get((str(path[0]), attribute.stored))
         sort_sets = self._sort_sets and extent is None
@@ -312,7 +329,11 @@ class Capture:
     def _each_table_part(
         table: TableCapture | EncodedParts | StreamParts, waiting: dict[int, tuple[bytes, Callable[[], None]]]
     ) -> Iterator[bytes]:
-        """It does not refer to the capture, so an abandoned one frees the rows without a garbage collection."""
+        """Yield the parts of a table, and put the checksum function of each into `waiting`.
+
+        This is static to avoid a reference cycle, so that an abandoned capture frees its rows without a garbage
+        collection.
+        """
         for part, add_to_checksums in table.parts():
             waiting[id(part)] = part, add_to_checksums
             yield part
@@ -384,7 +405,10 @@ class Capture:
 
 
 def _is_unreadable_in_copy(path: Path, store: Store) -> bool:
-    """The copy before the first catalog compares values. An attribute that decoding rejects has only its bytes."""
+    """Whether the single row of an attribute cannot be decoded, during the copy before the first catalog.
+
+    That copy compares the replicas by their values. Such a row can only be compared by its bytes.
+    """
     agreed = group.database.agreed.get(path) if (group := as_owner(store.replica).group) else None
     if agreed is None or agreed.required is None or store.table.is_table:
         return False

@@ -77,7 +77,7 @@ def has_data(value: msgspec.Raw) -> bool:
 
 
 def attribute_gone(kind: str, stored: str, version: int) -> ConfigurationError:
-    """The error for a stored attribute that the class lacks. version: the one to suggest for its removal."""
+    """Build the error for a stored attribute that the class lacks. It suggests a removal in `version`."""
     return ConfigurationError(
         f"the snapshot contains {kind}.{stored}, and the class has no such attribute. If it has another name now, write "
         f"`class {kind}(Replicated, renamed={{'new name': {stored!r}}})`. If it is gone since version {version} of your program, "

@@ -9,12 +9,15 @@ from ..values.attributes import Attribute
 from ..values.layout import Layout
 
 Path: TypeAlias = tuple[Any, ...]
-"""The names of an object and an attribute, then stored names of fields and positions of items. The step into
-a bucket is its first key."""
+"""The location of a value in the state.
+
+It has the names of an object and an attribute, then stored names of fields and positions of items. The step into a
+bucket is its first key.
+"""
 
 
 class Findings:
-    """Those of one snapshot.
+    """What the inspection of plain values has found while one snapshot was taken.
 
     losses: a sentence for each kind of value that no correction restores.
     lost: the objects and attributes that have such values.
@@ -36,7 +39,7 @@ class Findings:
 
 
 class Inspector(Protocol):
-    """See `plain.plain_values.PlainValues`."""
+    """Examines values for what decoding would not restore, such as cycles (`plain.plain_values.PlainValues`)."""
 
     def are_unshared(self, items: list[Any]) -> bool: ...
 

@@ -19,7 +19,7 @@ FRAGMENT_ITEMS: Final = 512
 
 
 def groups(items: Iterable[tuple[T, int]]) -> Iterator[list[T]]:
-    """The items for each fragment, of which there is at least one. Each item comes with its size in bytes."""
+    """Group items, each given with its size in bytes, into one list per fragment. There is at least one list."""
     group: list[T] = []
     size_bytes = 0
     for item, item_bytes in items:

@@ -14,7 +14,10 @@ from ..values.attributes import Attribute
 
 
 def probable_successors(gone: Mapping[str, Schema], new: Iterable[Attribute]) -> dict[str, Attribute]:
-    """The new attribute of a class that each one that is gone has probably become. gone: their types, by stored name."""
+    """Guess to which new attribute of a class each missing one was renamed.
+
+    gone: the types of the missing attributes, by stored name.
+    """
 
     def has_same_type(stored: str, attribute: Attribute) -> bool:
         return attribute.schema == gone[stored]
@@ -29,7 +32,10 @@ def probable_successors(gone: Mapping[str, Schema], new: Iterable[Attribute]) ->
 def gone_attribute(
     replica: Replicated, stored: str, successor: Attribute | None, next_version: int
 ) -> Conflict:
-    """successor: the attribute that it has probably become."""
+    """Build the conflict for a stored attribute that its class lacks, with the declarations that would resolve it.
+
+    successor: the attribute to which it was probably renamed, or None.
+    """
     choices = f"removed={ {stored: next_version} }"
     missing = Missing("class", object_name(replica), "removed", stored)
     if successor is not None:

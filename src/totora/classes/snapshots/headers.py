@@ -23,7 +23,11 @@ from ..store.equal_rows import Extents
 from ..values.attributes import PART, read_part, state_of
 
 MARKER: Final = encode(("with cycles, which only a later release of totora can read", "", None))
-"""The part before a tree. Earlier releases would skip the links, but they refuse an unknown object."""
+"""The part that precedes a value whose cycles were replaced by links.
+
+Earlier releases would skip the links and restore a wrong state. So this part names an unknown object, which they
+refuse.
+"""
 
 _EQUAL, _AGREED, _NEXT_NUMBER, _FAILURE, _UNCOMPARED = "&", "%", ">", "?", "~"
 
@@ -35,12 +39,15 @@ _DECODE_AGREED: Final = msgspec.msgpack.Decoder(list[tuple[Name, Agreed]]).decod
 
 
 def header_part(owner: str, prefix: str, text: str) -> bytes:
-    """owner: an object that all members know."""
+    """Encode a header as a part with an empty value. `owner` must be an object that all members know."""
     return msgspec.msgpack.encode((owner, prefix + text, None))
 
 
 def uncompared_parts(objects: Mapping[str, Replicated]) -> Iterator[bytes]:
-    """`Saved.uncompared` of each object of the user. It also shows that no earlier release wrote the snapshot."""
+    """Yield a header for each object of the user, with the attributes that replicas do not compare.
+
+    The header also shows that no earlier release wrote the snapshot.
+    """
     for name, replica in objects.items():
         if not is_ready_made(type(replica)):
             yield header_part(
@@ -51,11 +58,11 @@ def uncompared_parts(objects: Mapping[str, Replicated]) -> Iterator[bytes]:
 class Headers(msgspec.Struct):
     """What a snapshot records before all attributes.
 
-    equal: its `EqualRows`. After `read`, only those that hold for the restored state.
+    equal: the rows that are equal on all replicas (`EqualRows`). After `read`, only what holds for the restored state.
     next_number: where numbers continue since a restore from a backup. An object of a later version must skip the same numbers,
         because the former cluster may have used it after the backup. But a snapshot cannot contain that object, because the
         previous release would refuse it.
-    failed_migration: so that the failure is still known when its entry is gone.
+    failed_migration: the last failure of a migration, so that it is still known when its entry is gone.
     """
 
     equal: dict[Name, bytes] = {}
@@ -65,7 +72,7 @@ class Headers(msgspec.Struct):
     uncompared: dict[str, set[str]] = {}
 
     def parts(self, owner: str, objects: Mapping[str, Replicated]) -> Iterator[bytes]:
-        """All but `uncompared_parts`."""
+        """Yield the headers as parts of a snapshot, except for `uncompared`, which `uncompared_parts` writes."""
         if self.equal:
             items = [(name, extent, _form_of(objects, name)) for name, extent in sorted(self.equal.items())]
             yield header_part(owner, _EQUAL, msgspec.json.encode(items).decode())
@@ -102,9 +109,11 @@ class Headers(msgspec.Struct):
 
 
 def _stays_equal(saved: _Form, now: _Form) -> bool:
-    """A table without parts is empty. Another attribute gets its initial value, which this node encodes itself.
+    """Whether an attribute still has equal bytes on all replicas if it is saved in one form and restored in `now`.
 
-    The bytes of a dictionary that has been a table, or plain, depend on the releases that the node has run.
+    A missing table is restored as empty, which is equal everywhere. Another missing attribute gets its initial value,
+    which this node encodes itself. The bytes of a dictionary that has been a table, or plain, depend on the releases
+    that the node has run.
     """
     return now == saved != "plain" or now == "missing" or (saved, now) == ("missing", "table")
 
@@ -119,6 +128,6 @@ def _form_of(objects: Mapping[str, Replicated], name: Name) -> _Form:
 
 
 def extents_of(objects: Mapping[str, Replicated]) -> Extents:
-    """Those of the group of these objects."""
+    """Return how much of each attribute of these objects has the same bytes on all replicas."""
     group = next((as_owner(each).group for each in objects.values()), None)
     return {} if group is None else group.database.equal_rows.extents

@@ -25,7 +25,7 @@ _SPLIT: Final = msgspec.msgpack.Decoder(tuple[list[msgspec.Raw], msgspec.Raw]).d
 
 
 class Totals(NamedTuple):
-    """See `add_checksums`."""
+    """The checksums that `add_checksums` fills: of values, of the order of dictionaries, and for release 0.3.0."""
 
     values: dict[str, int]
     orders: dict[str, int]
@@ -33,11 +33,14 @@ class Totals(NamedTuple):
 
 
 class HistoryCapture:
-    """A history as it is when this object is created. No command can reach a kept event, so a copy of their list is enough.
+    """Saves a history of events as it is when this object is created.
 
-    Each group of events is encoded and verified as a history of its own.
+    No command can reach a kept event, so a copy of their list is enough. Each group of events is encoded and verified
+    as a history of its own.
 
-    totals: get the checksums. is_ordered, watch: see `Capture`.
+    totals: receives the checksums.
+    watch: called with each group's part during its verification.
+    is_ordered: whether the order of lists counts in the checksums.
     """
 
     def __init__(
@@ -66,7 +69,10 @@ class HistoryCapture:
         )
 
     def add_encoded(self, equal: list[bytes]) -> None:
-        """The checksums cover the position, and these events, which have the bytes of a leader."""
+        """Add the checksums of a history whose events stay encoded.
+
+        They cover the latest position, and the events in `equal`, which have a leader's bytes on all replicas.
+        """
         self._add("", [], History(self.value[1].last), self._totals)
         if equal:
             checksum = reduce(lambda total, event: crc32(event, total), equal, 0)
@@ -75,7 +81,10 @@ class HistoryCapture:
     def of_decoded(
         self, log: EventLog, on_wide: Callable[[str], None], *, sort_sets: bool
     ) -> Iterator[Fragment]:
-        """The fragments for other events. They give the checksums that `Capture.verify` gives for the whole part."""
+        """Return the fragments for events that are kept as decoded values.
+
+        Their verification gives the same checksums as `Capture.verify` for the whole part.
+        """
         skipped, suffix = log.compared_from(len(self.value[0]))
 
         def verify(part: bytes, start: int) -> None:
@@ -115,7 +124,11 @@ class HistoryCapture:
     def _fragments(
         self, part_of: Callable[[list[Any]], Iterable[bytes | None]], verify: Callable[[bytes, int], None]
     ) -> Iterator[Fragment]:
-        """part_of: encodes a group like `Attribute.part`. verify: gets that part, and the number of events before it."""
+        """Yield a fragment for each group of events, and a last one with their positions.
+
+        part_of: encodes a group like `Attribute.part`.
+        verify: gets that part, and the number of events before it.
+        """
         (events, history), start = self.value, 0
         head = encode((self._owner, self._attribute.stored, None))[:-1]
         head += shortest_head(2, is_list=True) + shortest_head(len(events), is_list=True)

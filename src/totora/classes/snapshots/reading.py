@@ -12,7 +12,10 @@ from ..values.attributes import BacklogAttribute, state_of
 
 
 def short_parts(objects: Mapping[str, Replicated], fragments: Iterable[Fragment]) -> Iterator[bytes]:
-    """Like `whole_parts`, but a backlog becomes several parts. They depend only on its bytes, not on the fragments."""
+    """Join fragments into parts for a restore, and split each large backlog into several parts.
+
+    These depend only on the bytes of the backlog, not on the boundaries of the fragments.
+    """
     heads = tuple(
         head_of(name, attribute.stored)
         for name, replica in objects.items()

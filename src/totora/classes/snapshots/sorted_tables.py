@@ -16,12 +16,12 @@ from .table_sums import tables_in
 
 
 class SortedTables:
-    """Learns them from the parts that describe a snapshot, which come before all attributes.
+    """Finds the tables that a snapshot has in the order of their keys, from the headers before all attributes.
 
     A plain class saves a dictionary in another order. So does a table until the version that converts its class is in force,
     unless its rows are equal on all replicas.
 
-    found: those that are known so far, and whose keys have the same type in this program.
+    found: the sorted tables that are known so far, and whose keys have the same type in this program.
     """
 
     def __init__(self, objects: Mapping[str, Replicated]) -> None:

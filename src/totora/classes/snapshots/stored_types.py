@@ -32,7 +32,7 @@ from .gone_attributes import gone_attribute, probable_successors
 from .headers import MARKER, header_part
 
 _PREFIX: Final = "$"
-"""That of the catalog (`headers`)."""
+"""The prefix of the header that holds the catalog of a snapshot (`headers`)."""
 
 INITIAL_BYTES_MAX: Final = 1_024
 
@@ -41,10 +41,10 @@ _NO_DATA: Final = tuple(map(_ENCODE, (None, [], {})))
 
 
 def types_of(replica: Replicated, version: int, *, gets_jobs: bool = False) -> ObjectTypes:
-    """The types of an object.
+    """Describe the stored types, initial values and migrations of an object, for a catalog.
 
-    version: the latest one of the program.
-    gets_jobs: it is a queue to which commands can add jobs.
+    version: the latest version of the program.
+    gets_jobs: whether the object is a queue to which commands can add jobs.
     """
     kind, values = type(replica), value_types_of(replica).stored
     attributes = () if is_ready_made(kind) else state_of(kind).attributes.values()
@@ -65,7 +65,7 @@ def types_of(replica: Replicated, version: int, *, gets_jobs: bool = False) -> O
 
 
 def schema_part(owner: str, catalog: Catalog, version: int) -> bytes:
-    """The part that describes the parts after it.
+    """Encode a catalog as the header that gives the types of the snapshot's following parts.
 
     owner: an object that all members know.
     version: the version in force.
@@ -109,9 +109,11 @@ def _may_have_logged_catalog(objects: Mapping[str, Replicated], own: Catalog) ->
 
 
 class _SnapshotCheck:
-    """Checks the parts that one catalog describes. Each method raises ConfigurationError if data would be lost.
+    """Checks the parts of a snapshot against this program. Its methods raise ConfigurationError if data would be lost.
 
-    former: that catalog. version: the one that was in force. is_later: see `_Adapter`.
+    own, former: the catalogs of this program and of the snapshot.
+    version: the version that was in force.
+    is_later: whether a program with a later version has written the snapshot.
     """
 
     def __init__(
@@ -142,7 +144,7 @@ class _SnapshotCheck:
         self._edits.unmarked_conversions.extend(each.text for each in conversions)
 
     def adapted(self, name: str, stored: str, value: bytes) -> bytes:
-        """The value of a part whose attribute has another type now."""
+        """Check the value of a part whose attribute has another type now, and return the bytes to restore."""
         adapter = self.adapters[name, stored]
         if adapter.has_added_fields:
             self._edits.extended.add((name, adapter.attribute))
@@ -180,8 +182,8 @@ def conflicts_in(
 ) -> list[Conflict]:
     """All changes of attributes for which a restore refuses a snapshot, or warns. This changes nothing.
 
-    assumed: as in `checked`.
-    next_version: the version for the declarations.
+    assumed: describes the attributes if the snapshot has no schemas.
+    next_version: the version that the suggested declarations name.
     """
     found: dict[Conflict, None] = {}
     former = assumed
@@ -224,7 +226,7 @@ def _successors(replica: Replicated, former: Catalog) -> dict[str, Attribute]:
 
 
 def _loses_value(replica: Replicated, stored: str, value: msgspec.Raw, former: Catalog, own: Catalog) -> bool:
-    """Whether it matters that the attribute of this value is gone."""
+    """Whether data would be lost because the class no longer has the attribute of this stored value."""
     if has_data(value) and not _is_discarded(replica, stored, value, former):
         return True
     return _may_be_renamed(replica, stored, value, former, own)
@@ -233,7 +235,7 @@ def _loses_value(replica: Replicated, stored: str, value: msgspec.Raw, former: C
 def may_refuse(parts: Iterable[bytes], own: Catalog, assumed: Catalog) -> bool:
     """Whether this program may be unable to restore a snapshot. Its schemas decide, not its values.
 
-    assumed: as in `checked`.
+    assumed: describes the attributes if the snapshot has no schemas.
     """
     former = Catalog(objects=assumed.objects)
     version = 1
@@ -414,7 +416,7 @@ class _Adapter(Rewriter):
         self.attribute = attribute.name
         self.has_added_fields = bool(self._comparison.added) and has_added_fields(attribute.hint)
         self._rounding = self._comparison.rounded.get(None)
-        """The change to float in the field that is being read."""
+        """The difference to report if the current field has become a `float` that would round its value, or None."""
         self._omitted = _former_defaults(former, self._comparison.former_defaults)
         super().__init__(former)
 
@@ -476,7 +478,10 @@ class _Adapter(Rewriter):
         return values
 
     def _check_dropped(self, field: Field, value: bytes, loss: Difference | None) -> None:
-        """loss: see `SchemaComparison.dropped`."""
+        """Refuse to drop a field whose stored value is not its default.
+
+        loss: the difference to report, or None if the field's data may be discarded.
+        """
         if loss is None or self.is_later:
             return
         if not (is_default(field, value) or are_equal(value, field.default)):
@@ -484,7 +489,10 @@ class _Adapter(Rewriter):
 
 
 def _former_defaults(former: Schema, changed: Mapping[Record, set[Field]]) -> dict[Record, dict[str, bytes]]:
-    """The stored form of the defaults that omitted fields must keep. changed: see `SchemaComparison.former_defaults`."""
+    """Return the former defaults, in stored form, that records must get for the fields that they omit.
+
+    changed: the fields whose default has changed or is gone, by former record.
+    """
     to_stored = ToStored(former).rewrite
     defaults: dict[Record, dict[str, bytes]] = {}
     for record in former.records:

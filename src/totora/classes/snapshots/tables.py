@@ -25,7 +25,7 @@ DECODED_ROWS_MAX: Final = 1_024
 
 
 class TableCapture:
-    """A table as it is when this object is created. That takes microseconds, and commands may continue afterwards.
+    """Saves a table as it is when this object is created. That takes microseconds, and commands may then continue.
 
     The checksums are sums over the rows. So they follow from those of any earlier copy of the table: subtract the rows that only
     the copy has, and add those that only the table has. A snapshot that is completed becomes that copy for the next one, and one
@@ -50,8 +50,9 @@ class TableCapture:
         self._removed: Final = _Changed(partial(update, -1))
 
     def parts(self) -> Iterator[tuple[bytes, Callable[[], None]]]:
-        """Each part, with the function that adds it to the checksums. Another thread may call that."""
-        if self._order:  # A plain class may read this. The checksums do not depend on the order.
+        """Yield each part with a function that adds it to the checksums. Another thread may call the function."""
+        # Keep the order of insertion, because a plain class may read this snapshot. The checksums do not depend on it.
+        if self._order:
             for span, following in pairwise(chain(short_spans(_in_order(self._rows, self._order)), [None])):
                 assert span is not None, "only the last item is None"
                 yield self._part(*span), self.compare_all if following is None else lambda: None
@@ -60,12 +61,12 @@ class TableCapture:
             yield self._part(*span), partial(self._compare, span, start, stop)
 
     def compare_all(self) -> None:
-        """Complete the checksums without any part."""
+        """Compute the checksums of the whole table, without encoding any part."""
         for each in self._ranges():
             self._compare(*each)
 
     def _ranges(self) -> Iterator[tuple[Span, Any, Any]]:
-        """Each span with the limits of its keys, which leave no gaps."""
+        """Yield each span of rows with the start and stop of a key range, so that the ranges cover all keys."""
         start = None
         spans = short_spans(self._rows.spans()) if self._rows.count else [([], [])]
         for span, following in pairwise(chain(spans, [None])):
@@ -80,7 +81,7 @@ class TableCapture:
         return part_of(self._head, keys, rows)
 
     def _compare(self, span: Span, start: Any, stop: Any) -> None:
-        """Update the checksums with the rows between two keys that differ from those of the base."""
+        """Update the checksums with the rows between two keys that differ from the last checksummed copy."""
         keys, rows = span
         former = list(self._base.spans(start, stop))
         if len(former) == 1 and former[0][0] == keys:
