@@ -17,4 +17,7 @@
 - `unset_fields`: sets the fields that a dataclass lacks to their defaults.
 - `watched_dict`: tells `del d[k]; d[k] = x` from `d[k] = x`, which leave equal dictionaries.
 - `written`: what "stored as written" means for the rows, jobs, events and timers of transactional commands.
+
+A *record* is a value with named fields, such as a dataclass. A *wide value* is an integer of more than 64 bits or a
+text with a lone surrogate, which msgspec cannot encode.
 """

@@ -40,11 +40,18 @@ PART: Final = msgspec.msgpack.Decoder(tuple[str, str, msgspec.Raw])
 """Decodes a part of a snapshot: the name of the object, the name of the attribute, and the encoded value."""
 
 RESERVED_FRAMES: Final = 50
-"""Verification leaves this much of the stack unused. A restore runs below more calls, and must not fail at a deep value."""
+"""The number of stack frames that the verification of a snapshot leaves unused.
+
+A restore runs below more calls, and must not fail at a deep value that the verification has accepted.
+"""
 
 
 def read_part(part: bytes) -> tuple[str, str, msgspec.Raw]:
-    """Like `PART.decode`, which reads the whole value to find its end. This leaves errors in the value to its decoder."""
+    """Split a snapshot part into the names of its object and attribute, and its encoded value.
+
+    Unlike `PART.decode`, this usually does not read the whole value to find its end, and leaves errors in it to its
+    decoder.
+    """
     start = _after_name(part, _after_name(part, 1))
     if start >= len(part):
         return PART.decode(part)
@@ -53,7 +60,7 @@ def read_part(part: bytes) -> tuple[str, str, msgspec.Raw]:
 
 
 def _after_name(part: bytes, at: int) -> int:
-    """The end of the text of up to 255 bytes that begins here. If there is none, the end of the part."""
+    """Return the offset after the encoded text of up to 255 bytes at `at`, or the part's end if there is none."""
     match list(part[at : at + 2]):
         case [first, _] if 0xA0 <= first < 0xC0:
             return at + 1 + first - 0xA0
@@ -180,7 +187,7 @@ class Attribute:
         return value if self._declaration is None else self._declaration.shown(value)
 
     def compared(self, value: Any) -> Iterable[tuple[str, Any]]:
-        """What replicas compare of a decoded value: values of its type, each with a suffix for the name of its checksums."""
+        """Return what replicas compare of a decoded value, as pairs of a suffix for checksum names and a value."""
         return [("", value)] if self._declaration is None else self._declaration.compared(value)
 
     # -- writing snapshots
@@ -253,7 +260,10 @@ class Attribute:
     # -- reading snapshots
 
     def _decode(self, data: Any, tree: Builder | None) -> Any:
-        """Decode with msgspec if possible. tree: the builder for a value with placeholders; None: it has none."""
+        """Decode a stored value with msgspec if possible, and otherwise with a `Builder`.
+
+        tree: the builder for a value whose cycles were replaced by placeholders, or None for any other value.
+        """
         if self._from_stored.is_needed:
             data = self._from_stored(bytes(data))
         if tree is not None and self._needs_builder:
@@ -291,7 +301,10 @@ class Attribute:
             raise self.failed(owner, error) from error
 
     def _decode_compared(self, data: Any, tree: Builder | None) -> Any:
-        """Decode a value with wide values. Raises SnapshotFailed unless the rest is as it would be without them."""
+        """Decode a value that contains huge integers or lone surrogates, and verify the result.
+
+        Raises SnapshotFailed unless everything else decodes as it would with ordinary values in their place.
+        """
         usual = outline(self._decode(with_stand_ins(data), tree))
         with suppress(ValueError, OverflowError):
             if outline(decoded := self._decode(data, tree)) == usual:
@@ -299,9 +312,11 @@ class Attribute:
         raise wide_refused(self.label)
 
     def _decode_whole(self, value: msgspec.Raw, tree: Builder | None) -> Any:
-        """Decode a large dictionary in pieces, because msgspec holds the interpreter lock, and so stops the event loop.
+        """Decode the value of a part for a restore.
 
-        The same for a collection with wide values, so that the builder gets only the pieces that it got in the verification.
+        A large dictionary is decoded in pieces, because msgspec holds the interpreter lock, and so stops the event
+        loop. A collection with wide values is too, so that the builder gets only the pieces that it got in the
+        verification.
         """
         is_built = tree is not None and self._needs_builder
         if get_origin(self.hint) is not dict and (is_built or not has_wide(value)):
@@ -318,7 +333,7 @@ class Attribute:
     def restore(self, replica: object, value: msgspec.Raw, tree: Builder | None, *, is_first: bool) -> Any:
         """Put the value of a part into the attribute, and return it. Raises ConfigurationError if it has another type.
 
-        tree: see `_decode`.
+        tree: the builder for a value whose cycles were replaced by placeholders, or None for any other value.
         is_first: no earlier part has a bucket of this attribute, which may have become a dict since.
         """
         try:
@@ -373,7 +388,7 @@ class BacklogAttribute(Attribute):
 
 
 def wide_refused(label: str) -> SnapshotFailed:
-    """The error for a wide value with which a restore might give another state."""
+    """Build the error for a huge integer or a lone surrogate with which a restore might give another state."""
     return SnapshotFailed(
         f"{label} has an integer of more than 64 bits or a lone surrogate in a place where a snapshot cannot keep it: "
         "annotate that place as int or str, and let __post_init__ compute no field from it"
@@ -414,11 +429,11 @@ class Declaration(ABC):
 
     @abstractmethod
     def shown(self, value: Any) -> Any:
-        """See `Attribute.shown`."""
+        """Convert the value of the hidden attribute into what users see."""
 
     @abstractmethod
     def compared(self, value: Any) -> Iterable[tuple[str, Any]]:
-        """See `Attribute.compared`."""
+        """Return what replicas compare of a decoded value, as pairs of a suffix for checksum names and a value."""
 
 
 def _declared_in(kind: type) -> dict[str, Declaration]:
@@ -482,12 +497,15 @@ def _check_changes(kind: str, names: set[str], changes: AttributeChanges) -> Non
 
 
 _STATE: Final = "__totora_state__"
-"""Each class keeps its own `StateAttributes`. They refer to the class, so even a weak dictionary would keep it alive."""
+"""The name of the class attribute that caches a class's `StateAttributes`.
+
+They refer to the class, so even a cache with weak keys would keep it alive.
+"""
 
 
 def state_of(kind: type) -> StateAttributes:
     """The state of a class: all annotated attributes of the class and its bases, except constants. Raises ConfigurationError."""
-    state: StateAttributes | None = kind.__dict__.get(_STATE)  # That of a base class does not count.
+    state: StateAttributes | None = kind.__dict__.get(_STATE)  # An inherited value does not count.
     if state is None:
         state = StateAttributes(kind, getattr(kind, "__totora_changes__", NOTHING_CHANGED))
         type.__setattr__(kind, _STATE, state)

@@ -48,7 +48,7 @@ class Builder:
         self.unfilled: Final[dict[int, tuple[set[Any], Members]]] = {}
 
     def value(self, data: Any, layout: Layout) -> Any:
-        """Decode one of the variants of a layout."""
+        """Decode a value into whichever of the layout's classes fits its encoding."""
         if (found := items_of(data)) is None:
             return _scalar(data, layout)
         if layout.is_untyped and dict in layout:
@@ -112,7 +112,10 @@ class Builder:
 
 
 def has_wide(data: Any) -> bool:
-    """Whether an encoded value contains a wide one. Bytes of a user that look like one do not count."""
+    """Whether an encoded value contains a huge integer or a lone surrogate (`wide_values`).
+
+    A user's bytes that merely look like their encoding do not count.
+    """
     unchecked = [data]
     while unchecked:
         if may_be_wide(value := unchecked.pop()):
@@ -141,12 +144,15 @@ def _scalar(data: Any, layout: Layout) -> Any:
 
 @lru_cache(maxsize=1_024)
 def _scalar_decoder(*kinds: type) -> Callable[[Any], Any]:
-    """One decoder for all these classes, because several may accept a value, and msgspec has its own order."""
+    """Return a decoder for the union of these scalar classes.
+
+    Several of them may accept a value, so msgspec must choose in its own order.
+    """
     return decoder_of(field_type(union_of(*kinds), use_enum_values=False))
 
 
 def _fields(is_mapping: bool, items: list[msgspec.Raw], variant: Variant) -> dict[str, msgspec.Raw] | None:
-    """The encoded fields of a record by their encoded names. None: the items are no record of this variant."""
+    """Return the encoded fields of a record by their encoded names, or None if it is not of this variant."""
     info: Any = variant.info
     if is_mapping == (isinstance(info, mi.NamedTupleType) or getattr(info, "array_like", False)):
         return None
@@ -159,7 +165,7 @@ def _fields(is_mapping: bool, items: list[msgspec.Raw], variant: Variant) -> dic
 
 
 def _initialize(record: Any) -> bool:
-    """Let a record compute its attributes that are no fields. False: it has rejected its values."""
+    """Call the `__post_init__` of a record, which may compute further attributes. Returns False if it fails."""
     hook = getattr(record, "__post_init__", None) or getattr(record, "__attrs_post_init__", None)
     try:
         if hook is not None:
@@ -172,7 +178,7 @@ def _initialize(record: Any) -> bool:
 
 
 def _blank(kind: type) -> Any:
-    """A record that no code of its class has seen."""
+    """Create a record without running any code of its class. The caller must set its fields."""
     return (
         cast(Any, msgspec.Struct).__copy__(_blank_struct(kind))
         if issubclass(kind, msgspec.Struct)
@@ -182,7 +188,11 @@ def _blank(kind: type) -> Any:
 
 @lru_cache(maxsize=1_024)
 def _blank_struct(kind: Any) -> Any:
-    """Each constructor of a struct calls `__post_init__`, so this one comes from a subclass without it."""
+    """Create a struct whose fields are all None, without calling its `__post_init__`.
+
+    Every constructor would call that, so the struct is made from a subclass that disables it, and then gets its real
+    class.
+    """
     unchecked = type(kind)(f"Unchecked{kind.__name__}", (kind,), {"__post_init__": lambda _: None})
     blank = unchecked(**dict.fromkeys(kind.__struct_fields__))
     vars(object)["__class__"].__set__(blank, kind)

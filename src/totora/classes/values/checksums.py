@@ -38,9 +38,12 @@ _BY_PATH: Final = "@path"
 class _Place(NamedTuple):
     """The checksum that a value belongs to.
 
-    path: the fields that lead to the value. former: its name in release 0.3.0.
-    above: the former names of the fields on that way. repeats: how often it has passed one of them again.
-    deep: the name for the values beyond `REPEATS_MAX`; None: the type is not recursive.
+    name: the name of that checksum.
+    path: the fields that lead to the value.
+    former: the name of the checksum in release 0.3.0.
+    above: the former names of the fields on the path.
+    repeats: how often the path has passed one of those fields again.
+    deep: the name for the values beyond `REPEATS_MAX`, or None if the type is not recursive.
     """
 
     name: str
@@ -78,7 +81,7 @@ class _Column(NamedTuple):
 
 
 class _Sums(NamedTuple):
-    """See `add_checksums`."""
+    """The checksums that `add_checksums` fills: of values, of the order of dictionaries, and for release 0.3.0."""
 
     values: dict[str, int]
     orders: dict[str, int]
@@ -132,7 +135,7 @@ def _roots(name: str, layout: Layout) -> Iterator[_Place]:
 
 
 def checksums_of(name: str, sums: Mapping[str, int]) -> dict[str, int]:
-    """Those of one attribute and of its fields."""
+    """Select the checksums of one attribute and of its fields."""
     prefixes = tuple(name + end for end in ".[@")
     return {each: total for each, total in sums.items() if f"{each}.".startswith(prefixes)}
 
@@ -169,7 +172,7 @@ def subtract_checksums(sums: dict[str, int], removed: Mapping[str, int]) -> None
 
 
 def _recursive_shape(layout: Layout) -> int | None:
-    """A number that is equal for types with the same classes and fields. None: no field contains itself."""
+    """Return a checksum of the classes and fields of a recursive type, or None if no field contains itself."""
     if not layout.is_recursive:
         return None
     numbers = {variant: number for number, variant in enumerate(dict.fromkeys(layout.within()))}
@@ -213,7 +216,7 @@ def _add_chunk(sums: _Sums, column: _Column, values: list[Any], seeds: list[int]
 
 
 def _encoded(values: Sequence[Any], variant: Variant | None) -> Iterable[bytes]:
-    """What is hashed of values of one class, without the values inside them."""
+    """Return the bytes to hash for each of these values of one class, without the values inside them."""
     if variant is None:  # A missing field, or what `__post_init__` has made of one.
         return repeat(b"")
     if variant.branches or variant.record is not None:

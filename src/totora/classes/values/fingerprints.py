@@ -36,7 +36,11 @@ class KeyWithValues(str):
 
 class Fingerprints(Digests):
     def of_call(self, message: Any, key: str, assign: SetField) -> list[bytes]:
-        """The digests of a call in that order, without those that equal the one before."""
+        """Return the up to three digests by which a retry of this call is recognised.
+
+        They are its fingerprint, a digest that ignores order, and one that also ignores defaults. Each is left out if
+        it equals the one before.
+        """
         if isinstance(key, KeyWithValues):
             forms = [
                 self._encoded(_with_values(message, each, assign))

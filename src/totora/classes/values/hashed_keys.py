@@ -37,7 +37,11 @@ def hashes_records(layout: Layout) -> bool:
 
 
 def encoded_keys(branch: Branch, dictionaries: Sequence[Any], *, has_fields: bool) -> list[bytes]:
-    """has_fields: include the fields of records. Then only programs with the same `key_fields` get the same bytes."""
+    """Encode the keys of these dictionaries for checksums, so that equal keys have equal bytes.
+
+    has_fields: include the fields of keys that are records. Then only programs with the same `key_fields` get the same
+        bytes.
+    """
     keys = list(branch.take(dictionaries))
     if any(each.record is not None or each.kind in (float, frozenset) for each in branch.layout.within()):
         keys = _canonical(keys, branch.layout, DEPTH_MAX if has_fields else 0)
@@ -45,7 +49,10 @@ def encoded_keys(branch: Branch, dictionaries: Sequence[Any], *, has_fields: boo
 
 
 def _canonical(keys: list[Any], layout: Layout, depth: int) -> list[Any]:
-    """Plain values that do not depend on the order of fields and members. depth: of the records whose fields count."""
+    """Convert keys into plain values that do not depend on the order of fields and set members.
+
+    depth: the number of levels of nested records whose fields are included.
+    """
     found: list[Any] = [None] * len(keys)
     for kind, positions in positions_by_class(keys).items() if keys else ():
         group = list(map(keys.__getitem__, positions))
@@ -56,7 +63,10 @@ def _canonical(keys: list[Any], layout: Layout, depth: int) -> list[Any]:
 
 
 def _canonical_group(keys: list[Any], variant: Variant, depth: int) -> Iterable[Any]:
-    """The same for values of one class. Scalars, and tuples of them, have their usual encodings."""
+    """Convert keys of one class into plain values that do not depend on the order of fields and set members.
+
+    Scalars, and tuples of them, keep their usual encodings.
+    """
     branches = variant.branches
     if variant.record is not None:
         branches = tuple(sorted(branches, key=lambda branch: str(branch.stored))) if depth else ()
@@ -78,7 +88,10 @@ def _canonical_group(keys: list[Any], variant: Variant, depth: int) -> Iterable[
 
 
 def as_decoded(variant: Variant, branch: Branch, values: Sequence[Any]) -> Iterator[Any]:
-    """What a branch reaches. An unset field gives the default in its class, such as 0 where decoding gives 0.0."""
+    """Take a field or the items from all these values, with defaults as decoding would give them.
+
+    Otherwise an unset field would give the default in its class, such as 0 where a stored one gives 0.0.
+    """
     default = class_defaults(variant.kind).get(branch.name, msgspec.UNSET)
     if default is msgspec.UNSET or (decoded := decoded_default(variant.kind, branch.name)) is default:
         return branch.take(values)

@@ -20,7 +20,10 @@ from ...schema.models import encode
 from ...schema.type_info import SetField, fields_of, set_field, type_info
 
 SHOWN_MAX: Final = 6
-"""`shortened` shows only the number of items of a larger collection. `reprlib` would sort all of them."""
+"""The largest collection whose items `shortened` shows.
+
+Of a larger one it shows only the length, because `reprlib` would sort all items.
+"""
 
 
 def empty(name: str, hint: Any) -> Any:

@@ -21,7 +21,7 @@ _LAST_CHARACTER: Final = chr(sys.maxunicode)
 
 
 class _Greatest:
-    """Greater than any item of a key."""
+    """A sentinel that compares greater than any item of a key, for the upper bound of a prefix."""
 
     def __lt__(self, other: object) -> bool:
         return False
@@ -66,17 +66,20 @@ class KeyType:
         }
 
     def checked(self, key: Any) -> Any:
-        """The key as the table has it, for example as `str` instead of a `StrEnum`. Raises TypeError."""
+        """Check a key, and return it as the table stores it, such as `str` for a `StrEnum`. Raises TypeError."""
         return key if type(key) is self.plain else self._decoded(key, self.decode)
 
     def new(self, key: Any) -> Any:
-        """The same for a key that is stored, which must also have an encoding and meet the constraints of the annotation."""
+        """Check a key that is about to be stored, and return it as the table stores it.
+
+        Raises TypeError if it has another type, cannot be encoded, or violates a constraint of the annotation.
+        """
         if type(key) is self._unconstrained and _has_encoding(key):
             return key
         return self._decoded(key, self._decode_new)
 
     def bound(self, key: Any) -> Any:
-        """The same for the limit of a range, which may be None or the first items of a tuple."""
+        """Check and convert the bound of a range: a key, the first items of a tuple, or None. Raises TypeError."""
         if key is None or (self._decode_prefix and key == ()):
             return key
         if isinstance(key, tuple) and len(key) in self._decode_prefix:
@@ -111,7 +114,7 @@ class KeyType:
 
 
 def _has_encoding(key: str | int | UUID) -> bool:
-    """A quick test for the usual keys. False: only an attempt can tell."""
+    """Whether a key can certainly be encoded. If this quick test fails, only an attempt can tell."""
     if isinstance(key, str):
         return key.isascii()
     return not isinstance(key, int) or key.bit_length() < 64

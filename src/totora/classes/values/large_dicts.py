@@ -14,14 +14,17 @@ from ...schema.models import encode
 from ..store.containers.buffer import BytesIO
 
 PIECE_ITEMS: Final = 8
-"""So many items are encoded at once. Each can have 1 MiB. The header of so few is one byte."""
+"""The number of items that are encoded at once.
+
+It is small because each item can have 1 MiB, and because `dict_pieces` relies on a header of one byte.
+"""
 
 STEP_BYTES: Final = 8 << 10
 STEP_PIECES: Final = 1_024
 
 
 def large_part(owner: str, name: str, pieces: Iterable[bytes | memoryview]) -> Generator[None, None, bytes]:
-    """The part of a snapshot with this attribute. Its value must not change between the steps."""
+    """Join the pieces of an attribute's value into a snapshot part, in steps during which it must not change."""
     out, size_bytes = BytesIO(), 0
     out.write(shortest_head(3, is_list=True) + encode(owner) + encode(name))
     for count, piece in enumerate(pieces, 1):
@@ -33,7 +36,7 @@ def large_part(owner: str, name: str, pieces: Iterable[bytes | memoryview]) -> G
 
 
 def dict_pieces(value: dict[Any, Any]) -> Iterator[bytes | memoryview]:
-    """The encoding of a dictionary of a ready-made object."""
+    """Yield the encoding of a ready-made object's dictionary, a few items at a time."""
     yield shortest_head(len(value), is_list=False)
     items = iter(value.items())
     while piece := dict(islice(items, PIECE_ITEMS)):

@@ -54,7 +54,7 @@ class Branch:
     is_required: bool = True
 
     def take(self, values: Sequence[Any]) -> Iterator[Any]:
-        """What this branch reaches in all of these values, in their order. A missing field is UNSET."""
+        """Iterate over this branch's field or items in all of these values, in order. A missing field is UNSET."""
         match self.access:
             case Access.KEYS | Access.MEMBERS | Access.ITEMS:
                 return chain.from_iterable(values)
@@ -70,7 +70,7 @@ class Branch:
 
 @dataclass(frozen=True, eq=False)
 class Variant:
-    """One of the classes that an annotation allows.
+    """A class that an annotation allows, such as one member of a union.
 
     record: the annotation, if it is a class with fields or a TypedDict.
     tag: what distinguishes it from other records in a union.
@@ -130,12 +130,15 @@ class Variant:
         return self.kind is set and any(each.record and each.is_recursive for each in self.within)
 
     def fits(self, values: Sequence[Any]) -> bool:
-        """False for tuples of the wrong length, which the verification of a snapshot refuses."""
+        """Whether these values have the right length, if this variant is a tuple of a fixed length.
+
+        The verification of a snapshot refuses other lengths.
+        """
         return self.kind is not tuple or self.is_collection or set(map(len, values)) == {len(self.branches)}
 
 
 class Layout(dict[type, Variant]):
-    """The variants of an annotation, by their classes. is_untyped: it is `Any`."""
+    """The classes that an annotation allows, each with its `Variant`. `is_untyped` is true for `Any`."""
 
     is_untyped = False
 
@@ -158,7 +161,7 @@ def positions_by_class(values: Sequence[Any]) -> dict[type, Sequence[int]]:
 
 
 def layout_of(hint: Any) -> Layout:
-    """Raises TypeError if msgspec does not support the annotation."""
+    """Build the layout of an annotation. Raises TypeError if msgspec does not support it."""
     return _Builder().layout(type_info(hint))
 
 
@@ -198,7 +201,10 @@ class _Builder:
         self._layouts: dict[tuple[int, bool], Layout] = {}
 
     def layout(self, info: mi.Type, *, is_key: bool = False) -> Layout:
-        """is_key: the value must be hashable. Then an array without an annotation becomes a tuple."""
+        """Return the layout of a type, and build it if it is new.
+
+        is_key: the value must be hashable. Then an array without an annotation becomes a tuple.
+        """
         key = id(info), is_key
         if key not in self._layouts:
             self._layouts[key] = layout = Layout()

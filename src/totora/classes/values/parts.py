@@ -59,7 +59,7 @@ class Part:
         return self.record is None and self.data[0] in ARRAYS and not isinstance(self.value, AbstractSet)
 
     def known(self) -> object:
-        """Its content without the lacked fields, for comparisons."""
+        """Return the content of this part without the fields that a release lacks, for comparisons."""
         if self.record is None and not self.items:
             return self.data
         items = {
@@ -80,7 +80,7 @@ class Part:
         self.is_deleted = True
 
     def with_items(self, changed: dict[Any, bytes]) -> bytes:
-        """The bytes with these items in place of its own, or besides them."""
+        """Encode this part with the items in `changed`, which replace its own or are added to them."""
         items, record, first = self.items | changed, self.record, self.data[0]
         if items == self.items:
             return self.data
@@ -97,10 +97,13 @@ class Part:
 
 
 class Parts(Rewriter):
-    """own: the type in this program. stored: that of the bytes, which may have further fields.
+    """Splits stored values of one type into `Part`s, down to the records of which a release lacks a field.
 
-    lacked: the fields that a caller lacks, like `Matching.lacked`. Those that this program lacks follow from the types, so
-        they have an empty name. Another class of the same name may have such a field.
+    own: the type in this program.
+    stored: the type of the bytes, which may have further fields.
+    lacked: the fields that a caller lacks, as pairs of class and field name (`Matching.lacked`). For those that this
+        program lacks, the field name is empty: they follow from the types, and another class of the same name may have
+        such a field.
     """
 
     def __init__(self, own: Schema, stored: Schema, lacked: Collection[tuple[str, str]]) -> None:
@@ -115,11 +118,15 @@ class Parts(Rewriter):
         return ToStored(self.stored).rewrite(field.kind, field.default or b"")
 
     def of(self, data: bytes, value: Any = None, *, watches: bool = False) -> Part:
-        """watches: replace the dictionaries in the value by ones that note deleted keys."""
+        """Split an encoded value into parts.
+
+        value: the decoded value, if it is known.
+        watches: replace the dictionaries in the value by ones that note deleted keys.
+        """
         return self._part(self._schema.kind, self.stored.kind, data, value, watches)
 
     def of_call(self, name: str, arguments: tuple[Any, ...]) -> Part:
-        """For the type of this command."""
+        """Split the arguments of a call into parts. This object must have been made for the type of that command."""
         data = self._to_stored(self._schema.kind, encode_written((name, *arguments)))
         call = member_for(self._schema, self._schema.kind, data)
         assert isinstance(call, Record), "a call is stored like a record"
@@ -152,7 +159,11 @@ class Parts(Rewriter):
         return part
 
     def _fields(self, part: Part, own: Record, stored: Record) -> Iterator[tuple[Any, Any, Any, Kind, Kind]]:
-        """Fill in a record. Yields the name of each field in the part and in the object, its value and both types."""
+        """Fill in the part for a record.
+
+        Yields each field's name in the part and in the object, its value, and its types in this program and in the
+        bytes.
+        """
         hidden = [field for field, known in pairs_of(stored, own) if known is None]
         part.record, part.label = stored if hidden else own, own.label
         names = [""] * (own.tag is not None) + [each.name for each in part.record.fields]
@@ -176,10 +187,13 @@ class Parts(Rewriter):
     def _items(
         self, part: Part, own: Compound, stored: tuple[Kind, ...]
     ) -> Iterator[tuple[Any, Any, Any, Kind, Kind]]:
-        """The same for a collection."""
+        """Fill in the part for a collection.
+
+        Yields each item's key in the part and in the object, its value, and its types in this program and in the bytes.
+        """
         value, is_map = part.value, part.data[0] in MAPS
         items = list(map(bytes, keys_and_values(part.data) if is_map else _ITEMS(part.data)))
-        if isinstance(value, AbstractSet) and own.of:  # Its order is not that of the bytes.
+        if isinstance(value, AbstractSet) and own.of:  # The order of a set is not that of its stored bytes.
             items = [self._to_stored(own.of[0], encode_written(each)) for each in value]
         values = list(chain.from_iterable(value.items()) if isinstance(value, Mapping) else value or ())
         values += [None] * (len(items) - len(values))

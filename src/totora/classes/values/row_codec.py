@@ -27,10 +27,10 @@ from .written.check import Check, Checks, Unstorable, encode_written, failure_of
 from .written.comparison import Comparison, Difference
 
 _AS_WRITTEN: Final = Checks.AS_WRITTEN
-"""Reading a member from its enum would take a tenth of the time for a small row."""
+"""An alias for speed: reading the member from its enum would take a tenth of the time for encoding a small row."""
 
 _EXACT_BYTES: Final = 256
-"""A larger row is copied, because the result of msgspec keeps up to half of its size as unused memory."""
+"""The size above which an encoded row is copied, because msgspec's result has up to 50 % of unused memory."""
 
 
 class RowCodec:
@@ -80,18 +80,21 @@ class RowCodec:
         self.reading: Reading | None = None
 
     def with_reading(self, reading: Reading) -> RowCodec:
-        """The codec for one replica, whose rows need this step."""
+        """Return a copy of this codec that passes each row through `reading`, which fills in missing fields."""
         codec = copy(self)
         decode = self.decode
         codec.reading, codec.decode = reading, lambda row: decode(reading(row))
         return codec
 
     def prepared(self, row: bytes) -> bytes:
-        """A row for a reader that has only the class of the values."""
+        """Return a row with its missing fields filled in, for a reader that does not know the agreed type."""
         return row if self.reading is None else self.reading(row)
 
     def _unshared(self, read: Callable[[bytes], Any], shared: set[int], row: bytes) -> Any:
-        """All rows that are older than a field would get one mutable object for it, which is that of the class."""
+        """Decode a row, and copy the value if it contains a mutable default of its class.
+
+        Otherwise all rows that are older than a field would share that one object.
+        """
         value = read(row)
         return value if shared.isdisjoint(map(id, self._walk(value))) else deepcopy(completed(value))
 
@@ -100,7 +103,7 @@ class RowCodec:
         return before_rules_7.row_check(self._layout, self._check)
 
     def encode(self, value: Any, checks: Checks = Checks.AS_WRITTEN) -> bytes:
-        """The row for a value. Raises Unstorable."""
+        """Encode a value as a row. Raises Unstorable if it would not be read back as it is."""
         try:
             if checks is not _AS_WRITTEN:
                 try:
@@ -121,7 +124,7 @@ class RowCodec:
         """Whether a row decodes to this value. Such a row can stay, also if the value would be refused as a new one."""
 
         def compare() -> None:
-            # The comparison relies on it, for example for `True` in an `int`.
+            # The comparison assumes that the value can be decoded, which rules out `True` in an `int`, for example.
             self._check.decode(encode_written(value))
             if difference := self._check.difference(value, self.decode(row)):
                 raise Unstorable(difference)
@@ -129,7 +132,7 @@ class RowCodec:
         return failure_of(compare) is None
 
     def changes(self, row: bytes) -> bool:
-        """Whether decoding gives a field of a row another value. A row that it rejects has none."""
+        """Whether decoding gives a field another value than the row has. It is False if decoding fails."""
         found: list[object] = []
         failure_of(lambda: found.append(self.decode(row)))
         return bool(found) and is_changed(self.from_stored(row), found[0], self._layout)
@@ -153,7 +156,7 @@ class RowCodec:
         return paths[-1] if paths else None
 
     def mutable_objects(self, value: Any) -> Iterator[object]:
-        """The value and those inside it, if they can be changed in place. It must have passed `encode`."""
+        """Iterate over the mutable objects in a value, including itself. The value must have passed `encode`."""
         if self.is_flat:
             return iter((value,) if type(value) in self.mutable else ())
         return self._walk(value)
@@ -174,7 +177,7 @@ class RowCodec:
                 stack += each
 
     def content_of(self, value: Any, assign: SetField = set_field) -> bytes | None:
-        """Bytes that differ after a change of the value, but not for another order of a set. None: it has no encoding."""
+        """Encode a value with sorted sets, to detect later changes. Returns None if it cannot be encoded."""
         found: list[bytes] = []  # A command may hold any value until it returns.
         failure_of(
             lambda: found.append(encode_written(in_order(value, assign=assign) if self._has_sets else value))

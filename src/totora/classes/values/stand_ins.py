@@ -20,7 +20,10 @@ _PRIVATE_USE: Final = {code: code + 0xF0000 for code in range(0xD800, 0xE000)}
 
 
 def _stand_in(value: int | str) -> int | str:
-    """It has the same sign or length, for the sake of constraints. An ordinary value stands for itself."""
+    """Return an ordinary value in place of a huge integer, or of a text with a lone surrogate.
+
+    It has the same sign or length, for the sake of constraints. An ordinary value is returned as it is.
+    """
     if isinstance(value, str):
         return value if value.isascii() else value.translate(_PRIVATE_USE)
     if -(2**63) <= value < 2**64:
@@ -29,7 +32,7 @@ def _stand_in(value: int | str) -> int | str:
 
 
 def with_stand_ins(data: Any) -> bytes:
-    """An encoded value without wide values."""
+    """Return an encoded value with a stand-in for each huge integer and each text with a lone surrogate."""
     if not may_be_wide(data):
         return bytes(data)
     if (found := items_of(data)) is None:
@@ -41,7 +44,10 @@ def with_stand_ins(data: Any) -> bytes:
 
 
 def outline(value: Any) -> tuple[Any, ...]:
-    """The classes, values and order in a decoded value. A wide value has the outline of its stand-in."""
+    """Describe the classes, values and order in a decoded value as nested tuples, for a comparison.
+
+    A huge integer or a text with a lone surrogate gets the same description as its stand-in.
+    """
     kind: Any = type(value)
     if kind in (int, str):
         return kind, _stand_in(value)

@@ -14,15 +14,21 @@ from ...schema.type_info import fields_of
 from .layout import Layout
 
 KNOWN_NAMES_MAX: Final = 1_024
-"""A program may make up names without end. Later ones are only examined more slowly."""
+"""The maximum number of attribute names per class that are remembered as harmless.
+
+A program may make up names without end. Further ones are only examined more slowly.
+"""
 
 _CONTENT_DEPTH_MAX: Final = 6
-"""Deeper parts of an attribute are not compared. It may be a graph with very many paths."""
+"""The depth up to which the content of an attribute is compared. It may be a graph with very many paths."""
 
 _COLLECTIONS: Final = (list, dict, set, deque)
 _SCALARS: Final = (str, bytes, int, type(None))
 _MODULES_OF_SCALARS: Final = ("datetime", "decimal", "uuid")
-"""By name, because state machines must import no clock and no randomness."""
+"""The modules whose classes count as scalars.
+
+They are given by name, because state machines must import no clock and no randomness.
+"""
 
 
 class Shared(NamedTuple):
@@ -37,7 +43,7 @@ class Shared(NamedTuple):
 
 
 class UnknownAttributes:
-    """The search for the records of one type.
+    """Finds the data in records of one type that is in no field, and so would not be stored.
 
     is_possible: False if no record can have such data, as with slots.
     """
@@ -45,7 +51,7 @@ class UnknownAttributes:
     def __init__(self, layout: Layout) -> None:
         kinds = [each.kind for each in layout.within() if each.record is not None and each.kind is not dict]
         self._known: Final = {kind: set(fields_of(kind)) for kind in kinds if _takes_any_attribute(kind)}
-        """By class: the names of the fields, and those that are exempt."""
+        """The attribute names that need no report, by class: its fields, and the names that are exempt."""
         members = [member for kind in kinds for member in _members_without_annotation(kind)]
         self._shared: Final = [
             Shared(kind, name, value)
@@ -64,7 +70,11 @@ class UnknownAttributes:
         self._only_known: Final = self._known.get(kinds[0]) if is_single_record and not self._shared else None
 
     def are_absent_from(self, values: Iterable[Any]) -> bool:
-        """A quick test for the usual table, which has one class and no records inside. False: `search` must decide."""
+        """Whether these values certainly have no attributes besides their fields.
+
+        This is a quick test for the usual table, which has one class and no records inside. If it fails, `search` must
+        decide.
+        """
         known = self._only_known
         if known is None:
             return False
@@ -74,7 +84,10 @@ class UnknownAttributes:
         return True
 
     def search(self, records: Iterable[Any]) -> Iterator[tuple[type, str]]:
-        """The class and the name of each such attribute of these records. Other values are ignored."""
+        """Yield the class and name of each attribute of these records that is neither a field nor exempt.
+
+        Values that are no records are ignored.
+        """
         for record in records:
             known = self._known.get(kind := type(record))
             if known is None or known.issuperset(vars(record)):
@@ -86,7 +99,7 @@ class UnknownAttributes:
                     yield kind, name
 
     def filled_in_classes(self) -> list[Shared]:
-        """The collections in the classes that have got items."""
+        """Return the class attributes, such as `tags = []`, that were empty at first and now have items."""
         return [each for each in self._shared if each.collection]
 
     def changed_in_classes(self) -> list[tuple[type, str]]:
@@ -100,16 +113,17 @@ class UnknownAttributes:
         return changed
 
     def exempt(self, kind: type, name: str) -> None:
-        """Do not find this attribute again."""
+        """Exclude an attribute from later searches."""
         known = self._known[kind]
         if len(known) < KNOWN_NAMES_MAX:
             known.add(name)
 
 
 def contents_outside_of_fields(values: Iterable[Any]) -> dict[tuple[type, str], list[Hashable]]:
-    """By class and name: the content of each public attribute of these records that is no field.
+    """Return the contents of the public attributes of these records that are not fields, by class and name.
 
-    One that refers to a stored part, as an index of the lines of an order does, is left out. It changes with that part.
+    An attribute that refers to a stored part, as an index of the lines of an order does, is left out, because it
+    changes with that part.
     """
     records = [each for each in values if _takes_any_attribute(type(each)) and fields_of(type(each))]
     fields = [getattr(record, name, None) for record in records for name in fields_of(type(record))]
@@ -154,12 +168,15 @@ def _content_of(value: Any, skipped: set[int], depth: int = 0) -> Hashable:
 
 
 def _takes_any_attribute(kind: type) -> bool:
-    """A model of pydantic has a dictionary too, but refuses other names itself."""
+    """Whether instances of a class accept attributes with any name.
+
+    A pydantic model has a `__dict__` too, but refuses unknown names itself.
+    """
     return kind.__dictoffset__ != 0 and not is_model(kind)
 
 
 def _is_exempt(kind: type, name: object) -> bool:
-    """Whether it is private, or belongs to a descriptor such as a cached property."""
+    """Whether an attribute is private, or belongs to a descriptor such as a cached property."""
     if not isinstance(name, str) or name.startswith("_"):
         return True
     member = getattr_static(kind, name, None)
@@ -184,5 +201,9 @@ def _members_without_annotation(kind: type) -> Iterator[tuple[type, str, Any]]:
 
 
 def _is_class_variable(kind: type, name: str) -> bool:
-    """A subclass without its decorator has annotations that are no fields, so any annotation would not do."""
+    """Whether a class annotates this name as `ClassVar`.
+
+    Testing for any annotation would not do, because a subclass without its decorator has annotations that are not
+    fields.
+    """
     return "ClassVar" in str(getattr(kind, "__annotations__", {}).get(name))

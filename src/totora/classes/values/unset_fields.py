@@ -60,7 +60,10 @@ def may_be_incomplete(hint: Any) -> bool:
 
 
 def completed(value: T) -> T:
-    """A copy of the value with all fields. One that contains itself stays as it is, because it has no encoding."""
+    """Return the value with all unset fields set to their defaults, copying the parts that must change.
+
+    A value that contains itself is returned as it is, because it has no encoding.
+    """
     try:
         return cast(T, _completed(value))
     except RecursionError:
@@ -68,7 +71,10 @@ def completed(value: T) -> T:
 
 
 def _completed(value: Any) -> Any:
-    """Copy only what leads to an unset field. Attributes that are no fields may differ between replicas."""
+    """Set the unset fields in a copy of the value, which shares everything that leads to no such field.
+
+    Only fields are followed, because other attributes may differ between replicas.
+    """
     kind: Any = value.__class__
     if (names := _fields_to_enter(kind)) is None:
         return _completed_items(value)
@@ -83,7 +89,7 @@ def _completed(value: Any) -> Any:
 
 
 def _completed_items(value: Any) -> Any:
-    """A collection of the same class, such as `defaultdict`."""
+    """Set the unset fields in the items of a collection. A copy keeps the class, such as `defaultdict`."""
     is_mapping = isinstance(value, Mapping)
     former = [*value, *value.values()] if is_mapping else list(value)
     items = list(map(_completed, former))
@@ -130,7 +136,7 @@ def _set(record: object, defaults: Mapping[str, object]) -> None:
 
 @lru_cache(maxsize=1_024)
 def _fields_to_enter(kind: type) -> tuple[str, ...] | None:
-    """The fields whose annotations allow incomplete records. None: the class is a collection."""
+    """Return the fields of a class that may contain records with unset fields, or None for a collection."""
     if issubclass(kind, Mapping | list | tuple | set | frozenset) and not is_dataclass(kind):
         return None
     with suppress(NameError):
@@ -161,7 +167,10 @@ def class_defaults(kind: type) -> Mapping[str, object]:
 
 @lru_cache(maxsize=1_024)
 def decoded_default(kind: type, name: str) -> object:
-    """What decoding makes of a default. UNSET: it may not fit the annotation, as in `note: str = None`."""
+    """Return the default of a field as it is after encoding and decoding.
+
+    Returns UNSET if it may not fit the annotation, as in `note: str = None`.
+    """
     with suppress(TypeError, ValueError, NameError, NotImplementedError, OverflowError):
         if not isinstance(hint := get_type_hints(kind, include_extras=True)[name], TypeVar):
             return decoder_of(hint)(encode(getattr_static(kind, name)))
@@ -170,7 +179,10 @@ def decoded_default(kind: type, name: str) -> object:
 
 @lru_cache(maxsize=1_024)
 def _added_defaults(kind: type) -> Mapping[str, object]:
-    """A field with `init=False` stays unset, as in a record that a command creates."""
+    """Return the defaults of the fields that a dataclass declares as added.
+
+    A field with `init=False` is left out, so that it stays unset, as in a record that a command creates.
+    """
     return {
         name: each
         for name, each in class_defaults(kind).items()

@@ -7,7 +7,10 @@ from typing import Any
 
 
 class WatchedDict(dict[Any, Any]):
-    """It is stored like a dictionary, and its copies are ordinary ones. on_delete: what to call for each key."""
+    """A dictionary that reports deleted keys. It is stored like an ordinary one, and its copies are ordinary.
+
+    on_delete: the function to call when a key is deleted, by key.
+    """
 
     on_delete: Mapping[Any, Callable[[], object]] = {}
 

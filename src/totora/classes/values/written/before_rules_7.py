@@ -35,7 +35,7 @@ def checks_of(rules: int) -> Checks:
 
 
 def encode_in_order(codec: EntryCodec[Any], value: Any, depth_max: int = DEPTH_MAX) -> bytes:
-    """An event or the call of a timer, with sorted lists in place of sets. Raises InvalidRequest."""
+    """Encode an event or the call of a timer, with sorted lists in place of sets. Raises InvalidRequest."""
     encoded = codec.encode(value)
     if isinstance(value, str | bytes):
         return encoded
@@ -54,12 +54,16 @@ def job_encoder(hint: Any) -> Callable[[Any], bytes]:
 
 
 def row_check(layout: Layout, check: Check) -> Check:
-    """The check for rows, from that of later rules."""
+    """Build the check that rows get before rules 7, with the decoder of the current `check`."""
     return Check(check.decode, _RowComparison(layout).of_row, check.finish, encode)
 
 
 class _Record(NamedTuple):
-    """plain_fields: returns the fields that `==` can compare. others: the other fields."""
+    """How to compare the records of one class.
+
+    plain_fields: returns the class, and the fields that `==` can compare.
+    others: the fields that need a deeper comparison.
+    """
 
     plain_fields: Callable[[Any], object]
     others: tuple[Branch, ...]
@@ -83,7 +87,7 @@ class _RowComparison:
             for each in layout.values()
             if (record := self._records.get(each)) is not None and not record.others
         }
-        """The `plain_fields` of the rows that have no other fields."""
+        """The function `plain_fields` for each class of rows in which `==` can compare all fields."""
         self._layout: Final = layout
 
     def of_row(self, written: Any, read: Any) -> Difference | None:
@@ -105,7 +109,10 @@ class _RowComparison:
         )
 
     def difference(self, written: Any, read: Any, layout: Layout) -> Difference | None:
-        """The first difference; None: there is none. Each level of the values needs one frame of the stack."""
+        """Return the first difference between a written value and its decoded copy, or None.
+
+        Each level of the values needs one frame of the stack.
+        """
         variant = layout.get(type(read))
         if variant is not None and (record := self._records.get(variant)) is not None:
             if type(written) is not type(read):

@@ -32,11 +32,11 @@ PATH_STEPS_MAX: Final = 4
 """An error names this many fields and items on the way to a value that cannot be encoded or decoded."""
 
 CONVERTED_ITEMS_MAX: Final = 1 << 20
-"""The limit for a collection that msgspec does not know, such as a `range`, which can be larger than the memory."""
+"""The maximum length of a collection that must be converted for msgspec. A `range` could exceed the memory."""
 
 _LEVEL_FRAMES: Final = 4
 _OTHER_FRAMES: Final = 50
-"""The check needs at most so much of the stack for each level of a value, and so much besides."""
+"""The most stack frames that the check needs for each level of a value, and in addition to those."""
 
 _TOO_DEEP: Final = (
     f"it has more than {DEPTH_MAX} levels, or contains itself: refer to other records by their keys"
@@ -50,9 +50,12 @@ class Checks(Enum):
 
     AS_WRITTEN = auto()
     FORMER = auto()
-    """That of `before_rules_7`."""
+    """The check for entries with rules before `Rule.STORED_AS_WRITTEN` (`before_rules_7`)."""
     EITHER = auto()
-    """For the rows with which an object begins. They are needed under all rules, so either check may accept them."""
+    """A value passes if either check accepts it.
+
+    The initial rows of an object need this, because they must be valid under all rules.
+    """
 
 
 @encoded_as(
@@ -89,7 +92,9 @@ encode_written: Final = encoder_with(_plain)
 
 
 class Check(NamedTuple):
-    """The check for one type. Whether a value is refused depends only on that value, so all replicas decide alike.
+    """Encodes values of one type, and refuses those that would not be read back as they are.
+
+    That depends only on the value, so all replicas decide alike.
 
     difference: compares the written value with the decoded one.
     finish: makes the stored bytes from the encoded and the decoded value. None: they are the encoded value.
@@ -104,7 +109,10 @@ class Check(NamedTuple):
     is_exact: Test = never
 
     def stored(self, value: Any) -> bytes:
-        """The bytes to store. Raises Unstorable, and RecursionError if the caller has left too little of the stack."""
+        """Check a value, and return the bytes to store.
+
+        Raises Unstorable, or RecursionError if the caller has left too little of the stack.
+        """
         encoded = None
         finish = self.finish
         try:
@@ -151,7 +159,7 @@ class Check(NamedTuple):
 
     def _without_decoding(self, value: Any, error: BaseException) -> Difference:
         """The place in a value whose decoding has raised this error, and the reason."""
-        if isinstance(error, msgspec.ValidationError):  # Its text names the place.
+        if isinstance(error, msgspec.ValidationError):  # The text of this error already has the path.
             return Difference("", _described(error))
         path = self._rejecting(value, type(error), 0)
         return Difference(path or "", _described(error))
@@ -183,7 +191,10 @@ def is_no_refusal(error: BaseException) -> bool:
 
 
 def failure_of(function: Callable[[], object]) -> BaseException | None:
-    """The error of a function that runs code of the user; None: it has returned."""
+    """Call a function that runs the user's code, and return its exception, or None if it succeeds.
+
+    Errors of the host and interruptions are raised instead (`is_no_refusal`).
+    """
     try:
         function()
     except BaseException as error:
@@ -205,7 +216,7 @@ def _require_depth(encoded: bytes, depth_max: int) -> None:
 
 
 def _free_frames(count_max: int) -> int:
-    """The number of nested calls that are possible from here, up to this one."""
+    """Return the number of nested calls that are still possible from here, but at most `count_max`."""
     try:
         return count_max and 1 + _free_frames(count_max - 1)
     except RecursionError:
@@ -213,7 +224,7 @@ def _free_frames(count_max: int) -> int:
 
 
 def _steps(value: Any) -> list[tuple[str, Any]]:
-    """The `inner_values`, as far as they can be read."""
+    """List the values directly inside a value with their steps of a path, as far as they can be read."""
     found: list[tuple[str, Any]] = []
     failure_of(lambda: found.extend(islice(inner_values(value), CONVERTED_ITEMS_MAX)))
     return found

@@ -28,11 +28,14 @@ _SIMPLE: Final = frozenset((NoneType, bool, int, float, str))
 _JSON_SCALARS: Final = _SIMPLE | {bytes}
 _NO_VALUE_HASH: Final[tuple[object, ...]] = (None, object.__hash__)
 _INTERFACES: Final[dict[type, type]] = {list: Sequence, set: AbstractSet, dict: Mapping}
-"""The classes that decoding gives for an interface, each with the values that keep their meaning in it."""
+"""The classes that decoding gives for abstract annotations, each with the interface that a written value needs."""
 
 
 class Difference(NamedTuple):
-    """path: such as `.owner.tags[0]`; "": the values themselves differ."""
+    """Where and why a value would not be read back as it was written.
+
+    path: the way into the value, such as `.owner.tags[0]`. It is empty if the values themselves differ.
+    """
 
     path: str
     why: str
@@ -66,7 +69,11 @@ class _Place:
 
 
 class _Record(NamedTuple):
-    """shallow: returns the class, and the fields that `==` can compare. deep: the names of the other fields."""
+    """How to compare the records of one class.
+
+    shallow: returns the class, and the fields that `==` can compare.
+    deep: the names of the other fields.
+    """
 
     shallow: Callable[[Any], object]
     deep: tuple[str, ...]
@@ -116,7 +123,10 @@ class Comparison:
         return place
 
     def difference(self, written: Any, read: Any, place: _Place | None = None) -> Difference | None:
-        """The first difference; None: there is none. Each level of the values needs at most two frames of the stack."""
+        """Return the first difference between a written value and its decoded copy, or None.
+
+        Each level of the values needs at most two frames of the stack.
+        """
         place, kind = place or self._root, type(read)
         if (record := place.records.get(kind)) is not None:
             try:
@@ -156,7 +166,10 @@ class Comparison:
         return None
 
     def _of_items(self, written: Any, read: Any, place: _Place) -> Difference | None:
-        """The encoding keeps the order of items and keys, so they are paired by their positions."""
+        """Return the first difference between two lists, tuples or dictionaries of equal length, or None.
+
+        The encoding keeps the order of items and keys, so they are paired by their positions.
+        """
         variant, places = place.layout.get(type(read)), place.inner.get(type(read), {})
         names, ones, others = range(len(read)), written, read
         if isinstance(read, dict):
@@ -203,7 +216,10 @@ def _is_record(variant: Variant) -> bool:
 
 
 def _is_simple(layout: Layout) -> bool:
-    """If such a value was encoded, decoded and is equal, its class differs only as the annotation allows."""
+    """Whether a layout has only basic scalars, for which `==` is enough.
+
+    If such a value equals its decoded copy, its class differs only as the annotation allows.
+    """
     return not layout.is_untyped and layout.keys() <= _SIMPLE
 
 
@@ -260,7 +276,10 @@ def _has_classes(value: Any, place: _Place) -> bool:
 
 
 def _are_json(values: list[Any]) -> bool:
-    """The same for `Any`, whose values are usually too small and too irregular for that."""
+    """Whether these values consist only of the lists, dictionaries and scalars that decoding gives for `Any`.
+
+    Such values are usually too small and too irregular for the method of `_has_classes`. This extends the given list.
+    """
     for value in values:
         if (kind := type(value)) in _JSON_SCALARS:
             continue
@@ -273,7 +292,7 @@ def _are_json(values: list[Any]) -> bool:
 
 
 def _may_become(written: Any, kind: type, place: _Place) -> bool:
-    """Whether the annotation allows this value, and stands for another class."""
+    """Whether the annotation allows a written value to be read back as the class `kind`, as an int for a float."""
     if kind in _INTERFACES:
         return isinstance(written, (WatchedDict, *place.interfaces)) and isinstance(
             written, _INTERFACES[kind]
@@ -343,7 +362,7 @@ def _has_no_fields(kind: type) -> bool:
 
 
 def changed(written: Any, read: Any) -> Difference:
-    """The difference between two values that are not the same."""
+    """Describe how a written value differs from its decoded copy: in its class, or only in its content."""
     if type(written) is type(read):
         return Difference("", "it would be read back as another value")
     return Difference(

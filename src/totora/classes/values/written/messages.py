@@ -20,10 +20,13 @@ from .comparison import Comparison
 
 
 class MessageCodec:
-    """Checks a value like a row. Each replica encodes it, and replicas compare the bytes, so equal values get equal bytes.
+    """Encodes the jobs, events or timer calls of one type, after the same check as for a row.
 
-    codec: decodes them later.
-    version: that of the program in force; 0: later additions are stored too, like those of a job that a client puts.
+    Equal values get equal bytes, because each replica may encode a value itself, and replicas compare the bytes.
+
+    codec: decodes the values later.
+    version: the program version in force. With 0, later additions are stored too, like those of a job that a client
+        puts.
     """
 
     def __init__(self, codec: EntryCodec[Any], version: int = 0, depth_max: int = DEPTH_MAX) -> None:
@@ -40,9 +43,12 @@ class MessageCodec:
         self._steps: Final = [step for step in steps if step.is_needed]
 
     def encode(self, value: Any, name: str, whole: str = "") -> bytes:
-        """Raises InvalidRequest, and VersionTooNew for an addition that is not in force.
+        """Check and encode a value.
 
-        name: that of the method that has got the value. whole: what the value is; "": a call, whose fields are arguments.
+        name: the method that has received the value, for messages.
+        whole: what messages call the value. It is empty for a call, whose fields are arguments.
+
+        Raises InvalidRequest, or VersionTooNew for an addition that is not in force.
         """
         codec = self._codec
         try:
@@ -59,17 +65,27 @@ class MessageCodec:
             raise InvalidRequest(text or f"{name}: {place} cannot be stored: {why}") from cause
 
     def _is_final(self, value: Any) -> bool:
-        """`_finish` may set fields only in a copy."""
+        """Whether a value can be stored without decoding a copy of it first.
+
+        It must have exactly its annotated classes, and no unset field, because `_finish` may set fields only in a copy.
+        """
         return self._is_exact(value) > 0 and not (self._may_be_incomplete and incomplete_records(value))
 
     def _finish(self, _: bytes, read: Any) -> bytes:
-        """The decoded value has 1.0 for both 1 and 1.0. A field may be unset on one replica, and have its default on another."""
+        """Encode the decoded copy of a value with all its fields set, so that equal values get equal bytes.
+
+        That copy has 1.0 for both 1 and 1.0. And a field may be unset on one replica, but have its default on another.
+        """
         if self._may_be_incomplete:
             set_all_fields(read)
         return encode_written(read)
 
     def _stored_form(self, encoded: bytes) -> bytes:
-        """Sets are sorted twice: their order decides whether a field has its default, and depends on the fields that remain."""
+        """Convert an encoded value into its stored form, with sorted sets.
+
+        If fields are translated, sets are sorted both before and after: their order decides whether a field has its
+        default, and depends on the fields that remain.
+        """
         for step in self._steps:
             encoded = step(encoded)
         return encoded
@@ -92,7 +108,7 @@ class _SortedSets(Rewriter):
         return sorted(items) if self._selects(kind) else items
 
     def _check(self, kind: Compound | str, value: object) -> None:
-        """A set is always an array."""
+        """Accept every scalar. This rewriter changes only sets, which are always encoded as arrays."""
 
     def _edit(self, record: Record, values: dict[str, bytes]) -> dict[str, bytes]:
         for field in record.fields:
