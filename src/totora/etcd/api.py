@@ -48,7 +48,7 @@ from .wire.protobuf import decode, encode
 from .wire.status import Code, EtcdError
 
 PAGE: Final = 500
-"""Keys that `items` reads at a time."""
+"""The number of keys that `Etcd.items` reads in one request."""
 
 _TARGETS: Final = {
     "version": CompareTarget.VERSION,
@@ -156,7 +156,7 @@ class Etcd(ReadyMade[Store]):
 
     @reads
     async def get(self, options: Options, key: str | bytes, *, revision: int = 0) -> KeyValue | None:
-        """The value of a key, with its revisions; None: the key does not exist.
+        """Return the value of a key with its revisions, or None if the key does not exist.
 
         revision: the revision to read; 0: the latest.
         """
@@ -282,7 +282,7 @@ def _encoded(message: Message) -> bytes:
 
 
 def _check_numbers(message: Message) -> None:
-    """Raises InvalidRequest for a number that protobuf would turn into another one."""
+    """Check that protobuf encodes each number of a message unchanged, and raise InvalidRequest if not."""
     for field in fields_of(type(message)):
         if not (value := getattr(message, field.name)):
             if field.name == "value" and value == 0:
@@ -298,7 +298,7 @@ def _check_numbers(message: Message) -> None:
 
 
 def _accepted(answer: Answer) -> Answer:
-    """The answer itself. Raises EtcdError if the request was refused."""
+    """Return the answer of the store, or raise EtcdError if it is a refusal."""
     if answer.code:
         raise EtcdError(answer.code, answer.body.decode())
     return answer
@@ -319,12 +319,15 @@ def _transaction(
 
 
 def _nested(request: TxnRequest) -> TxnRequest:
-    """As everywhere in a message, None counts as an absent field."""
+    """Check and convert a nested transaction like an outer one. As in every message, None counts as an absent field."""
     return _transaction(request.compare or (), request.success or (), request.failure or ())
 
 
 def _condition(condition: object) -> Compare:
-    """Raises InvalidRequest for a field that the store would ignore, because it belongs to another target."""
+    """Check a condition of a transaction, and return it.
+
+    Raises InvalidRequest for a field that the store would ignore, because it belongs to another target.
+    """
     if not isinstance(condition, Compare):
         raise InvalidRequest(f"a condition is a Compare, not {type(condition).__name__}")
     for name, target in _TARGETS.items():

@@ -35,7 +35,10 @@ class Admission:
         return (client is None or client.has_room(self._response_bytes)) and self._take(size_bytes)
 
     def wait(self, client: Account | None, size_bytes: int, start: Callable[[], None]) -> None:
-        """After `try_acquire` has failed: call `start` when the bytes are taken. Raises Overloaded."""
+        """Queue a request for which `try_acquire` has failed, and call `start` once its bytes are reserved.
+
+        Raises Overloaded if too many requests wait.
+        """
         if self._waiting >= WAITING_MAX:
             raise Overloaded(WAITING_MAX, "requests")
         if client not in self._queues:
@@ -61,7 +64,7 @@ class Admission:
         asyncio.get_running_loop().call_soon(self.release, 0)
 
     def _take_turn(self, client: Account | None) -> bool:
-        """Start the first request of a client, or skip the client. False: the request does not fit yet."""
+        """Start the first request of a client, or skip the client. Returns False if the request does not fit yet."""
         queue = self._queues[client]
         if not queue:
             del self._turns[client], self._queues[client]

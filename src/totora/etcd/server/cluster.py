@@ -35,7 +35,10 @@ STORAGE_VERSION: Final = "3.6.0"
 
 
 def reported_size(size_bytes: int) -> int:
-    """The size of the store for clients. etcd's database is never empty, so etcdctl and alerts divide by its size."""
+    """Return the store's size for clients, which is at least 1.
+
+    etcd's database is never empty, so etcdctl and alerts divide by its size.
+    """
     return max(size_bytes, 1)
 
 
@@ -85,7 +88,7 @@ class Maintenance:
         )
 
     def _alarm(self, request: AlarmRequest) -> AlarmResponse:
-        """The alarms. They begin with their cause, so nobody can activate one.
+        """List or deactivate the alarms. Clients cannot activate one, because an alarm begins with its cause.
 
         The member in the request is ignored: all have the same alarm, and a client may have listed it at another one.
         """
@@ -99,7 +102,7 @@ class Maintenance:
         return response
 
     async def _hash(self, request: bytes, user: User) -> Answer:
-        """The checksum of the keys of this member. Other requests are answered between its steps."""
+        """Answer HashKV with the checksum of this member's keys. Other requests are served between its steps."""
         feed = self._store.feed
         revision = max(decode(HashKVRequest, request).revision, 0) or feed.revision
         response = HashKVResponse(compact_revision=feed.compacted, hash_revision=revision)
@@ -109,6 +112,6 @@ class Maintenance:
         return self._answer(response)
 
     async def _hash_all(self, _: bytes, user: User) -> Answer:
-        """etcd hashes its database file. There is none, so this is the checksum of the current keys."""
+        """Answer Hash with the checksum of the current keys. etcd hashes its database file, but there is none here."""
         answer = await self._hash(b"", user)
         return Answer(answer.revision, encode(HashResponse(hash=decode(HashKVResponse, answer.body).hash)))

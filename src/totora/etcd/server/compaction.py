@@ -21,16 +21,16 @@ from .python_calls import PythonCalls
 from .readiness import Readiness
 
 BY_REVISIONS_S: Final = 300.0
-"""The time between two compactions that keep a number of revisions."""
+"""The time between two compactions if the retention is a number of revisions."""
 
 PERIOD_S_MIN, PERIOD_S_MAX = 1.0, 3_600.0
-"""Limits for the time between two compactions that keep a time. Otherwise it is that time."""
+"""The limits for the time between two compactions if the retention is a time. Within them, both times are equal."""
 
 SAMPLES: Final = 10
-"""The revision is noted this often between two compactions."""
+"""How many times the current revision is noted between two compactions."""
 
 SAMPLES_MAX: Final = 1 << 20
-"""Enough for a retention of more than ten years."""
+"""The maximum number of noted revisions, which is enough for a retention of more than ten years."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -67,7 +67,10 @@ class Schedule:
 async def compact_forever(
     node: Node[Any, Any, Any, Any], store: Store, readiness: Readiness, retention: Retention
 ) -> None:
-    """Every member notes the revisions, so that a new leader can continue. Only the leader compacts."""
+    """Compact the history regularly while this node is the leader.
+
+    Every member notes the revisions, so that a new leader can continue.
+    """
     schedule, calls = Schedule(retention), PythonCalls(store, ROOT)
     while True:
         with suppress(RaftError, EtcdError):  # The next compaction includes this one.

@@ -28,14 +28,14 @@ from .watching.watches import Watches
 T = TypeVar("T")
 
 NAME_BYTES_MAX: Final = 4_096
-"""Maximum size of a name. Each waiting call keeps several copies of it."""
+"""The maximum size of the name of a lock or an election. Each waiting call keeps several copies of it."""
 
 DEFAULT_TTL_S: Final = 60
 """The duration of the lease for a candidate that brings none, as in etcd. Nobody renews it."""
 
 WITHDRAW_ATTEMPTS_MAX: Final = 12
 WITHDRAW_PAUSE_S: Final = 1.0
-"""If the key of a candidate that has gone cannot be deleted with these attempts, it ends with its lease."""
+"""The pause between attempts to delete the key of a candidate that has gone. If all fail, it ends with its lease."""
 
 
 class Elections:
@@ -103,7 +103,7 @@ class Elections:
         return Answer(revision, encode(elections.LeaderResponse(kv=leader)))
 
     async def observe(self, request: bytes, user: User) -> AsyncGenerator[Answer]:
-        """The current leader, and then each new leader or value."""
+        """Yield the current leader of an election, and then each new leader or value."""
         name, revision = decode(elections.LeaderRequest, request).name, 0
         while True:
             revision, leader = await self._leader_at(name, revision, user)
@@ -114,7 +114,10 @@ class Elections:
             revision = await self._next_change([kv.WatchCreateRequest(key, end, revision + 1)])
 
     async def _leader_at(self, name: bytes, revision: int, user: User) -> tuple[int, kv.KeyValue | None]:
-        """The revision that was read, and its leader. That is the latest one if `revision` is 0 or compacted."""
+        """Read the leader of an election at a revision. Returns the revision that was read, and the leader's key.
+
+        The latest revision is read if `revision` is 0 or compacted.
+        """
         first = _by_creation(name, kv.SortOrder.ASCEND, revision=revision)
         try:
             latest, found = await self._call("Range", first, kv.RangeResponse, user)
@@ -197,7 +200,7 @@ class Elections:
         return await self._call("Txn", kv.TxnRequest(conditions, operations), kv.TxnResponse, user)
 
     async def _call(self, method: str, request: Message, kind: type[M], user: User) -> tuple[int, M]:
-        """Returns the revision and the response. Raises EtcdError, RaftError."""
+        """Call a method of KV or Lease, and return the revision and the response. Raises EtcdError or RaftError."""
         outcome = self._keys[method](encode(request), user)
         answer = outcome if isinstance(outcome, Answer) else await outcome
         if answer.code:
@@ -206,7 +209,7 @@ class Elections:
 
 
 def _withdrawal(name: bytes, own: kv.KeyValue) -> kv.TxnRequest:
-    """Delete the key that a call has written, unless another call with the same lease may have won with it.
+    """Build the transaction that deletes a call's key, unless another call with the same lease may have won with it.
 
     Clients repeat a call at another member. A later call has written the key again. An earlier call can only have won if the
     key is the first.
@@ -236,7 +239,7 @@ def _candidates(name: bytes) -> tuple[bytes, bytes]:
 
 
 def _by_creation(name: bytes, order: kv.SortOrder, **options: Any) -> kv.RangeRequest:
-    """Read the first or the last candidate."""
+    """Build the request that reads the earliest or the latest candidate of an election."""
     key, end = _candidates(name)
     return kv.RangeRequest(key, end, limit=1, sort_order=order, sort_target=kv.SortTarget.CREATE, **options)
 

@@ -182,7 +182,7 @@ def _watch(services: Services, exchange: Exchange, requests: list[WatchRequest])
 
 
 def _line_parts(kind: type[Message], response: bytes) -> Iterator[bytes]:
-    """One response of a stream."""
+    """Yield the parts of the JSON line that holds one response of a stream."""
     yield b'{"result":'
     yield from json_parts(kind, response)
     yield b"}\n"

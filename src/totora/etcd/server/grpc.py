@@ -24,13 +24,13 @@ MESSAGE_BYTES_MAX: Final = 2 << 20
 """Maximum size of a received message. It exceeds the limit for requests, so that slightly larger ones get etcd's error."""
 
 COPIED_BYTES_MAX: Final = 64 << 10
-"""A larger response is written in parts, instead of being joined with its prefix."""
+"""The size up to which a response is joined with its prefix. A larger one is written in parts, to avoid the copy."""
 
 RENEWALS_MAX: Final = 256
 """Maximum number of renewals of one stream that are executed at the same time. Further ones wait."""
 
 RENEWAL_BYTES: Final = 4_000
-"""The memory for a renewal until its response."""
+"""The estimated memory that the renewal of a lease needs until its response is sent."""
 
 _HEADERS: Final = (("content-type", CONTENT_TYPE),)
 _OK: Final = (("grpc-status", "0"),)
@@ -58,7 +58,10 @@ class _Messages:
         self.data = bytearray()
 
     def next(self) -> bytes | None:
-        """Remove the first message from `data`. None: it is incomplete. Raises EtcdError."""
+        """Remove and return the first message in `data`, or None if it is incomplete.
+
+        Raises EtcdError if it is compressed or too large.
+        """
         data = self.data
         if len(data) < 5:
             return None
@@ -76,7 +79,7 @@ class _Messages:
 
 
 def _framed(first: bytes, rest: bytes = b"") -> bytes:
-    """A message that consists of two parts."""
+    """Join the two parts of a message, and put gRPC's prefix with the length before them."""
     return (len(first) + len(rest)).to_bytes(5, "big") + first + rest
 
 
@@ -164,7 +167,10 @@ class _Renewing:
         self._messages = _Messages()
         self._pending: set[asyncio.Task[bytes]] = set()
         self._user: User | None = None
-        """Kept when the token expires, because a client cannot replace the token of an open stream."""
+        """The user of this stream.
+
+        It is kept when the token expires, because a client cannot replace the token of an open stream.
+        """
         self._is_received = self._is_over = False
         exchange.begin(200, _HEADERS)
         exchange.on_data, exchange.on_end = self._on_data, self._on_end

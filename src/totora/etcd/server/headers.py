@@ -11,7 +11,7 @@ from ..wire.kv import ResponseHeader
 from ..wire.protobuf import encode, varint
 
 REFRESH_NS: Final = 100_000_000
-"""The term in headers may be this old. Clients use it only to notice a change."""
+"""How long the term in the headers of responses is cached. Clients use it only to notice a change."""
 
 
 def cluster_number(status: NodeStatus) -> int:

@@ -9,10 +9,10 @@ from ...http.exchange import Exchange
 
 
 class JsonBody:
-    """The body of a response that has begun.
+    """Sends the JSON body of a response whose headers are sent, only as fast as the client reads it.
 
     chunk_bytes: a message up to this size is written at once.
-    on_drained: replaces that of the exchange.
+    on_drained: called when the client has read enough to get more. Set this instead of `Exchange.on_drained`.
     """
 
     def __init__(self, exchange: Exchange, chunk_bytes: int) -> None:
@@ -23,7 +23,10 @@ class JsonBody:
         exchange.on_drained = self._drained
 
     def write(self, parts: Iterable[bytes], size_bytes: int) -> None:
-        """Send parts that are made when they are needed. size_bytes: the memory for their source."""
+        """Send the parts of a message, which are generated only when the client has room for them.
+
+        size_bytes: the memory that their source occupies until then.
+        """
         self._queue.append((_chunks(parts, self._chunk_bytes), size_bytes))
         self._exchange.charge_response(size_bytes)
         self._send()
@@ -34,7 +37,7 @@ class JsonBody:
         self._send()
 
     def discard(self) -> None:
-        """The client has gone."""
+        """Drop all unsent parts, because the client has gone."""
         self._queue.clear()
 
     def _drained(self) -> None:

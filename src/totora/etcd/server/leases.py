@@ -13,7 +13,10 @@ AGE_MAX_NS: Final = 500_000_000
 
 
 class TimeToLive:
-    """The store knows the time only from entries. So this appends one, unless it has just done so."""
+    """Answers LeaseTimeToLive.
+
+    The store knows the time only from log entries. So this first appends one, unless it has just done so.
+    """
 
     def __init__(self, sender: Sender, clock: Clock) -> None:
         self._sender, self._clock = sender, clock

@@ -35,7 +35,7 @@ CHECK_USERS_S: Final = 0.5
 """The pause between two checks whether users are enabled."""
 
 CLOSE_S: Final = 1.0
-"""Responses get this time when the server closes."""
+"""How long unfinished responses may take when the server closes."""
 
 _EVERYWHERE: Final = frozenset(("0.0.0.0", "::"))
 
@@ -106,7 +106,7 @@ async def serve(
                 servers.append(
                     HttpServer(handler, services.buffers, checks_buffers=not servers, on_refused=count)
                 )
-            else:  # Its clients need no login, so they do not share the memory of the others.
+            else:  # The clients of a port for probes need no login, so they do not share the memory of the others.
                 servers.append(HttpServer(handler, on_refused=count))
             await servers[-1].listen(*port.address, tls=port.tls)
         (bound_host, number), tls = servers[0].address, ports[0].tls
@@ -140,7 +140,10 @@ def _admits_clients_as_nodes(node: Node[Any, Any, Any, Any], tls: ssl.SSLContext
 
 
 def _checked_url(url: str) -> str:
-    """Raises ConfigurationError unless clients can connect to this URL. Some of them need no scheme."""
+    """Return a URL to advertise, or raise ConfigurationError if clients could not connect to it.
+
+    The scheme is optional, because some clients need none.
+    """
     with suppress(ValueError):
         parts = urlsplit(url if "://" in url else f"//{url}")
         if parts.hostname and parts.port != 0:

@@ -33,7 +33,7 @@ PROMOTE_EVERY_S: Final = 0.5
 """The pause between two searches for learners that should vote."""
 
 PEER_URLS_MAX: Final = 64
-"""The number of peer URLs of one member."""
+"""The maximum number of peer URLs of one member."""
 
 _SHOULD_VOTE: Final = "voter"
 """The name in the record of an added member until it votes. The record is `Store.members[-id]`, and also reserves the ID.
@@ -54,7 +54,10 @@ _not_in_sync = error(
 
 
 class Members:
-    """Answers requests about the members. listed: see `PeerUrls`."""
+    """Answers requests about the members, and promotes the learners that were added as voters.
+
+    listed: the peer addresses of each member, as this member's command line gives them.
+    """
 
     def __init__(
         self,
@@ -160,7 +163,10 @@ class Members:
     # -- learners that should vote
 
     def _awaits_vote(self, member: MemberStatus) -> bool:
-        """A demotion may follow the promotion before the record is removed. Then the member stays a learner."""
+        """Whether a member was added as a voter and still waits for its promotion.
+
+        A demotion may follow the promotion before the record in the store is cleared. Then the member stays a learner.
+        """
         return self._should_vote(member.id, [member]) and member.id not in self._node.demoted
 
     def _should_vote(self, id: NodeId, members: Iterable[MemberStatus]) -> bool:
@@ -175,7 +181,10 @@ class Members:
         return id == status.id or any(peer.id == id and peer.linked for peer in status.peers)
 
     async def _promote_forever(self) -> None:
-        """Every member does this, because the leader may not serve etcd's API. Equal requests become one change."""
+        """Regularly promote the learners that were added as voters, and save the peer URLs of the founders.
+
+        Every member does this, because the leader may not serve etcd's API. Equal requests become one change.
+        """
         while True:
             await asyncio.sleep(PROMOTE_EVERY_S)
             for id in [-key for key, record in self._store.announced.items() if key < 0 and record.name]:

@@ -15,17 +15,20 @@ class Right(Enum):
     """Who may call a method while users are enabled. The rights are those of etcd 3.6.14."""
 
     PROBE = auto()
-    """Anybody, even before the member has loaded its state. The method must reveal nothing of the store."""
+    """Anybody may call the method, even before the member has loaded its state. It must reveal nothing of the store."""
     ANYBODY = auto()
-    """Anybody, even with an invalid token."""
+    """Anybody may call the method, even with an invalid token."""
     USER = auto()
-    """Every user."""
+    """Every authenticated user may call the method."""
     PERMISSION = auto()
-    """A user whose roles permit what the request refers to. The store decides that (`store.guard`)."""
+    """The user's roles must permit what the request refers to. The store decides that (`store.guard`)."""
     ROOT = auto()
-    """A user with the role root. If the store executes the request, it checks this again."""
+    """The user must have the role root. If the store executes the request, it checks this again."""
     CURRENT_ROOT = auto()
-    """A user with the role root after a linearizable read: for effects outside the store, which nothing checks again."""
+    """The user must have the role root after a linearizable read.
+
+    This is for effects outside the store, which nothing checks again.
+    """
 
 
 class Method(NamedTuple):
@@ -280,6 +283,9 @@ BY_NAME: Final = {method.name: method for method in METHODS if method.right is n
 
 
 def right_of_alarm(request: bytes) -> Right:
-    """The one exception to the table: every user may list alarms. Raises InvalidMessage."""
+    """Return the right that an Alarm request needs: every user may list alarms, but only root may change them.
+
+    No other method's right depends on its request. Raises InvalidMessage.
+    """
     is_listing = decode(cluster.AlarmRequest, request).action == cluster.AlarmAction.GET
     return Right.USER if is_listing else BY_NAME["Alarm"].right

@@ -29,13 +29,16 @@ _BY_PEER: Final = {
     "totora_peer_sent_bytes": ("etcd_network_peer_sent_bytes", "To"),
     "totora_peer_dropped_messages": ("etcd_network_peer_sent_failures", "To"),
 }
-"""The name of the metric in etcd, and that of its label."""
+"""For each of totora's metrics about peers, etcd's names for the metric and for the label of the peer."""
 
 
 def member_metrics(
     node: Node[Any, Any, Any, Any], store: Store, watches: Watches, quota_bytes: int, of_node: list[Metric]
 ) -> Iterator[Metric]:
-    """The metrics of this member now. of_node: those under totora's names. Raises NodeStopped."""
+    """Yield the current metrics of this member under etcd's names. Raises NodeStopped.
+
+    of_node: the node's metrics under totora's names.
+    """
     status, by_name = node.status(), {metric.name: metric for metric in of_node}
     yield from _server(status, by_name)
     yield from _peers(status, by_name)
@@ -67,7 +70,7 @@ def _server(status: NodeStatus, of_node: Mapping[str, Metric]) -> Iterator[Metri
 
 
 def _peers(status: NodeStatus, of_node: Mapping[str, Metric]) -> Iterator[Metric]:
-    """etcd writes the IDs of members in hexadecimal."""
+    """Yield the metrics about the other members, with their IDs in hexadecimal as in etcd."""
     active = (
         Sample(peer.linked, {"Local": f"{status.id:x}", "Remote": f"{peer.id:x}"}) for peer in status.peers
     )
@@ -110,7 +113,11 @@ def process_metrics() -> Iterator[Metric]:
 
 
 def _start_time_s(ticks_per_s: int) -> float:
-    """See proc(5): the time of the boot, plus field 22 of the process. Its name, field 2, can contain anything."""
+    """Return the Unix time at which this process started, on Linux.
+
+    That is the time of the boot plus field 22 of /proc/self/stat (see proc(5)). Fields are counted from the end of
+    field 2, the name, because that can contain anything.
+    """
     boot_s = int(Path("/proc/stat").read_bytes().partition(b"\nbtime ")[2].split()[0])
     ticks = int(Path("/proc/self/stat").read_bytes().rpartition(b")")[2].split()[22 - 3])
     return boot_s + ticks / ticks_per_s

@@ -11,13 +11,16 @@ from ...types import Address, MemberStatus, NodeId, format_address
 from ..store import Store
 
 FIRST_KEY: Final = 1 << 62
-"""The addresses of a member are the record `Store.members[FIRST_KEY + id]`. Earlier releases would take that key for an ID."""
+"""The offset of the keys under which `Store.members` keeps peer addresses: a member's are at `FIRST_KEY + id`.
+
+Earlier releases would take such a key for an ID.
+"""
 
 
 class PeerUrls:
-    """Reads and writes the lists.
+    """Reads and writes the lists of the members' peer addresses in the store.
 
-    listed: the addresses of each member in the flags of this one.
+    listed: the peer addresses of each member, as this member's command line gives them.
     """
 
     def __init__(
@@ -27,7 +30,10 @@ class PeerUrls:
         self._listed = [addresses for addresses in listed if len(addresses) > 1]
 
     def addresses(self, member: MemberStatus) -> Sequence[str]:
-        """A list counts only while it has the address of the member, which totora's own commands can change."""
+        """Return all peer addresses of a member.
+
+        A stored list counts only while it contains the member's address, which totora's own commands can change.
+        """
         own = format_address((member.host, member.port))
         record = self._store.announced.get(FIRST_KEY + member.id)
         return record.client_urls if record is not None and own in record.client_urls else (own,)
@@ -37,12 +43,12 @@ class PeerUrls:
         return [f"{scheme}://{address}" for address in self.addresses(member)]
 
     async def save(self, id: NodeId, addresses: Iterable[Address]) -> None:
-        """Raises RaftError. While a member runs an earlier release, nothing is saved."""
+        """Store the peer addresses of a member, unless some member runs an earlier release. Raises RaftError."""
         if self._node.rules >= Rule.ETCD_PEER_URLS and id < FIRST_KEY:
             await self._store.announce(FIRST_KEY + id, "", sorted(set(map(format_address, addresses))))
 
     def unsaved(self) -> dict[NodeId, Sequence[Address]]:
-        """The lists in the flags that can be saved now, for members that have none yet."""
+        """Return the address lists from the command line that can be stored now, for members that have none yet."""
         if not self._listed or self._node.rules < Rule.ETCD_PEER_URLS:
             return {}
         return {

@@ -34,7 +34,7 @@ class Report(NamedTuple):
 Query: TypeAlias = Mapping[str, list[str]]
 Probe: TypeAlias = Callable[[Query], Awaitable[Report]]
 Check: TypeAlias = Callable[[], Awaitable[str | None]]
-"""Returns or raises the problem; None: there is none."""
+"""A health check, which returns or raises the problem that it finds, and otherwise returns None."""
 
 
 class Probes:
@@ -98,7 +98,7 @@ class Probes:
     # -- gRPC
 
     async def serving_status(self, request: bytes, *, follow: bool) -> AsyncGenerator[bytes]:
-        """The encoded status of the server. follow: continue with each change."""
+        """Yield the encoded status of the server for gRPC's health service, and with `follow` also each change."""
         if decode(HealthCheckRequest, request).service:
             if not follow:
                 raise EtcdError(Code.NOT_FOUND, "unknown service")
@@ -114,7 +114,7 @@ class Probes:
         return ServingStatus.SERVING if self._readiness.is_serving else ServingStatus.NOT_SERVING
 
     def _next_change(self) -> Awaitable[None]:
-        """All clients share one task, so idle ones cost no time."""
+        """Wait until the serving status changes. All clients share one polling task, so idle ones cost no time."""
 
         async def poll(status: ServingStatus) -> None:
             while True:

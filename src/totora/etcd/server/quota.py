@@ -51,7 +51,7 @@ class Quota:
         self._store.limits.refused = None
 
     def require_space(self) -> None:
-        """Raises EtcdError while the alarm is active."""
+        """Check that the store has room for a write, and warn near the quota. Raises EtcdError during the alarm."""
         used_bytes = self._store.used_bytes
         if self._is_full_at(used_bytes):
             raise space_exceeded()

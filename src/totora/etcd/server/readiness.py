@@ -25,17 +25,20 @@ CHECK_S: Final = 0.5
 """The pause between two attempts to catch up, during the start and while there are streams."""
 
 NO_LEADER_S: Final = 3.0
-"""The timeout of each attempt. An election takes less time."""
+"""The timeout of each attempt to catch up with the leader. An election takes less time."""
 
 BEHIND_S: Final = 9.0
-"""All streams end if no attempt has succeeded for this time."""
+"""How long this member may fail to catch up before it ends all streams."""
 
 _REMOVED: Final = "etcdserver: the member has been permanently removed from the cluster"
 _STOPPED: Final = "etcdserver: server stopped"
 _DIVERGED: Final = "etcdserver: the state of the member differs from that of the cluster"
 _NO_LEADER: Final = "etcdserver: no leader"
 _BEHIND: Final = "etcdserver: the member cannot keep up with the cluster"
-"""Go's client continues a watch at another member after any text except `_NO_LEADER`."""
+"""The error that ends the streams of a lagging member.
+
+Go's client continues a watch at another member after any text except `_NO_LEADER`.
+"""
 
 
 def leader_of(status: NodeStatus) -> NodeId | None:
@@ -45,9 +48,10 @@ def leader_of(status: NodeStatus) -> NodeId | None:
 
 
 class Readiness:
-    """A member serves from the time it has caught up once until it is removed, quarantined or stopped.
+    """Tracks whether this member may answer from its own state, and ends its streams if it cannot keep up.
 
-    Before, its store may be empty, and then seems to need no login. Afterwards, it would never learn of revoked rights.
+    A member serves from the time it has caught up once until it is removed, quarantined or stopped. Before, its store
+    may be empty, and then seems to need no login. Afterwards, it would never learn of revoked rights.
     """
 
     def __init__(self, node: Node[Any, Any, Any, Any], store: Store) -> None:
@@ -83,7 +87,7 @@ class Readiness:
             raise EtcdError(Code.UNAVAILABLE, _NO_LEADER)
 
     def _refusal(self) -> str | None:
-        """Why catching up would not help; None: it would."""
+        """Return why this member could not serve even after catching up, or None if it could."""
         status = self._recent_status()
         if self._is_stopped:
             return _STOPPED
@@ -133,11 +137,15 @@ class Readiness:
         self._streams[end] = requires_leader(origin)
 
     def remove_stream(self, end: End) -> None:
-        """The stream has ended. May be called twice."""
+        """Forget a stream that has ended. This may be called twice."""
         self._streams.pop(end, None)
 
     async def _monitor(self) -> None:
-        """A linearizable read fails for each reason to lag: no majority, a stalled disk, a slow state machine."""
+        """Make regular linearizable reads while catching up or serving streams, and end the streams if they keep
+        failing.
+
+        Such a read fails for each reason to lag: no majority, a stalled disk, or a slow state machine.
+        """
         healthy_at_s = self._now_s()
         while True:
             try:

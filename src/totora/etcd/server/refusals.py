@@ -25,7 +25,10 @@ _NO_ROOM: Final = requests_too_many().text, space_exceeded().text
 
 
 def is_for_lack_of_room(error: EtcdError) -> bool:
-    """Whether the load or the quota is the reason. The code alone would include requests that are too large."""
+    """Whether a request was refused because of the load or the quota.
+
+    The status code alone would also match requests that are too large.
+    """
     return error.text in _NO_ROOM
 
 

@@ -33,14 +33,17 @@ REQUEST_BYTES_MAX: Final = 3 << 19
 """The limit of etcd for a request: 1.5 MiB."""
 
 PART_BYTES: Final = 900_000
-"""A larger request is sent in parts, because an entry of the log holds at most 1 MiB."""
+"""The size of the parts in which a large request is sent, because an entry of the log holds at most 1 MiB."""
 
 IN_FLIGHT_BYTES_MAX: Final = 8 << 20
-"""Maximum size of the requests and results of each class. Small requests have twice as much."""
+"""The memory for running requests and their results in each queue of a `Sender`. Small requests get twice as much."""
 
 WAIT_S: Final = 30.0
 ATTEMPTS_MAX: Final = 8
-"""A request fails with 'too many requests' if it waits longer for memory, or is sent more often without effect."""
+"""How often a request is sent without effect before it fails with 'too many requests'.
+
+It also fails that way if it waits for memory longer than `WAIT_S`.
+"""
 
 CLIENT: Final[ContextVar[Account | None]] = ContextVar("client", default=None)
 """The connection that gets the results of the current task; None: this process."""
@@ -63,7 +66,7 @@ class User(NamedTuple):
 
 
 ANYBODY: Final = User()
-"""A request without a user. The state machine refuses it if requests need a user."""
+"""The user of a request that names none. The state machine refuses it while users are enabled."""
 
 
 class Sender:
@@ -110,7 +113,7 @@ class Sender:
         read: Stale | Leased | None = None,
         timeout_s: float | None = None,
     ) -> Pending:
-        """Read the state. read: how old it may be; None: it is the latest."""
+        """Prepare a query of the store. It is linearizable unless `read` allows an older state."""
         send: _Send
         if user is ANYBODY and method in self._plain:
             send = self._plain[method].using(read=read, timeout_s=timeout_s)
@@ -119,7 +122,7 @@ class Sender:
         return Pending(self, send, request, self.serializable if isinstance(read, Stale) else self.small)
 
     def command(self, method: str, request: bytes, user: User, timeout_s: float | None = None) -> Pending:
-        """Change the state. Raises EtcdError if the request is too large."""
+        """Prepare a command of the store. Raises EtcdError if the request is too large."""
         send: _Send
         if len(request) > REQUEST_BYTES_MAX:
             raise EtcdError(Code.INVALID_ARGUMENT, "etcdserver: request is too large")
@@ -147,13 +150,19 @@ class Sender:
     # -- reads of single keys
 
     def read_key(self, request: bytes, user: User) -> Pending:
-        """A faster `query` for the range of one key. Only for a node: a client may reach an earlier release."""
+        """Prepare the read of a single key, which is faster than `query` because such reads are batched.
+
+        Only a node may use this, because a client may reach a node of an earlier release.
+        """
         read = _KeyRead(self, partial(self._store.read_as_user, *user, "range"), request, self.small)
         read.arguments = user.name, user.login, request
         return read
 
     def add_to_batch(self, read: _KeyRead) -> None:
-        """The reads of one iteration of the event loop become one query. It begins after them, so each is linearizable."""
+        """Add a read to the one query that serves all reads of this iteration of the event loop.
+
+        The query begins after all of them have arrived, so each is linearizable.
+        """
         if not self._key_reads:
             asyncio.get_running_loop().call_soon(self._send_batches)
         self._key_reads.append(read)
@@ -208,7 +217,7 @@ class Pending:
             self._timer = asyncio.get_running_loop().call_later(WAIT_S, self._expire, deliver)
 
     def cancel(self) -> None:
-        """The caller has gone. A request that still waits for memory takes no effect."""
+        """Give up the request, because its caller has gone. If it still waits for memory, it takes no effect."""
         self._deliver = None
         self._stop_waiting()
 
@@ -257,7 +266,7 @@ class Pending:
 
 
 class _KeyRead(Pending):
-    """Its first attempt is part of a batch."""
+    """A request for a single key, whose first attempt shares one query with other such requests."""
 
     arguments: tuple[str, int, bytes]
 

@@ -17,11 +17,14 @@ from .records import REVISION, StoredLease, StoredRole, StoredUser
 from .writer import Buckets, Row
 
 _EMPTY: Final = (b"alarm", b"cluster", b"members", b"members_removed")
-"""etcd expects these buckets. A restore fills them for the new cluster."""
+"""The buckets that etcd expects and that are exported empty. A restore fills them for the new cluster."""
 
 
 class Export:
-    """Create it between two commands. This copies nothing, and later commands do not affect it."""
+    """The content of a store at one moment, as the buckets of a snapshot of etcd.
+
+    Create it between two commands. That copies nothing, and later commands do not affect it.
+    """
 
     def __init__(self, store: Store) -> None:
         self.revision: Final = store.latest
@@ -36,7 +39,7 @@ class Export:
         self._leases: list[tuple[bytes, int]] = []
 
     def buckets(self) -> Steps[Buckets]:
-        """Sort the content. May be called once."""
+        """Sort the content, and return the buckets for the writer. This may be called only once."""
         versions = (each for part in (self._past, self._live) for bucket in part for each in bucket.values())
         self._versions = yield from sort(versions, attrgetter("number"))
         leases = (
@@ -56,7 +59,10 @@ class Export:
         }
 
     def _changes(self) -> Iterator[Row]:
-        """Includes compacted changes that the store has not removed yet. etcd removes them at its next compaction."""
+        """Yield a row for each change of a key, in order.
+
+        That includes compacted changes that the store has not removed yet. etcd removes them at its next compaction.
+        """
         revision = number = 0
         for version in self._versions:
             number = number + 1 if version.changed == revision else 0

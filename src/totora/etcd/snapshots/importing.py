@@ -23,7 +23,7 @@ from .reader import Database, Item
 from .records import REVISION, Named, StoredLease, StoredRole, StoredUser
 
 REVISION_MAX: Final = 1 << 61
-"""Leaves room for all later revisions and log indexes, which have 63 bits."""
+"""The highest revision that can be imported. It leaves room for later revisions and log indexes, which have 63 bits."""
 
 _KNOWN_STORAGE: Final = (b"3.4.", b"3.5.", b"3.6.")
 
@@ -76,7 +76,10 @@ def load(
 
 
 def _compacted(database: Database) -> int:
-    """The first revision that can be read; -1: there was no compaction. One that has only begun counts, as in etcd."""
+    """Return the first revision that can be read, or -1 if there was no compaction.
+
+    As in etcd, a compaction that has only begun counts too.
+    """
     compacted = -1
     for item in database.items(records.META, is_required=True):
         if item.key in records.COMPACTIONS:
@@ -134,7 +137,7 @@ def _load_keys(store: Store, changes: Iterator[KeyValue], oldest: int) -> None:
 
 
 def _load_leases(store: Store, database: Database) -> None:
-    """Each lease begins again with its whole duration."""
+    """Load the leases of a snapshot. Each begins again with its whole duration."""
     for item in database.items(records.LEASES):
         lease = _decoded(StoredLease, item)
         if not lease.id:
@@ -168,7 +171,10 @@ def _rights(path: str, database: Database) -> Rights:
 
 
 def _require_text_names(path: str, by_kind: dict[str, list[Item]]) -> None:
-    """Raises ConfigurationError. With another name, a user could not log in, or could get the rights of another one."""
+    """Check that the names of all users and roles are UTF-8, and raise ConfigurationError if not.
+
+    They cannot be converted: with another name, a user could not log in, or could get the rights of another one.
+    """
     found = (
         f"{kind} {repr(item.key[:_SHOWN_BYTES_MAX])[1:]}"
         for kind, items in by_kind.items()

@@ -13,16 +13,20 @@ from struct import Struct
 from typing import Final
 
 PAGE: Final = Struct("<QHHI")
-"""Its number, its kind, the number of its items, and that of further pages."""
+"""The header of a page: its number, its kind, the number of its items, and the number of pages that continue it."""
 
 META: Final = Struct("<4s3I5Q")
-"""Magic, format version, page size, flags, root page, sequence, page of the free list, number of pages, transaction."""
+"""The content of the first two pages, which describe the database.
+
+The fields are magic, format version, page size, flags, root page, sequence, page of the free list, number of pages, and
+transaction.
+"""
 
 BRANCH_ITEM: Final = Struct("<IIQ")
-"""The distance from the item to its key, the size of the key, and the page of the child."""
+"""An item of a branch page: the distance from the item to its key, the size of the key, and the child's page."""
 
 LEAF_ITEM: Final = Struct("<4I")
-"""Flags, the distance from the item to its key, and the sizes of key and value."""
+"""An item of a leaf page: flags, the distance from the item to its key, and the sizes of key and value."""
 
 BUCKET: Final = Struct("<QQ")
 """The value of a bucket: its root page, and a sequence. With page 0, its only leaf follows in the value."""
@@ -36,7 +40,7 @@ IS_BUCKET: Final = 1
 
 
 def meta_checksum(meta: bytes) -> bytes:
-    """FNV-1a with 64 bits."""
+    """Return bbolt's checksum of a `META` record, which is FNV-1a with 64 bits."""
     checksum = 0xCBF29CE484222325
     for byte in meta:
         checksum = (checksum ^ byte) * 0x100000001B3 % (1 << 64)

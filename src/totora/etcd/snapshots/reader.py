@@ -25,16 +25,19 @@ from .pages import (
 )
 
 PAGE_SIZES: Final = tuple(1 << bits for bits in range(10, 25))
-"""etcd uses the page size of its host."""
+"""The page sizes that are accepted. etcd uses the page size of its host."""
 
 DEPTH_MAX: Final = 64
-"""A branch has at least two children, so no real tree is deeper."""
+"""The maximum depth of a tree of pages. A branch has at least two children, so no real tree is deeper."""
 
 READ_BYTES: Final = 1 << 20
 
 
 class Item(NamedTuple):
-    """A key with its value. offset: that of its page in the file, for messages."""
+    """A key of a bucket, with its value.
+
+    offset: the position of its page in the file, for error messages.
+    """
 
     key: bytes
     value: bytes
@@ -83,7 +86,11 @@ class Database:
         return _Meta(transaction, page_bytes, root, page_count) if is_valid else None
 
     def digest(self, report: Callable[[float], None], *, verify: bool) -> bytes:
-        """The digest of all pages. report: gets the fraction that is done. verify: the file must end with it."""
+        """Compute the SHA-256 digest of all pages.
+
+        report: gets the fraction that is done.
+        verify: raise Damage unless the file ends with this digest.
+        """
         end = self._file.size() - DIGEST_BYTES if verify else self.size_bytes
         if end < self.size_bytes or end % self._page_bytes:
             raise Damage(
@@ -123,7 +130,7 @@ class Database:
             yield from self._tree(BRANCH_ITEM.unpack_from(page, at)[2], depth + 1)
 
     def _page(self, number: int) -> bytes:
-        """A page with those that continue it."""
+        """Read a page together with the pages that continue it."""
         if not 2 <= number < len(self._is_read):
             raise Damage(0, f"page {number:,} does not exist")
         offset = number * self._page_bytes

@@ -14,13 +14,13 @@ REVISION: Final = Struct(">qcq")
 """The key of a change in `KEYS`, whose value is a `KeyValue`: its revision, an underscore, and its number in the revision."""
 
 DELETED: Final = b"t"
-"""Follows `REVISION` if the change is a deletion."""
+"""The suffix after `REVISION` in the key of a change that is a deletion."""
 
 COMPACTIONS: Final = (b"finishedCompactRev", b"scheduledCompactRev")
-"""Keys in `META`, with a `REVISION` as their value."""
+"""The keys in the bucket `META` that hold the `REVISION` of the last finished and the last scheduled compaction."""
 
 STORAGE_VERSION: Final = b"storageVersion"
-"""A key in `META` from etcd 3.6 on."""
+"""The key in the bucket `META` that holds the version of the format, from etcd 3.6 on."""
 
 AUTH_ENABLED, AUTH_REVISION = b"authEnabled", b"authRevision"
 

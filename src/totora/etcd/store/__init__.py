@@ -1,4 +1,7 @@
-"""The state machine behind etcd's API: keys with their history, leases and transactions. It needs no I/O and no clock.
+"""The state machine behind etcd's API: keys with their history, leases and transactions.
+
+It needs no I/O and no clock. A *version* is a key with its value after one change, and a *name* is a key as Latin-1
+text. Long work runs in *steps*, between which the event loop can do other things. *Rules* are totora's feature levels.
 
 - `answers`: answers of the store, and the errors that its requests can cause.
 - `checksum`: checksums of all keys.

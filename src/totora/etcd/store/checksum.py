@@ -11,11 +11,11 @@ from .ranges import END
 
 STEP_KEYS: Final = 1_000
 STEP_BYTES: Final = 1 << 20
-"""A step ends when it has reached one of these limits."""
+"""A step of the checksum ends when it has read this many bytes, or `STEP_KEYS` keys."""
 
 
 def checksums(history: History, revision: int) -> Iterator[int]:
-    """The checksum after each step. The last one is that of all keys, as they were at a revision.
+    """Compute the checksum of all keys at a revision, and yield it after each step. The last value is the result.
 
     The history may change between two steps, but it must still contain the revision.
     """

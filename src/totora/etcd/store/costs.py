@@ -28,7 +28,7 @@ Action: TypeAlias = RangeRequest | PutRequest | DeleteRangeRequest
 
 EXAMINED_MAX: Final = 2_000_000
 PASSES_MAX: Final = 4
-"""A transaction may examine so many keys, and beyond that all keys so many times. 4 KiB of values count as a key."""
+"""How many times a transaction may examine all keys, beyond `EXAMINED_MAX` keys. 4 KiB of values count as a key."""
 
 NUMBERS_BYTES: Final = 56
 """Maximum size of a version without its key and value."""
@@ -62,9 +62,10 @@ def result_bytes(history: History, actions: Iterable[Action], now: int, max_byte
 
 
 class _Changes:
-    """What earlier actions have changed.
+    """The keys that the earlier operations of a transaction would change.
 
-    puts: the keys in order, and what each of them stores. deleted: at least the number of deleted keys.
+    puts: the keys that are put, in order, each with the size that it stores.
+    deleted: an upper bound for the number of deleted keys.
     """
 
     def __init__(self) -> None:
@@ -146,7 +147,10 @@ def _puts(request: TxnRequest) -> Iterator[PutRequest]:
 
 
 def _scans(request: TxnRequest, is_command: bool) -> Iterator[tuple[bytes, bytes, bool, bool]]:
-    """The ranges that may be read completely, whether at an earlier revision, and whether with their values."""
+    """Yield each range that a transaction may have to read completely.
+
+    Each is its key, its end, whether it is read at an earlier revision, and whether its values are needed.
+    """
     for condition in request.compare:
         if condition.range_end or condition.target == CompareTarget.VALUE:
             yield condition.key, condition.range_end, False, condition.target == CompareTarget.VALUE

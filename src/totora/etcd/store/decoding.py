@@ -33,7 +33,7 @@ class _Operation(Message):
 
 
 def decode_txn(data: bytes, depth: int = DEPTH_MAX) -> Steps[TxnRequest]:
-    """The same as `decode(TxnRequest, data, depth)`."""
+    """Decode a `TxnRequest` in steps, so that a large one does not block the event loop."""
     if len(data) <= WHOLE_BYTES_MAX:
         yield 1 + len(data) // 16
         return decode(TxnRequest, data, depth)

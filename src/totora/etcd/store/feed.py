@@ -11,7 +11,7 @@ from .state import Component
 
 
 class Feed(Component):
-    """What watches read. It is not part of the state.
+    """The view of the store's history that watches read. It is not part of the replicated state.
 
     Commands change it. A snapshot replaces it by another one, in another thread. So a caller that needs values which fit together
     gets the feed of the store once.
@@ -38,7 +38,7 @@ class Feed(Component):
     def events(self, after: int, limit: int = 0) -> Sequence[Change]:
         """The changes after a revision, in order. Raises EtcdError if `after` + 1 is less than `compacted`.
 
-        limit: see `History.between`.
+        limit: stop after the revision that reaches this number of changes, or 0 for no limit.
         """
         if after + 1 < self.compacted:
             raise revision_compacted()
@@ -71,7 +71,7 @@ class Listeners(Component):
         self._functions: tuple[Callable[[], object], ...] = ()
 
     def add(self, function: Callable[[], object]) -> Callable[[], None]:
-        """Returns a function that removes this one."""
+        """Add a listener. Returns a function that removes it again."""
         self._functions += (function,)
 
         def remove() -> None:

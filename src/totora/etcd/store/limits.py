@@ -19,7 +19,10 @@ RESULT_BYTES_MAX: Final = 8 << 20
 """Maximum size of the keys and values that a command returns. Every replica builds and keeps the result."""
 
 OLD_RESULT_BYTES_MAX: Final = 16 << 20
-"""With earlier rules, a command with a larger result takes effect, but the result is not built."""
+"""The size limit for the result of a command before the feature level `Rule.ETCD_LIMITS`.
+
+A command with a larger result takes effect, but its result is not built.
+"""
 
 SMALL_BYTES: Final = 16 << 10
 """The memory that a request first reserves for its result."""
@@ -34,7 +37,7 @@ is the size.
 
 _UNLIMITED: Final = (1 << 64) - 1
 _HEAD: Final = b"\xfa\x7f\x0c"
-"""Field 2,047, with 12 bytes."""
+"""The beginning of the protobuf field with the limits: the field number 2,047, and the length of 12 bytes."""
 _FIELD: Final = Struct("<3sIQ")
 
 space_exceeded: Final = error(Code.RESOURCE_EXHAUSTED, "mvcc: database space exceeded")
@@ -78,7 +81,7 @@ class Limits(Component):
         return size_bytes <= self._quota_bytes
 
     def check_space(self, used_bytes: int, added_bytes: int) -> None:
-        """Raises EtcdError if a write would exceed the quota."""
+        """Check that a write stays within the quota. Raises EtcdError if it does not and limits are in force."""
         if used_bytes + added_bytes <= self._quota_bytes:
             self.refused = None
         elif are_in_force():
@@ -86,7 +89,7 @@ class Limits(Component):
             raise space_exceeded()
 
     def check_result(self, size_bytes: int, max_bytes: int = _UNLIMITED) -> None:
-        """Raises EtcdError if a result is too large."""
+        """Check the size of a result. Raises EtcdError if it exceeds `max_bytes`, or what its sender has reserved."""
         if size_bytes > max_bytes:
             raise EtcdError(
                 Code.RESOURCE_EXHAUSTED,
@@ -96,9 +99,10 @@ class Limits(Component):
             raise EtcdError(RESERVE_MORE, str(size_bytes))
 
     def check_command(self, size_bytes: int) -> bool:
-        """Raises EtcdError if the result of a command is too large.
+        """Check the size of a command's result, and return whether to build that result.
 
-        A command with earlier rules must keep its effect. Then this returns whether to build its result.
+        Raises EtcdError if it is too large. Before the feature level `Rule.ETCD_LIMITS`, the command must keep its
+        effect, so this returns False instead.
         """
         running = running_here() if size_bytes else None
         if running is None or running.rules >= Rule.ETCD_LIMITS:

@@ -118,7 +118,7 @@ class Access:
                 key, end = request.key, request.range_end
                 yield self.writes(user, key, end) and (not request.prev_kv or self.reads(user, key, end))
             case TxnRequest():
-                yield True  # An empty transaction also takes time.
+                yield True  # An empty transaction also takes time, so it must count as a check.
                 for each in (*request.compare, *request.success, *request.failure):
                     yield from self.checks(user, each)
             case RequestOp():

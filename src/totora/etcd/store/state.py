@@ -25,7 +25,7 @@ class Lease(msgspec.Struct, frozen=True, array_like=True, omit_defaults=True, gc
 
 
 class StoreState(Protocol):
-    """See `Store`."""
+    """The attributes of `Store` that its components use. The docstring of that class explains them."""
 
     __totora__: Metadata
     latest: int
@@ -49,5 +49,5 @@ class Component:
     """An attribute of the store that follows from its state, or belongs to this process."""
 
     def __reduce__(self) -> tuple[type[object], tuple[()]]:
-        """Simulations neither copy nor compare it."""
+        """Pickle as an empty object, so that simulations neither copy nor compare a component."""
         return object, ()

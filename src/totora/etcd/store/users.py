@@ -83,7 +83,7 @@ def status(rights: Rights, _: NoArguments) -> bytes:
 
 
 def _limited(before: Rights, after: Rights) -> Rights:
-    """The changed rights. Raises EtcdError if they have grown beyond a limit."""
+    """Return the rights after a change, or raise EtcdError if it has made them grow beyond a limit."""
     if has_access_rules():
         if len(after.users) > max(USERS_MAX, len(before.users)):
             raise _too_large()

@@ -58,7 +58,7 @@ def deletions(names: Iterable[str], changed: int, number: int) -> list[Version]:
     """The versions of keys that do not exist any more, which a change has deleted.
 
     names: the keys as text in the encoding Latin-1.
-    number: that of the first deletion.
+    number: the number of the first deletion among all changes of the store.
     """
     tail = b"\x18" + varint(changed)
     return [

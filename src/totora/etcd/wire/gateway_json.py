@@ -97,7 +97,7 @@ def _split(body: bytes) -> Iterator[bytes]:
 
 
 def _check_one_of(message: Message) -> None:
-    """Raises InvalidMessage for two alternatives of a `oneof`, because one of them would be ignored."""
+    """Check that at most one field of each `oneof` is set, because another would be ignored. Raises InvalidMessage."""
     given = [
         pair for pair in zip(fields_of(type(message)), astuple(message), strict=True) if pair[1] is not None
     ]

@@ -312,7 +312,7 @@ class LeaseKeepAliveRequest(Message):
 
 
 class LeaseKeepAliveResponse(Message):
-    """The answer to a renewal. ttl: 0: the lease has ended."""
+    """The answer to the renewal of a lease. A `ttl` of 0 means that the lease has ended."""
 
     header: Annotated[ResponseHeader | None, 1] = None
     id: Annotated[int, 2, "ID"] = 0

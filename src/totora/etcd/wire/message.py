@@ -22,7 +22,7 @@ import msgspec
 class Message(msgspec.Struct):
     """Base class of messages. Every field has a default: the value of a field that is not sent.
 
-    None: the field is absent. Only messages and members of a `oneof` have this default.
+    A value of None means that the field is absent. Only messages and members of a `oneof` have this default.
     """
 
 

@@ -21,7 +21,7 @@ _MASK: Final = (1 << 64) - 1
 _SIGN: Final = 1 << 63
 _SHORT: Final = tuple(bytes((number,)) for number in range(128))
 _CONTINUED: Final = tuple(bytes((number | 128,)) for number in range(128))
-"""Seven bits of a number that continues in the next byte."""
+"""The byte for each group of seven bits in a varint that continues in the next byte."""
 
 
 def varint(number: int) -> bytes:
@@ -93,7 +93,7 @@ def _message(value: Message) -> bytes:
 
 
 def _packed(numbers: list[int]) -> bytes:
-    """Repeated numbers are one field."""
+    """Encode repeated numbers as the content of one packed field."""
     return _data(b"".join(map(varint, numbers)))
 
 

@@ -11,13 +11,13 @@ from .protobuf import decode
 
 KEPT_MAX: Final = 128
 KEPT_BYTES_MAX: Final = 4_096
-"""Maximum number of requests that are kept, and the size of each. A decoded one can be 80 times as large."""
+"""The size up to which a request is cached in its decoded form, which can be 80 times as large."""
 
 _READ_TWICE: Final = frozenset((RangeRequest, TxnRequest))
 
 
 def decode_request(kind: type[M], data: bytes) -> M:
-    """Decode a request, which must not be changed. Raises InvalidMessage."""
+    """Decode a request. The result may be cached, so callers must not change it. Raises InvalidMessage."""
     if kind in _READ_TWICE and len(data) <= KEPT_BYTES_MAX:
         return cast(M, _kept(kind, data))
     return decode(kind, data)

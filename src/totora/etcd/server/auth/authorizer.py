@@ -17,13 +17,16 @@ from .tokens import Tokens
 
 
 class Authorizer:
-    """Most calls are accepted by `try_now`. The others are decided by `decide`, after the member has caught up."""
+    """Finds the user of a call, and checks that it has the right that the method requires.
+
+    Most calls are accepted by `try_now`. The others are decided by `decide`, after the member has caught up.
+    """
 
     def __init__(self, store: Store, readiness: Readiness, tokens: Tokens) -> None:
         self._store, self._readiness, self._tokens = store, readiness, tokens
 
     def try_now(self, right: Right, origin: Request) -> User | None:
-        """The user, if the last applied state is enough to accept the call; None: use `decide`."""
+        """Return the user if the last applied state is enough to accept the call, or None if it needs `decide`."""
         if self._needs_current_state(right):
             return None
         if not self._store.access.rights.is_enabled:
@@ -35,7 +38,10 @@ class Authorizer:
             return None
 
     async def decide(self, right: Right, origin: Request) -> User:
-        """The user. Raises EtcdError if it lacks the right, and RaftError if this member cannot know that."""
+        """Catch up with the cluster, and return the user of the call.
+
+        Raises EtcdError if the user lacks the right, and RaftError if this member cannot know that.
+        """
         await self._refresh(right)
         return self.check(right, origin)
 
@@ -61,7 +67,10 @@ class Authorizer:
         return right is Right.CURRENT_ROOT or not self._readiness.is_serving
 
     def check(self, right: Right, origin: Request) -> User:
-        """The user, by its token or its certificate. Raises EtcdError if it lacks the right in the last applied state."""
+        """Return the user that the call's token or certificate names.
+
+        Raises EtcdError if the user lacks the right in the last applied state.
+        """
         access = self._store.access
         if right is Right.ANYBODY or not access.rights.is_enabled:
             return ANYBODY

@@ -92,5 +92,5 @@ class Logins:
 
 
 def _in_snake_case(name: str) -> str:
-    """The name of the method of the state machine."""
+    """Convert the name of an API method, such as `UserAdd`, to that of the store's method, `user_add`."""
     return re.sub(r"(?<!^)(?=[A-Z])", "_", name).lower()

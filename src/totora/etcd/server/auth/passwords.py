@@ -26,20 +26,25 @@ HASH_N, HASH_R, HASH_P = 1 << 14, 8, 1
 
 HASH_BYTES: Final = 64
 KEY_BYTES: Final = 32
-"""The output of scrypt is the stored hash, followed by a key that is stored nowhere. Each 32 bytes of it are a separate HMAC with
-the password (RFC 8018, 5.2), so the hash does not reveal the key.
+"""The size of the key from which tokens are derived. In scrypt's output it follows the hash, and it is never stored.
+
+Each 32 bytes of that output are a separate HMAC with the password (RFC 8018, 5.2), so the stored hash does not reveal
+the key.
 """
 
 BCRYPT_COSTS: Final = range(4, 32)
 BCRYPT_BYTES_MAX: Final = 72
-"""bcrypt ignores the rest of a password. As in etcd, a longer one cannot be set, but one that etcd 3.4 accepted still works."""
+"""The number of bytes of a password that bcrypt uses.
+
+As in etcd, a longer password cannot be set, but one that etcd 3.4 accepted still works.
+"""
 
 _BCRYPT: Final = re.compile(r"\$2[aby]\$(0[4-9]|[12][0-9]|3[01])\$[./A-Za-z0-9]{21}[.Oeu][./A-Za-z0-9]{31}")
 _NO_BCRYPT: Final = "the passwords of etcd need the package bcrypt: pip install 'totora[etcd]'"
 
 LOGINS_MAX: Final = 1_024
 LOGIN_BYTES: Final = 4_096
-"""Maximum number of requests that wait until a password is checked or set. A request counts once more for each `LOGIN_BYTES`."""
+"""A request that waits for a password hash counts once more towards `LOGINS_MAX` for each of this many bytes."""
 
 
 class Passwords:
@@ -75,16 +80,20 @@ class Passwords:
             self._waiting -= weight
 
     async def hash(self, password: str) -> str:
-        """The salt and the hash of a password, as text. No password matches that of the empty one. Raises EtcdError."""
+        """Hash a password, and return the salt and the hash as text.
+
+        An empty password gets a hash that nothing matches. Raises EtcdError if a password is too long for bcrypt.
+        """
         secret = (password or secrets.token_hex()).encode(errors="surrogateescape")
         if self._bcrypt_cost is not None and len(secret) > BCRYPT_BYTES_MAX:
             raise EtcdError(Code.INVALID_ARGUMENT, f"a password has at most {BCRYPT_BYTES_MAX} bytes")
         return await self._in_thread(partial(self._new_hash, secret))
 
     async def check(self, password: str, stored: str | None) -> bytes | None:
-        """A key that only the right password gives; None: the password is wrong, or there is none. Raises EtcdError.
+        """Check a password against its stored hash, and return a key that only the right password gives.
 
-        Both cases take the same time, so that nobody can find out the names of users.
+        Returns None if the password is wrong or none is stored. Both cases compute a hash, so that the time does not
+        reveal the names of users. Raises EtcdError if bcrypt is needed and not installed.
         """
         key = await self._in_thread(partial(self._key, password.encode(errors="surrogateescape"), stored))
         return key if password else None
@@ -121,7 +130,7 @@ def is_bcrypt(stored: str) -> bool:
 
 
 def _package() -> ModuleType:
-    """Only stores that share passwords with etcd need this package."""
+    """Import bcrypt, or raise EtcdError. Only stores that share passwords with etcd need it."""
     try:
         return import_module("bcrypt")
     except ImportError:

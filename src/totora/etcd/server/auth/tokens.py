@@ -35,13 +35,14 @@ from ...wire.status import Code, EtcdError
 from ..sender import User
 
 STEPS: Final = TOKENS_MAX // 2
-"""Expiry times are rounded down to this part of the lifetime. Logins of a user within one step get the same token, so no number
-of logins displaces a valid token from the store.
+"""The number of steps into which a token's lifetime is divided. Expiry times are rounded down to a step.
+
+Logins of a user within one step get the same token, so no number of logins displaces a valid token from the store.
 """
 
 
 class Tokens:
-    """Every member accepts the tokens of all members.
+    """Issues and checks the tokens of users. Every member accepts the tokens of all members.
 
     rules: returns the rules that are in force.
     ttl_s: the lifetime of tokens; None: they last until the password changes or users are disabled.
@@ -54,7 +55,10 @@ class Tokens:
         self._store, self._clock, self._rules, self._ttl_s = store, clock, rules, ttl_s
         self._extends = extends
         self._extended_ms: OrderedDict[bytes, int] = OrderedDict()
-        """The new expiry times by digest, earliest first. Only valid tokens of the last lifetime are kept."""
+        """The expiry times that use has extended, by the digest of the token, earliest first.
+
+        Expired ones are dropped.
+        """
 
     async def issue(self, user: User, stored: str, key: bytes) -> str:
         """A token for a user whose password was checked. Raises EtcdError if it has changed since, and RaftError.
@@ -106,7 +110,7 @@ class Tokens:
         return user
 
     def _use(self, digest: bytes, expiry_ms: int) -> bool:
-        """Note the use of a token that was issued and not revoked. False: it has expired."""
+        """Note the use of a token that was issued and not revoked. Returns False if it has expired."""
         extended = self._extended_ms
         if self._has_expired(max(expiry_ms, extended.get(digest, 0))):
             return False
@@ -118,12 +122,12 @@ class Tokens:
         return True
 
     def _has_expired(self, expiry_ms: int) -> bool:
-        """Setting a lifetime also ends the tokens that were issued without one."""
+        """Whether an expiry time has passed. A token without one counts as expired once a lifetime is configured."""
         return self._now_ms() >= expiry_ms if expiry_ms else self._ttl_s is not None
 
 
 def _legacy_token(user: User, stored: str) -> str:
-    """The only kind of token that release 0.2.0 issues and accepts."""
+    """Return a token in the format of release 0.2.0, which issues and accepts no other."""
     return f"{_prefix(user)}.{_code(stored.encode(), f'{user.login}.{user.name}')}"
 
 

@@ -16,11 +16,13 @@ from ..readiness import Readiness
 from .watches import Watches
 
 _ORIGIN: Final = Request("POST", "", "", {})
-"""A request without `hasleader`: the wait outlasts an election."""
+"""The request on whose behalf `next_change` waits. It has no header `hasleader`, so the wait outlasts an election."""
 
 
 async def next_change(watches: Watches, readiness: Readiness, wanted: Iterable[WatchCreateRequest]) -> int:
-    """The revision of the first change that one of these watches reports; 0: it is compacted. No rights are checked.
+    """Wait for the first change that one of these watches reports, and return its revision.
+
+    Returns 0 if the start of a watch is compacted. No rights are checked.
 
     Raises EtcdError if there are too many watches, or if this member does not keep up with the cluster.
     """

@@ -27,7 +27,10 @@ _FRAGMENT: Final = b"\x38\x01"
 
 
 def split(changes: Sequence[Change], *, prev_kv: bool) -> Steps[list[tuple[Sequence[Change], int]]]:
-    """The changes of each response, and about its size. Clients rely on getting a revision as a whole."""
+    """Split changes into responses, and return the changes of each with its approximate size.
+
+    A revision is never split, because clients rely on getting it as a whole.
+    """
     parts: list[tuple[Sequence[Change], int]] = []
     begin = size_bytes = revision = 0
     boundary = boundary_bytes = 0  # Where the current revision begins.
@@ -49,7 +52,10 @@ def split(changes: Sequence[Change], *, prev_kv: bool) -> Steps[list[tuple[Seque
 def responses(
     feed: Feed, start: bytes, changes: Sequence[Change], *, prev_kv: bool, may_fragment: bool
 ) -> Steps[list[bytes]]:
-    """One encoded response, or the fragments of a large revision. start: the header and the ID of the watch."""
+    """Encode changes as one response of a watch, or as several fragments if they are large and that is allowed.
+
+    start: the encoded header and ID of the watch, with which each begins.
+    """
     fragments: list[bytes] = []
     out, size_bytes = BytesIO(), 0
     out.write(start)

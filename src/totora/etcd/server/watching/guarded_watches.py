@@ -28,11 +28,14 @@ _RIGHT: Final = BY_NAME["Watch"].right
 
 _BEHIND: Final = "etcdserver: the member has not caught up yet"
 _CHANGED: Final = "etcdserver: the login or the rights of this stream have changed"
-"""Sent with UNAVAILABLE, so that clients open another stream and continue the watches that are still permitted."""
+"""The error that ends a stream whose rights have changed.
+
+It is sent with UNAVAILABLE, so that clients open another stream and continue the watches that are still permitted.
+"""
 
 
 class GuardedWatches:
-    """Has the methods of `WatchStream`.
+    """Wraps a `WatchStream`, and ends it when its user loses the rights or this member falls behind.
 
     send: sends an encoded WatchResponse.
     end: ends the response. Nothing is sent afterwards.
@@ -92,11 +95,11 @@ class GuardedWatches:
             self._end(EtcdError(Code.UNAVAILABLE, _BEHIND))
 
     def drained(self) -> None:
-        """The client has read enough to get more."""
+        """Continue sending, because the client has read enough to get more."""
         self._stream.drained()
 
     def close(self) -> None:
-        """The client has gone. May be called twice."""
+        """Remove all watches of the stream, because it has ended. This may be called twice."""
         self._is_open = False
         for pending in self._starting, self._ending:
             if pending is not None:

@@ -9,18 +9,23 @@ from itertools import chain
 from typing import Final, Generic, TypeVar
 
 NO_END: Final = b"\0"
-"""The end of a range of all keys from its begin on."""
+"""The end with which etcd's API marks a range that has no upper limit."""
 
 ENTRIES_MAX: Final = 200_000
-"""An item is in each section that its range covers, so overlapping ranges can need many entries. Beyond this number, the items of
-new ranges are in one list, and `at` looks at each of them.
+"""The maximum number of entries in all sections of a `RangeIndex`.
+
+An item is in each section that its range covers, so overlapping ranges can need many entries. Beyond this number, new
+items go into one list, and `at` looks at each of them.
 """
 
 T = TypeVar("T")
 
 
 class RangeIndex(Generic[T]):
-    """Items with ranges of keys. The begins and ends of all ranges divide the keys into sections."""
+    """Finds the items whose range of keys contains a given key.
+
+    The bounds of all ranges divide the keys into sections, and each section lists the items that cover it.
+    """
 
     def __init__(self) -> None:
         self._begins: list[bytes] = [b""]
