@@ -1,6 +1,6 @@
 """Wrappers that check, copy or translate the result of a method, for plain and transactional classes.
 
-Replicas compare the results of the commands that every node executes. So these depend on the rules of the entry.
+Replicas compare the results of the commands that every node executes. So the wrappers depend on the rules of the entry.
 """
 
 from __future__ import annotations
@@ -40,8 +40,8 @@ def requiring_finished(function: Callable[..., Any], name: str, *, changes: bool
 def copying_result(
     function: Callable[..., Any], returns: Any, name: str, *, changes: bool
 ) -> Callable[..., Any]:
-    """Wrap a function so that it returns a copy of its result. The result may be a part of the state, and is kept by the caller
-    and in the session.
+    """Wrap a function so that it returns a copy of its result. The result may be a part of the state, and is kept by
+    the caller and in the session.
 
     name: the name of the method, for the error if the result does not match the annotation.
     changes: whether the method is a command.
@@ -74,7 +74,10 @@ def copying_result(
 
 
 def _returning_models(function: Callable[..., Any]) -> Callable[..., Any]:
-    """Wrap a command so that its result is not compared with the error that earlier releases make of a model."""
+    """Wrap a command that returns pydantic models, so that replicas do not compare its result under earlier rules.
+
+    Releases before `Rule.MODEL_RESULTS` get an error in place of such a result, which would look like a divergence.
+    """
 
     def run(*values: Any) -> Any:
         running = running_here()

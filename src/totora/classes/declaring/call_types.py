@@ -26,12 +26,12 @@ from .transaction_calls import checking_result, in_transaction, refusing_additio
 
 
 class CallType:
-    """A method of an object.
+    """A command or query of an object, with the type of its messages and the function that executes them.
 
     message: the struct type of its calls.
-    schema: the schema of `message`; None: the method is a query, or belongs to totora.
+    schema: the schema of `message`, or None if the method is a query, or belongs to totora.
     types: its part of the `Interface`.
-    removed: the version that removed the method or its object; 0: none.
+    removed: the version that removed the method or its object, or 0.
     run: the function that executes a call. Its arguments are the fields of the message.
         It raises `steps.Unfinished` if the method needs further steps.
     """
@@ -91,7 +91,10 @@ class CallType:
         return function
 
     def _checked(self, unchecked: Callable[..., Any], tag: str, *, is_of_user: bool) -> Callable[..., Any]:
-        """Add the wrappers for the result, from the innermost one on, and then the transaction. This also sets `types`."""
+        """Add the wrappers for the result, from the innermost one on, and then the transaction.
+
+        This also sets `types`.
+        """
         changes = self.method.changes
         is_transactional = self.replica.__totora_transactional__
         only_finished = requiring_finished(unchecked, tag, changes=changes) if is_of_user else unchecked
@@ -101,7 +104,7 @@ class CallType:
         if is_transactional and changes:
             function = checking_result(unchecked, function, self.returns, tag)
         if is_of_user:
-            # After the wrappers above, because their errors explain an invalid annotation better.
+            # The schemas are built after the wrappers above, whose errors explain an invalid annotation better.
             self.types = CallTypes(
                 changes, self.schema or query_schema(self.message), result_schema(self.returns)
             )
@@ -111,13 +114,14 @@ class CallType:
         if is_transactional:
             return in_transaction(function, self.method.function, writes=changes)
         if changes and function is only_finished:
-            # No wrapper reads this result. The applier and `StoredCalls.start` check it, which saves a call for each command.
+            # No wrapper reads this result. The applier and `StoredCalls.start` check it, which saves a call for each
+            # command.
             return unchecked
         return function
 
 
 def _result_annotation(replica: Replicated, method: Method[..., Any], hints: Mapping[str, Any]) -> Any:
-    """What the caller gets. A method with steps is annotated with `Steps[result]`."""
+    """The type of the result that the caller gets. A method with steps is annotated with `Steps[result]`."""
     has_steps = steps_of(method.function) is not None
     returns = get_args(hints["return"])[-1] if has_steps else hints.get("return", Any)
     return as_dicts(returns) if replica.__totora_transactional__ else returns

@@ -1,4 +1,4 @@
-"""What is special about the calls of replicated objects. `state.methods.call.Calling` describes the methods."""
+"""Implements `state.methods.call.Calling` for replicated objects, including calls from within a command."""
 
 from __future__ import annotations
 
@@ -21,7 +21,10 @@ R = TypeVar("R")
 
 
 def attached_caller(replica: MethodOwner) -> Caller:
-    """`Replicated.caller`, which a class of the user may hide with a method of that name."""
+    """Return the node or client that sends the calls of an object. Raises ConfigurationError if there is none.
+
+    totora uses this in place of `Replicated.caller`, which a class of the user may hide with a method of that name.
+    """
     own = replica.__totora__
     if own.binding.portal is not None:
         own.binding.portal()
@@ -47,7 +50,10 @@ class ObjectCalling:
         check_sent(args, kwargs)
 
     def is_nested(self, call: Call[..., Any]) -> bool:
-        """A query from a thread that may work for a command first waits until that has ended."""
+        """Whether the call is made from within a command or a query.
+
+        A query from a thread that may work for a running command first waits here until that command has ended.
+        """
         if running_here() is not None:
             return True
         own: Metadata = call._owner.__totora__

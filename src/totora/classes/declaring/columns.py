@@ -14,13 +14,15 @@ from .replicated import Replicated
 from .tables.store import STORES, stores_of
 
 dict_of: Final[Callable[[object], dict[str, Any]]] = vars(Replicated)["__dict__"].__get__
-"""The real dictionary of an object, in place of its `InstanceDict`."""
+"""Returns the real `__dict__` of an object. For a transactional one, `vars` gives an `InstanceDict` instead."""
 
 
 class Column(StandIn):
-    """The descriptor of an attribute that is no table. It replaces the initial value, which the class itself still gives.
+    """The descriptor that reads and writes the row of an attribute that is not a table.
 
-    The dictionary of the object has it only before its rows exist, or if a command has put it there under earlier rules.
+    It takes the place of the initial value in the class, and still returns that value when it is read on the class. The
+    object's `__dict__` has the attribute only before its row exists, or if a command has put it there under earlier
+    rules.
     """
 
     def __init__(self, kind: type, name: str) -> None:
@@ -50,9 +52,11 @@ class Column(StandIn):
 
 
 class InstanceDict(MutableMapping[str, Any]):
-    """`vars(replica)`. A change of an item is one of the attribute. Within a call, it also lists the attributes that are rows.
+    """The mapping that `vars(replica)` returns for a transactional object. Changing an item changes the attribute.
 
-    assign, delete: make that change, or refuse it.
+    Within a call, it also lists the attributes that are stored as single rows.
+
+    assign, delete: the functions that change an attribute, or refuse to.
     """
 
     def __init__(

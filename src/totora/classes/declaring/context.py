@@ -32,7 +32,7 @@ PERIOD_MIN_NS: Final = 1_000_000
 
 
 class Context:
-    """The timers of a command, and the time by which they run::
+    """Gives a command its time, random numbers and UUIDs, and lets it set timers::
 
         @command
         def hold(self, seat: str) -> None:
@@ -44,7 +44,8 @@ class Context:
     because these are equal on all replicas and in every replay.
 
     Create it in each command, migration or query that needs it, and do not keep it. A query can use only `now`.
-    Raises ConfigurationError in other places. In a unit test without a cluster, it is 1 January 2000, and timers never run.
+    Raises ConfigurationError in other places. In a unit test without a cluster, it is 1 January 2000, and timers never
+    run.
     """
 
     def __init__(self, replica: Replicated) -> None:
@@ -55,25 +56,28 @@ class Context:
         replica = object_to_change(replica, "a Context")
         running, transaction = running_here(), current()
         self._query_ns: Final = None if running is None else running.query_time_ns()
-        """The time of a query that a node executes by itself. One within a command has the time of that command."""
+        """The time of a standalone query. It is None within a command, whose queries have the time of that command."""
         self._moment: Final = moment_of(replica, "Context") if self._query_ns is None else None
         if not follows(Rule.QUERY_TIME):
             writing("a Context")
         self._is_query: Final = self._moment is None or (transaction is not None and not transaction.writes)
         self._is_builtin: Final = "__totora_builtin__" in vars(type(replica))
-        """Whether its timers are those of totora. A subclass of the user does not inherit that."""
+        """Whether the object's timers count as totora's own. A subclass of the user does not inherit that."""
         self._own: Final = replica.__totora__
         self._group: Final = None if self._moment is None or self._moment.is_unit_test else self._own.group
 
     def _command(self, what: str) -> Moment:
-        """The moment of the command. Raises ConfigurationError in a query."""
+        """Return the `Moment` of the command. In a query, raise ConfigurationError that it cannot use `what`."""
         if self._is_query or self._moment is None:
             raise ConfigurationError(f"a query can use only `now` of its Context, not {what}: use @command")
         return self._moment
 
     @property
     def _timers(self) -> Timers:
-        """Raises ConfigurationError after the command, because other replicas would not make the same change."""
+        """The timers of the node, or in a unit test those of the object.
+
+        Raises ConfigurationError after the command has ended, because other replicas would not make the same change.
+        """
         if self._group is None:
             self._own.test_timers = self._own.test_timers or Timers()
             return cast(Timers, self._own.test_timers)
@@ -85,11 +89,15 @@ class Context:
 
     @cached_property
     def _now_ns(self) -> int:
-        """Reading the time changes the state. So a command that does not need it must not read it."""
+        """The time of the command or query, in nanoseconds since the epoch.
+
+        It is read on first use, because a command that reads the time changes the state.
+        """
         if self._moment is None:
             return cast(int, self._query_ns)
         now_ns = self._timers.read_time(self._moment)
-        if self._is_query and self._group is None and self._own.group is not None:  # As after `state_at`.
+        # The object may have a restored state without a node, as after `state_at`.
+        if self._is_query and self._group is None and self._own.group is not None:
             return max(now_ns, cast(Timers, self._own.group.objects[TIMERS]).now_ns)
         return now_ns
 
@@ -97,13 +105,13 @@ class Context:
     def now(self) -> datetime:
         """The time of this command, in UTC. It does not change during a command, and never decreases.
 
-        That of a query does not change during it either, and is not before that of any command whose changes it sees.
+        The time of a query is constant too, and is not before the time of any command whose changes it sees.
         """
         return _EPOCH + self._now_ns // 1_000 * _MICROSECOND
 
     @property
     def random(self) -> Random:
-        """Random numbers. They are not fit for secrets."""
+        """A generator of random numbers that are equal on all replicas. Do not use it for secrets."""
         return Random(self._command("random numbers"))
 
     def uuid(self) -> UUID:
@@ -115,7 +123,7 @@ class Context:
     ) -> int:
         """Execute a command once, when this time has passed. Returns the ID of the timer.
 
-        command: of this object or another one of the node. Its arguments are copied now.
+        command: a command of any object of the node. Its arguments are copied now.
 
         Raises the errors of a call with wrong arguments, EntryTooLarge, and OverflowError if the timers are
         too many or too large together.
@@ -123,7 +131,11 @@ class Context:
         return self._add(self._now_ns + delay_ns_of(delay_s), command, args, kwargs)
 
     def at(self, when: datetime, command: Call[P, Any], /, *args: P.args, **kwargs: P.kwargs) -> int:
-        """Like `after`, at a time with a time zone. If it has passed, the command follows the timers that are due."""
+        """Execute a command once, at the time `when`. Returns the ID of the timer.
+
+        `when` needs a time zone. If it has passed, the command runs after the timers that are already due. The other
+        arguments and the errors are those of `after`.
+        """
         if not _is_aware(when):
             raise ValueError(f"the time of a timer is a datetime with a time zone, not {when!r}")
         delay_ns_of(max(when - self.now, timedelta()))
@@ -132,10 +144,13 @@ class Context:
     def every(
         self, period_s: float | timedelta, command: Call[P, Any], /, *args: P.args, **kwargs: P.kwargs
     ) -> int:
-        """Like `after`, but the timer repeats until it is cancelled, also after a failed run. Missed periods run once.
+        """Execute a command once per period, until its timer is cancelled. Returns the ID of the timer.
 
-        A command with the same arguments has only one such timer. Setting it again returns the same ID and changes the period,
-        but never delays the next run.
+        The timer also repeats after a failed run. Several missed periods cause only one run. The other arguments and
+        the errors are those of `after`.
+
+        A command with the same arguments has only one such timer. Setting it again returns the same ID and changes the
+        period, but never delays the next run.
         """
         if (period_ns := delay_ns_of(period_s)) < PERIOD_MIN_NS:
             raise ValueError(f"the period of a timer is at least 0.001 seconds, not {period_s!r}")
@@ -176,7 +191,7 @@ def _is_aware(when: object) -> bool:
 
 
 def delay_ns_of(delay_s: object) -> int:
-    """A delay in nanoseconds. Raises ValueError."""
+    """Convert seconds or a `timedelta` to nanoseconds. Raises ValueError unless it is from 0 to 100 years."""
     seconds = delay_s.total_seconds() if isinstance(delay_s, timedelta) else delay_s
     if not isinstance(seconds, int | float) or not 0 <= seconds <= DELAY_MAX_S:
         raise ValueError(f"a delay is from 0 seconds to 100 years, not {delay_s!r}")

@@ -48,12 +48,15 @@ def is_converting(store: Store) -> bool:
 
 
 def order_of(rows: Rows) -> list[Any]:
-    """The keys in the order of the dictionary that the table replaces. Empty: it has none, or is in the order of its keys."""
+    """The keys in insertion order, if the table still acts as a dictionary. Otherwise the list is empty."""
     return list(rows.order) if isinstance(rows, _OrderedRows) else []
 
 
 class _OrderedRows(Rows):
-    """order: the keys in the order in which they were added, each with its position. Copies share it."""
+    """Rows that also remember the insertion order of their keys, as a dictionary does.
+
+    order: the keys in that order, each with its position. `copy` shares it, and `unshared` does not.
+    """
 
     __slots__ = ("order",)
 
@@ -81,9 +84,10 @@ class _OrderedRows(Rows):
 
 
 class _OrderedDraft(Draft):
-    """Loops over a real dictionary, so that they have its order and its errors.
+    """The draft of a table that still acts as a dictionary.
 
-    A copy of that for each command would cost too much. So this draft changes it at once, and `drop` undoes that.
+    Loops run over a real dictionary of the keys, so that they have its order and its errors. Copying that dictionary
+    for each command would cost too much. So the draft changes it at once, and `drop` undoes the changes.
     """
 
     __slots__ = ("_order", "_positions")
@@ -93,7 +97,7 @@ class _OrderedDraft(Draft):
         assert isinstance(rows, _OrderedRows), "the rows and the drafts of a table are replaced together"
         self._order: Final = rows.order
         self._positions: dict[Any, int | None] = {}
-        """The position of each key that was added or removed; None: it had none."""
+        """The former position of each key that was added or removed, for `drop`. It is None for a new key."""
 
     def checked(self, key: Any) -> Any:
         if key not in self._order:

@@ -12,9 +12,11 @@ from ..transactions.running import running_here
 
 
 def refuse_options(call: Wrapper[..., Any], group: Group | None, what: str) -> None:
-    """Raises ConfigurationError if a call that is no request has options, unless the entry has earlier rules.
+    """Refuse the options of `using` for a direct call or a timer, because these send no request.
 
-    group: that of the object which is called.
+    group: the group of the object that is called.
+    what: names the call in the error.
+    Raises ConfigurationError if the call has options. Entries before `Rule.OWN_VIEWS` ignore the options instead.
     """
     running = running_here()
     if not call._options or (running is not None and running.rules < Rule.OWN_VIEWS):

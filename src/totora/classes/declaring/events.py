@@ -1,7 +1,8 @@
 """The events of users' objects on a node. `totora.Events` is the interface (docs/design/timers.md).
 
-With a catalog in the log, the database keeps the latest events, and their object shares that `Stream`. Otherwise they are an
-ordinary attribute, and how many a replica keeps depends on its program, so only the answer to a listener may depend on that.
+With a catalog in the log, the database keeps the latest events, and their object shares that `Stream`. Otherwise they
+are an ordinary attribute, and how many a replica keeps depends on its program, so only the answer to a listener may
+depend on that.
 
 While commands run once, the events are `EncodedEvents`, so that only a reader runs the code of their classes.
 
@@ -42,11 +43,14 @@ from .replicated import Replicated, moment_of
 from .waiting import not_yet, wake
 
 EVENTS: Final = "(events)"
-"""The name of the `EventReader`. No class can have it."""
+"""The name of the `EventReader`. The parentheses in it prevent a clash with the name of a class."""
 
 EVENT_BYTES_MAX: Final = 64 << 10
 HISTORY_MAX: Final = 100_000
-"""A snapshot checks and copies the list of the events while commands wait, which takes a few milliseconds for this many."""
+"""The maximum number of events that a stream can keep.
+
+A snapshot checks and copies their list while commands wait, which takes a few milliseconds for this many.
+"""
 
 COUNTERS: Final = ("last", "next_position")
 
@@ -57,7 +61,7 @@ _DECODE_STORED: Final = msgspec.msgpack.Decoder(tuple[list[msgspec.Raw], History
 class EncodedEvents(list[bytes]):
     """The kept events in their stored form, which is the same in the log, in snapshots and in pages.
 
-    reading: prepares an event for the decoder (`classes.schema.reading`); None: no event needs that.
+    reading: prepares an event for the decoder (`classes.schema.reading`), or None if no event needs that.
     """
 
     def __init__(self, events: Iterable[bytes], decode: Callable[[bytes], Any]) -> None:
@@ -66,35 +70,38 @@ class EncodedEvents(list[bytes]):
         self.reading: Callable[[bytes], bytes] | None = None
 
     def prepared(self, event: bytes) -> bytes:
-        """One of the events for a reader that has only their class."""
+        """Convert a stored event so that a reader needs only its class to decode it."""
         return event if self.reading is None else self.reading(event)
 
     def decoded(self) -> list[Any]:
-        """The events for display. One that the class of this program rejects has builtin types."""
+        """Decode the events for display. An event that this program's class rejects is decoded to built-in types."""
         return list(map(self._decode, map(self.prepared, self)))
 
     __totora_compared__ = decoded
-    """The simulator compares these in place of the bytes."""
+    """The simulator compares the decoded events in place of their bytes."""
 
 
 def decoded_events(kept: list[Any]) -> list[Any]:
-    """The events of a history in either form."""
+    """Return the kept events as objects, decoding them if they are `EncodedEvents`."""
     return kept.decoded() if isinstance(kept, EncodedEvents) else kept
 
 
 class EventLog(Declaration):
-    """The declaration of events in a class. Its methods get an object of that class."""
+    """The declaration of a stream of events in a class. The events are in the `replica` that its methods get."""
 
     def __init__(self, event_type: Any, history: int) -> None:
         _require_limit(history)
         self.event_type: Final = event_type
         self.limit: Final = history
-        # In a record, models could not be in a union.
+        # The attribute is a tuple, because within a record, pydantic models could not be in a union.
         hint = GenericAlias(tuple, (GenericAlias(list, event_type), History))
         super().__init__(hint, ([], History()))
 
     def compared(self, value: Any) -> Iterator[tuple[str, Any]]:
-        """All replicas compare the position. Only those that keep the same number of events compare these."""
+        """Yield the parts of the attribute that replicas compare, each with the suffix of its checksum's name.
+
+        All replicas compare the position. Only replicas that keep equally many events compare the events.
+        """
         events, history = value
         skipped, suffix = self.compared_from(len(events))
         yield "", ([], History(history.last))
@@ -134,13 +141,16 @@ class EventLog(Declaration):
         return decoded_events(self.kept(replica))
 
     def kept(self, replica: Replicated) -> list[Any]:
-        """The list in the state, which may be `EncodedEvents`."""
+        """The list of events as the state holds it, which may be `EncodedEvents`."""
         found: list[Any] = getattr(replica, self.attribute)[0]
         return found
 
     @property
     def may_keep_encoded(self) -> bool:
-        """Text and bytes run no code of the user, and snapshots encode them differently than the log."""
+        """Whether the events can be kept as the bytes that the log has.
+
+        Text and bytes cannot, because snapshots encode them differently. Decoding them runs no code of the user.
+        """
         return not self.codec.types.is_plain
 
     def keep_encoded(self, replica: Replicated) -> None:
@@ -180,13 +190,16 @@ class EventLog(Declaration):
         return events
 
     def stream(self, replica: Replicated) -> Stream:
-        """The events of an object that shares none."""
+        """Build a `Stream` from the events of an object that does not yet share one with the database."""
         self.keep_encoded(replica)
         kept = self.kept(replica)
         return Stream(kept if self.may_keep_encoded else list(map(encode, kept)), self.history(replica))
 
     def equal_events(self, replica: Replicated, extent: bytes) -> list[bytes]:
-        """The latest events that have the bytes of a leader. extent: the encoded position of the first such event."""
+        """The latest events that a leader has encoded, so that their bytes are equal on all replicas.
+
+        extent: the encoded position of the first such event.
+        """
         kept, first = self.kept(replica), msgspec.msgpack.decode(extent, type=int)
         runs = self.history(replica).runs(min(len(kept), self.limit))
         count = sum(len(range(max(first, run.start), run.stop)) for run, _ in runs)
@@ -259,7 +272,7 @@ class EventLog(Declaration):
                     f"position {after:,} of {replica.__totora__.name}.{self.name} is not in the backup from which this "
                     "cluster was restored: read the current state and its position, and continue from there",
                 )
-            if after == first - 1:  # Where a listener continues after that error.
+            if after == first - 1:  # A listener continues from here after the error above.
                 after = before
         if after == history.last:
             raise not_yet(replica, "there is no new event", key=self)
@@ -295,7 +308,10 @@ def event_schema(attribute: Schema) -> Schema:
 
 
 def skip_positions(replica: Replicated, next_position: int) -> None:
-    """The cluster was restored from a backup. Listeners may have seen events that it lacks, so new events get other positions."""
+    """Let the streams of an object continue at `next_position`, after a restore from a backup.
+
+    Listeners may have seen events that the backup lacks, so new events must not reuse their positions.
+    """
     running = running_here()
     for log in event_logs_of(replica):
         if not (history := log.history(replica)).last:
@@ -314,7 +330,10 @@ def _require_limit(count: object) -> None:
 
 
 class EventReader(Replicated):
-    """The queries for the events of all objects. It has no state. stream: the name of the events in snapshots."""
+    """A stateless object whose queries read the events of all other objects.
+
+    In each query, `owner` names the object, and `stream` is the name of its events in snapshots.
+    """
 
     def __init__(self) -> None:
         super().__init__(EVENTS)
@@ -335,6 +354,6 @@ class EventReader(Replicated):
 
     @query
     def page(self, owner: str, stream: str, after: int) -> tuple[int, tuple[bytes, ...]]:
-        """See `EventLog.page`."""
+        """Return the position of the first event after `after`, and some encoded events from there on."""
         log, replica = self._find(owner, stream)
         return log.page(replica, after)

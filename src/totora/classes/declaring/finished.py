@@ -1,4 +1,7 @@
-"""Checks by their results that the methods of replicated objects have run, unless an entry has earlier rules."""
+"""Detects methods that return a coroutine or a generator, so that their body has not run.
+
+Entries before `Rule.FINISHED_CALLS` are not checked.
+"""
 
 from __future__ import annotations
 
@@ -21,14 +24,17 @@ def call_hook(replica: object, name: str, *arguments: int) -> Any:
 
 
 def require_finished_hooks(name: str, results: Iterable[tuple[object, object]]) -> None:
-    """The same check for several objects, each with its result. If it follows all calls, no object misses its own."""
+    """Check that the hook `name` has run its body in each object. Raises ConfigurationError if it has not.
+
+    results: each object with what its hook has returned. Call all hooks first, so that an error skips none of them.
+    """
     for replica, result in results:
         if type(result) in DEFERRED and follows(Rule.FINISHED_CALLS):
             require_finished(f"{type(replica).__name__}.{name}", result)
 
 
 def require_finished_call(replica: Any, name: str, result: object, *, changes: bool) -> None:
-    """Raises ConfigurationError if this result of a command or a query shows that its body has not run."""
+    """Refuse with ConfigurationError a result that shows that the body of its command or query has not run."""
     if type(result) not in DEFERRED or is_generator_expression(result) or not follows(Rule.FINISHED_CALLS):
         return
     if changes and _runs_on_every_node():

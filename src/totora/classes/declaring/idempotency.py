@@ -38,7 +38,7 @@ from .metadata import group_of
 from .replicated import Replicated
 
 KEYS: Final = object_entries.KEYS
-"""The name of the object. No class can have it."""
+"""The name of the `Keys` object. The parentheses in it prevent a clash with the name of a class."""
 
 FINGERPRINT_BYTES_MAX: Final = 32
 
@@ -51,9 +51,11 @@ _DECODE: Final = msgspec.msgpack.Decoder(Results).decode
 class Keys(Replicated):
     """The idempotency keys of all objects, the oldest first.
 
-    keys: the fingerprint of the first call followed by its digest (`fingerprints`), and the age of the log then, by key.
-    outcomes: the ID of its result type, and its encoded `Results`. They differ between programs, for example in the line
-        numbers of errors. So replicas do not compare them, and nothing but the answer to a repeated call depends on them.
+    keys: the fingerprint of the first call followed by its digest (`fingerprints`), and the age of the log then, by
+        key.
+    outcomes: the ID of its result type, and its encoded `Results`. They differ between programs, for example in the
+        line numbers of errors. So replicas do not compare them, and nothing but the answer to a repeated call depends
+        on them.
     result_types: the encoded schemas, by their IDs.
     """
 
@@ -76,9 +78,11 @@ class Keys(Replicated):
     def once(
         self, key: str, fingerprint: bytes, call: bytes, digest: bytes = b"", third: bytes = b""
     ) -> Steps[KeptOutcome]:
-        """Execute a call, unless the key is known. Raises KeyReused if it is known for another call.
+        """Execute a call, or return its first outcome if the idempotency key is known.
 
-        digest: release 0.3.0 neither sends nor reads it. third: the same for 0.5.0. See `values.fingerprints`.
+        fingerprint, digest, third: three hashes of the call (`values.fingerprints`). Release 0.3.0 neither sends nor
+            reads `digest`, and 0.5.0 neither sends nor reads `third`.
+        Raises KeyReused if the key is known for another call.
         """
         moment = require_moment("an idempotency key")
         outer = sys.exception()
@@ -117,7 +121,10 @@ class Keys(Replicated):
     def _encoded(
         self, outcome: object, call: bytes, rules: int, *, escapes: bool
     ) -> tuple[KeptOutcome, bytes]:
-        """The outcome for the caller, and for `outcomes`. Without `escapes`, this fails where release 0.3.0 does."""
+        """Encode the outcome of a call in two forms: for its caller, and for `outcomes`.
+
+        Without `escapes`, this fails for the same outcomes as in release 0.3.0.
+        """
         is_keyed = rules >= Rule.KEYED_RESULTS
         results, digests = encode_with_digests(
             [outcome], is_canonical=True, is_keyed=is_keyed, escapes=escapes
@@ -152,7 +159,11 @@ class Keys(Replicated):
             return CommandFailed(0, error)
 
     def _repeated(self, key: str, fingerprint: bytes, command: Callable[[], str], rules: int) -> KeptOutcome:
-        """command: returns its name, or raises ValueError."""
+        """Return the kept outcome of a known key, or OutcomeUnknown as the outcome if it is gone or unreadable.
+
+        command: returns the name of the command, or raises ValueError.
+        Raises KeyReused if the key belongs to another call.
+        """
         may_differ = rules >= Rule.UNORDERED_RETRIES and overlap(self.keys[key][0], fingerprint)
         if self.keys[key][0] != fingerprint and not may_differ:
             raise KeyReused(
@@ -234,7 +245,7 @@ def inner_call(entry: bytes) -> bytes:
 
 
 def with_inner_call(entry: bytes, call: bytes) -> bytes:
-    """The entry with another `inner_call`."""
+    """Replace the call inside an entry with an idempotency key. For any other entry, return `call` itself."""
     if inner_call(entry) is entry:
         return call
     return msgspec.msgpack.encode(replace(_DECODE_ONCE(entry), call=call))

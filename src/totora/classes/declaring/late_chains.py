@@ -8,23 +8,25 @@ from __future__ import annotations
 from typing import Final, NamedTuple
 
 CHAINS_MAX: Final = 1_024
-"""So many chains are followed at once."""
+"""The maximum number of chains of late timers that are tracked at once."""
 
 LINKS: Final = 64
-"""A chain is judged each time that it has set this many further timers."""
+"""Each time that a chain has set this many more timers, `add` checks whether it is catching up with the clock."""
 
 CATCH_UP_NS: Final = 10_000_000_000
-"""A chain that gains on the clock, as after an outage, has this time to reach it."""
+"""The time that a chain of late timers gets to catch up with the clock, as after an outage, before it is reported."""
 
 ENDLESS_LINKS: Final = 1_024
 """A chain counts as endless if it has not gained on the clock with this many timers."""
 
 
 class Chain(NamedTuple):
-    """Timers for past times, each of which was set by the one before.
+    """A sequence of timers for past times, each of which was set by the one before.
 
-    links: their number. since_ns: when the first one was set.
-    first_lag_ns, lag_ns, judged_lag_ns: how far the first one was behind, the last one, and the last one that was judged.
+    links: the number of timers.
+    since_ns: when the first timer was set.
+    first_lag_ns, lag_ns: how far in the past the first and the latest timer were.
+    judged_lag_ns: the lag at the last check, which happens every `LINKS` timers.
     """
 
     links: int
@@ -35,9 +37,9 @@ class Chain(NamedTuple):
 
 
 class LateChains:
-    """The chains of the pending timers.
+    """Tracks the `Chain` of each pending timer that was set for a past time.
 
-    firing: the chain of the timer that is being executed; None: there is none.
+    firing: the chain of the timer that is being executed, or None if there is none.
     behind: the command and the lag to report after that timer. Logging reads the clock, which a command must not do.
     """
 
@@ -47,7 +49,7 @@ class LateChains:
         self.behind: tuple[str, int] | None = None
 
     def add(self, id: int, now_ns: int, lag_ns: int) -> bool:
-        """A timer was set for `lag_ns` ago. Returns whether its chain stays behind the clock."""
+        """Record a timer that was set for `lag_ns` ago. Returns True if its chain is found to stay behind the clock."""
         before = self.firing or Chain(0, now_ns, lag_ns, lag_ns, lag_ns)
         is_judged = (before.links + 1) % LINKS == 0
         if len(self._chains) < CHAINS_MAX:

@@ -16,7 +16,7 @@ from .state_guard import unguard
 
 @runtime_checkable
 class Handle(Protocol):
-    """A `state.machine.listing.Composite` whose parts have their full type."""
+    """An item of `objects=[...]` that consists of replicated objects: a typed `state.machine.listing.Composite`."""
 
     @property
     def replicated(self) -> Sequence[Replicated]: ...
@@ -42,7 +42,8 @@ class Removed:
     They work until every member runs that version. Then their state is discarded, after the migrations of that version,
     and their calls fail. A later release with `Baseline` can leave them out.
 
-    An addition that you have taken back needs no code. Give its name as `totora status` shows it: `Removed(3, "Coupons")`.
+    An addition that you have taken back needs no code. Give its name as `totora status` shows it:
+    `Removed(3, "Coupons")`.
     """
 
     def __init__(self, version: int, *objects: Listed | str) -> None:
@@ -95,12 +96,12 @@ def _enter(replica: Replicated) -> None:
 
 
 def _flat(objects: Iterable[Listed]) -> Iterator[Replicated]:
-    """Like `flattened`. Only `Replicated` has the mark of a `Replica`."""
+    """Yield the replicated objects in a list. The cast is safe, because only `Replicated` is marked as a `Replica`."""
     return cast("Iterator[Replicated]", flattened(objects))
 
 
 def require_free(replica: Replicated) -> None:
-    """Raises ConfigurationError if a running node or client uses this object."""
+    """Check that no running node or client uses this object. Raises ConfigurationError if one does."""
     own = replica.__totora__
     if own.binding.is_in_use:
         raise ConfigurationError(

@@ -1,4 +1,7 @@
-"""The data that totora keeps in a replicated object. It is in one attribute, so that users can choose all other names."""
+"""The data that totora keeps in a replicated object.
+
+It is in one attribute, so that users can choose all other names.
+"""
 
 from __future__ import annotations
 
@@ -17,7 +20,7 @@ from ..transactions.group import Group, Helpers, Owner
 
 
 def group_of(replica: Any) -> Group:
-    """Raises ConfigurationError if the object was never passed to a node or client."""
+    """Return the `Group` of an object. Raises ConfigurationError if it was never passed to a node or client."""
     own: Metadata = replica.__totora__
     if own.group is None:
         raise ConfigurationError(f"{own.name} is not attached to a node or client")
@@ -34,7 +37,11 @@ def is_ready_made(kind: type) -> bool:
 
 @dataclass(slots=True)
 class Lifetime:
-    """The versions of the program that have an object. since: the one that added it. removed: 0: none has removed it."""
+    """The versions of the program that have an object.
+
+    since: the version that added it.
+    removed: the version that removed it, or 0.
+    """
 
     since: int = 1
     removed: int = 0
@@ -54,13 +61,13 @@ class Saved:
     """What snapshots and restores have learned about an object.
 
     derived: the attributes that `prepare()` sets.
-    uncompared: the stored names of the attributes that differ between replicas, because a change by `prepare()` was kept
-        (`plain.preparing`).
+    uncompared: the stored names of the attributes that differ between replicas, because a change by `prepare()` was
+        kept (`plain.preparing`).
     changed_by_prepare: those whose change at the last restore is reported, whether it was undone or not.
     unsaved: other attributes that commands change although no snapshot contains them.
-    set_up_in_place: a row with a change before the first use that no assignment stored, and that 0.4.0 lost; empty: none.
+    set_up_in_place: a row with a change before the first use that no assignment stored, and that 0.4.0 lost, or empty.
     beginning: the state at the first start if it differed from the initial one of the class, as parts of a snapshot, or
-        the error if it cannot be encoded; None: the object was never used.
+        the error if it cannot be encoded, or None if the object was never used.
     """
 
     def __init__(self) -> None:
@@ -76,14 +83,15 @@ class Metadata:
     """The data that totora keeps in a replicated object. Other packages get single parts, from the functions below.
 
     name: the name of the object in the log.
-    group: that of the state machine to which it was passed last.
+    group: the `Group` of the state machine to which it was passed last.
     test_timers: the timers that its commands have set in a unit test.
     test_copies: what its commands use there in place of the objects of a service, by name (`names`).
     test_jobs: gives IDs to the jobs that they put there into the queues of a service.
     version: the version of the program that is in force.
     waiters: the queries of this node that wait for a change of the object.
     guards: the functions that report a read or an assignment, by attribute (`state_guard`).
-    helpers: None: it is no transactional object of a `Service`, so any thread may read the local replica.
+    helpers: recognizes threads that may work for its calls. Only transactional objects of a `Service` have it. If it is
+        None, any thread may read the local replica.
     is_scratch: it is a copy, or a call has created it. So it never stands for the object of a node (`names`).
     is_named: whether the object was passed to a node or client. Then its name is final.
     """
@@ -145,7 +153,7 @@ def declare_values(replica: Any, stored: ValueType, hint: Any) -> None:
 
 
 def require_present(replica: object, version: int) -> None:
-    """Raises InvalidRequest if this version has removed the object."""
+    """Check that the object still exists in this version. Raises InvalidRequest if it was removed."""
     if (lifetime := lifetime_of(replica)).removed and lifetime.is_removed(version):
         raise InvalidRequest(
             f"{object_name(replica)} was removed in version {lifetime.removed} of the program"
@@ -153,6 +161,6 @@ def require_present(replica: object, version: int) -> None:
 
 
 def numbers_of(replicas: Iterable[Any]) -> dict[Hashable, int]:
-    """See `QueryView.numbers`."""
+    """Copy the version and the log age of each object for a query that continues in a thread (`QueryView.numbers`)."""
     owns = (replica.__totora__ for replica in replicas)
     return {(own, name): getattr(own, name) for own in owns for name in ("version", "log_age_ns")}

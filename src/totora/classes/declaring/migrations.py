@@ -23,7 +23,7 @@ _FIRST_NAME: Final = "__totora_migration_name__"
 
 
 def timed_out(name: str, version: int, limit_s: float, place: str) -> MigrationFailed:
-    """The error of a migration whose time is over. place: the line that it executes."""
+    """Build the error for a migration that has exceeded its time limit. `place` is the line that it executes."""
     return MigrationFailed(
         f"{name} to version {program_of(version)} did not end within {limit_s:g} s ({place}), which is "
         "the limit of --migration-timeout and Settings.migration_timeout_s"
@@ -42,7 +42,8 @@ def migration(version: int, *, table: str | None = None, renamed: str | None = N
 
     table: the name of a `Table`. The method is then called with the key and the value of each row. The node does this
         in short steps, so that a large table causes no election. All calls together are one transaction.
-    renamed: the first name of the method, if it has another one now. The cluster remembers by name which migrations have run.
+    renamed: the first name of the method, if it has another one now. The cluster remembers by name which migrations
+        have run.
 
     Example::
 
@@ -75,7 +76,7 @@ def migration(version: int, *, table: str | None = None, renamed: str | None = N
 
 
 def table_of(function: object) -> str | None:
-    """The table for whose rows a migration is called; None: it is called once."""
+    """The table for whose rows a migration is called, or None if it is called once."""
     return getattr(function, _TABLE, None)
 
 
@@ -95,7 +96,7 @@ def _is_plain_method(function: object, parameter_count: int) -> bool:
 
 
 def require_plain_migrations(kind: type) -> None:
-    """Raises ConfigurationError if a decorator above `@migration` keeps a call from running it."""
+    """Refuse with ConfigurationError a migration that a decorator has made asynchronous or a generator."""
     for name in migrations_of(kind):
         if _is_deferred(getattr(kind, name)):
             raise ConfigurationError(
@@ -119,7 +120,10 @@ def migrations_of(kind: type, since: int = 1) -> dict[str, int]:
 
 
 def named_migrations(owner: str, kind: type, since: int, removed: int) -> tuple[Migration, ...]:
-    """`migrations_of` for the catalog of an object. Raises ConfigurationError if two could not be told apart there."""
+    """List the migrations of an object for its catalog.
+
+    Raises ConfigurationError if two have the same number and first name, because the catalog could not tell them apart.
+    """
     numbers = migrations_of(kind)
     found: list[Migration] = []
     for method, version in migrations_of(kind, since).items():

@@ -20,8 +20,8 @@ T = TypeVar("T")
 def object_here(replica: T) -> T:
     """The object that the current transaction uses in place of this one, which may be the same.
 
-    On a node, that is the node's object with the same name and class. In a unit test, an object of a service is replaced with
-    a copy that belongs to the tested object, so that the test leaves nothing in the service.
+    On a node, that is the node's object with the same name and class. In a unit test, an object of a service is
+    replaced with a copy that belongs to the tested object, so that the test leaves nothing in the service.
     """
     transaction = current()
     found = cast(Any, replica)
@@ -53,7 +53,10 @@ def _in_group(group: Group | None, replica: T) -> T:
 
 
 def object_to_change(replica: T, what: str) -> T:
-    """Like `object_here`. Raises ConfigurationError if the node does not have the object, so that the change would be lost."""
+    """Return the object that the current transaction changes in place of this one (`object_here`).
+
+    Raises ConfigurationError if the node does not have the object, because the change would be lost.
+    """
     here = object_here(replica)
     transaction = current()
     metadata: Metadata = cast(Any, here).__totora__
@@ -67,7 +70,10 @@ def object_to_change(replica: T, what: str) -> T:
 
 
 def job_id_in_test(transaction: Transaction, queue: Any) -> int | None:
-    """A new ID if a unit test puts a job into the queue of a service, which must not keep it. None: it is a real job."""
+    """Invent an ID for a job that a unit test puts into the queue of a service, which must not keep the job.
+
+    Returns None for any other job, which is really added.
+    """
     tested = cast("Metadata | None", transaction.owner)
     if tested is None or tested.is_adopted or not queue.__totora__.is_adopted:
         return None

@@ -70,19 +70,21 @@ _unit_test_indexes: Final = count(1)
 class Replicated:
     """Base class of replicated objects. The docstring of its module has an example.
 
-    The state is the set of annotated attributes. Each starts with its value in the class, or with an empty value of its type. Use
-    types that msgspec supports; for large mappings `Buckets`, which snapshots do not copy. Only commands may change the state,
-    and every node executes them. So only the state and the arguments may decide what a command does: no clock, no random
-    numbers, no order of a set.
-    `Context(self)` has a time, IDs and random numbers that are the same on all replicas, and timers.
+    The state is the set of annotated attributes. Each starts with its value in the class, or with an empty value of its
+    type. Use types that msgspec supports; for large mappings `Buckets`, which snapshots do not copy. Only commands may
+    change the state, and every node executes them. So only the state and the arguments may decide what a command does:
+    no clock, no random numbers, no order of a set. `Context(self)` has a time, IDs and random numbers that are the same
+    on all replicas, and timers.
 
-    If a command raises an error, the caller gets the same error. Changes that the command made before remain. New programs
-    should derive from `Transactional`, whose commands take effect completely or not at all.
+    If a command raises an error, the caller gets the same error. Changes that the command made before remain. New
+    programs should derive from `Transactional`, whose commands take effect completely or not at all.
 
-    name: distinguishes objects of one class. Default: the name of the class. It is stored in the log, so it must not change.
+    name: distinguishes objects of one class. Default: the name of the class. It is stored in the log, so it must not
+        change.
 
-    If you rename or remove an attribute, declare it: `class Inventory(Replicated, renamed={"items": "stock"}, removed={"weight":
-    2})`. Here `items` was called `stock` before, and `weight` was removed in version 2 of the program.
+    If you rename or remove an attribute, declare it:
+    `class Inventory(Replicated, renamed={"items": "stock"}, removed={"weight": 2})`. Here `items` was called `stock`
+    before, and `weight` was removed in version 2 of the program.
     """
 
     __totora_plugin__: ClassVar[Plugin] = PLUGIN
@@ -94,7 +96,10 @@ class Replicated:
     def __init_subclass__(
         cls, *, renamed: Mapping[str, str] = _NOTHING, removed: Mapping[str, int] = _NOTHING
     ) -> None:
-        """Raises ConfigurationError for classes that cannot be replicated."""
+        """Record the renamed and removed attributes of a subclass, and check it.
+
+        Raises ConfigurationError if it cannot be replicated.
+        """
         super().__init_subclass__()
         require_visible(cls, is_complete=False)
         require_plain_migrations(cls)
@@ -146,7 +151,7 @@ class Replicated:
         return f"<{own.name}{','.join(state)}>"
 
     def __dir__(self) -> list[str]:
-        """Without the names whose read may fail or connect, because `unittest.mock` reads every name."""
+        """List the attributes, except those whose read may fail or connect, because `unittest.mock` reads them all."""
         own: Metadata | None = getattr(self, "__totora__", None)
         hidden = {"caller", *(() if own is None else own.guards)}
         return [name for name in super().__dir__() if name not in hidden]
@@ -159,8 +164,8 @@ class Replicated:
 
     @property
     def log_age_ns(self) -> int:
-        """The age of the log at the current command, in nanoseconds. It is the same on all replicas, and never runs ahead of real
-        time. It stands still between entries, so use `Context.after` to let something expire.
+        """The age of the log at the current command, in nanoseconds. It is the same on all replicas, and never runs
+        ahead of real time. It stands still between entries, so use `Context.after` to let something expire.
         """
         if (transaction := current()) is not None and transaction.is_recorded:
             return require_moment("log_age_ns").age_ns
@@ -168,8 +173,8 @@ class Replicated:
 
     @property
     def program_version(self) -> int:
-        """The version of your program that all members have, at the current command. Use it if a later version changes what a
-        command does.
+        """The version of your program that all members have, at the current command. Use it if a later version changes
+        what a command does.
 
         Without a cluster, for example in a unit test, it is the latest version that the class knows.
         """
@@ -194,18 +199,21 @@ class Replicated:
         self.__totora__.version = version
 
     def skip_numbers(self, next_number: int) -> None:
-        """Called when the cluster was restored from a backup. Numbers below `next_number` may have been given out after the
-        backup was made.
+        """Called when the cluster was restored from a backup. Numbers below `next_number` may have been given out after
+        the backup was made.
 
         If this object gives out numbers that users keep, such as IDs, continue at `next_number`.
         """
 
     def next_deadline(self) -> int | None:
-        """The age of the log at which something expires next; None: nothing does."""
+        """The age of the log at which something expires next, or None if nothing does."""
         return None
 
     def __totora_test_copy__(self) -> Self:
-        """The object for a unit test (`names`). A transaction only reads a plain one, so it needs no copy."""
+        """Return the object that a unit test uses in place of this one (`names`).
+
+        A transaction only reads a plain object, so that needs no copy.
+        """
         return self
 
     def __totora_direct__(self, name: str, changes: bool, method: Callable[[], R]) -> R:
@@ -226,7 +234,7 @@ class Replicated:
         kinds: the message types of the calls, by method.
         """
         self.__totora__.binding.kinds = (
-            kinds  # First, because other threads use them as soon as there is a caller.
+            kinds  # This is set first, because other threads use it as soon as there is a caller.
         )
         self.__totora__.binding.caller = caller
 
@@ -237,7 +245,7 @@ class Replicated:
 
 
 def _require_own_bind(kind: type[Replicated]) -> None:
-    """Raises ConfigurationError for a helper named `bind`, with which no call could be sent."""
+    """Refuse a method `bind` that hides `Replicated.bind` without calling it, because no call could then be sent."""
     if "bind" not in vars(kind):
         return
     code = getattr(inspect.unwrap(kind.bind), "__code__", None)

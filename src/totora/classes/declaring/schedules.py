@@ -1,4 +1,5 @@
-"""`Schedules`: the periods of repeating timers, the timers that have failed, and what operators do (docs/design/timers.md).
+"""`Schedules`: the periods of repeating timers, the timers that have failed, and what operators do
+(docs/design/timers.md).
 
 They are an object of their own, so that the state of `Timers` stays that of earlier releases.
 
@@ -28,7 +29,7 @@ from .metadata import group_of
 from .replicated import Replicated
 
 SCHEDULES: Final = "(schedules)"
-"""The name of the object. No class can have it."""
+"""The name of the `Schedules` object. The parentheses prevent a clash with the name of a class."""
 
 CANCEL: Final = f"{SCHEDULES}.cancel"
 
@@ -38,7 +39,7 @@ PAGE_MAX: Final = 50
 
 PENDING_PAGE_MAX: Final = 2_000
 PENDING_PAGE_BYTES: Final = 256 << 10
-"""A page of pending timers ends when it has looked at so many, or when it has calls of this size."""
+"""A page of pending timers ends when its calls have this size, or after examining `PENDING_PAGE_MAX` timers."""
 
 
 class Failure(msgspec.Struct, frozen=True, array_like=True, gc=False):
@@ -70,7 +71,10 @@ def failure_of(id: int, call: bytes, error: str) -> TimerFailed:
 
 
 class Schedules(Replicated):
-    """Commands cannot read the failures, so `retry` and `discard` need not wait for them. Every node executes all commands here.
+    """Stores the periods of repeating timers and the failed timers, and has the calls with which operators manage them.
+
+    Every node executes the commands of this class. Commands of the user cannot read the failures, so `retry` and
+    `discard` need not wait for those commands.
 
     periods: in nanoseconds, by the ID of a pending timer.
     failed_runs, failures: by the ID that the timer had. The latest failure comes last.
@@ -103,7 +107,7 @@ class Schedules(Replicated):
         return was_kept
 
     def describe(self) -> str | None:
-        """A sentence for the status; None: no failure is kept."""
+        """Describe the failed timers in a sentence for the status, or return None if there are none."""
         if not (count := len(self.failed_runs)):
             return None
         last = self.failures[next(reversed(self.failed_runs))]
@@ -119,7 +123,7 @@ class Schedules(Replicated):
 
     @command
     def retry(self, id: int) -> bool:
-        """Replace a failure with a new timer that is due. Returns whether it was kept."""
+        """Replace a failed timer with a new one that is due now. Returns False if no failure has this ID."""
         if id in self.failures:
             timers, moment = group_of(self).objects["(timers)"], require_moment("a retry")
             new = timers.add(moment, timers.read_time(moment), call := self.failures[id].call, is_own=True)
@@ -128,12 +132,16 @@ class Schedules(Replicated):
 
     @command
     def discard(self, id: int) -> bool:
-        """Returns whether the failure was kept."""
+        """Forget a failed timer. Returns False if no failure has this ID."""
         return self.remove(id)
 
     @query
     def pending(self, after: tuple[int, int] | None, command: str) -> PendingPage:
-        """The next timers in the order of their times. command: only those of this one; empty: all."""
+        """Return a page of pending timers, in the order of their times. Timers of delayed jobs are left out.
+
+        after: `last` of the previous page, or None for the first page.
+        command: list only the timers of this command, unless it is empty.
+        """
         timers = group_of(self).objects["(timers)"]
         found: list[Pending] = []
         size_bytes = 0
@@ -153,8 +161,8 @@ class Schedules(Replicated):
     def cancel(self, id: int, command: str) -> Steps[int]:
         """Remove the timer with this ID, or all of a command if that is not empty. Returns their number.
 
-        One entry removes them all, so a timer that keeps setting the next one cannot escape. The leader takes a new state
-        after it (`Role.CANCEL`).
+        One entry removes them all, so a timer that keeps setting the next one cannot escape. The leader takes a new
+        state after it (`Role.CANCEL`).
         """
         timers = group_of(self).objects["(timers)"]
         call = timers.calls.get(id)

@@ -61,7 +61,10 @@ def is_check(member: object) -> bool:
 
 
 def _checked(kind: Any, method: str) -> Callable[..., Any]:
-    """Subclasses inherit the result, so it must call the method of their next base class."""
+    """Build a `__getattribute__` or `__setattr__` for this class that reports each use of guarded state.
+
+    Subclasses inherit it, so it must call the method of their next base class.
+    """
 
     def check(replica: Any, name: str, *value: object) -> Any:
         own = dict_of(replica).get("__totora__")

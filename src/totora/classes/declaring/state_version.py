@@ -1,4 +1,7 @@
-"""`StateVersion`: the tables of all objects at one entry. Queries can read it in any thread, while commands continue."""
+"""`StateVersion`: the tables of all objects at one entry.
+
+Queries can read it in any thread, while commands continue.
+"""
 
 from __future__ import annotations
 
@@ -14,11 +17,12 @@ from .tables.store import stores_of
 
 
 class StateVersion:
-    """It has the stored rows themselves, so it is valid only until the next change, unless `keep` is called before that.
+    """A read-only view of all tables and event positions, as they are between two commands.
 
-    Most queries have ended by then. A copy would make the next write to each table copy the list of all its chunks.
+    It refers to the stored rows themselves, so it is valid only until the next change, unless `keep` is called first.
+    Most queries have ended by then. An eager copy would make the next write to each table copy the list of its chunks.
 
-    positions: that of the latest event of each history, by the `id` of its object and the name of its events.
+    positions: the position of the latest event of each stream, by the `id` of its object and the name of the stream.
     """
 
     def __init__(self, rows: Version, positions: Mapping[tuple[int, str], int]) -> None:
@@ -29,7 +33,8 @@ class StateVersion:
     def of(cls, group: Group) -> StateVersion | None:
         """The current version. Call this between two commands. Its cost depends only on the number of attributes.
 
-        None: a class is being converted. Its tables then have the order of a dictionary, which has no cheap copy.
+        Returns None while a class is being converted. Its tables then have the order of a dictionary, which has no
+        cheap copy.
         """
         positions: dict[tuple[int, str], int] = {}
         for replica in group.objects.values():
@@ -44,11 +49,14 @@ class StateVersion:
         return cls({table: table.rows for table in group.database.views.values()}, positions)
 
     def keep(self) -> None:
-        """Let the state continue with copies, which share all chunks until a command changes them. A query may be running."""
+        """Keep this version valid for a query that may be running, while commands change the state.
+
+        The state continues with copies of the tables, which share all chunks until a command changes them.
+        """
         for table, rows in self.rows.items():
             table.rows = rows.copy()
 
     def show_to(self, call: CurrentCall) -> None:
-        """The queries of transactional objects within this call read this version."""
+        """Let the queries of transactional objects within this call read this version."""
         call.rows = self.rows
         call.positions = self.positions

@@ -34,10 +34,10 @@ from .timers import TIMERS
 
 
 class StoredCalls:
-    """Encodes and executes the calls of these commands.
+    """Encodes, decodes and executes the calls inside timers and inside entries with an idempotency key.
 
     run: the function for each type of message.
-    on_timer_error: also gets the name and the error of a timer's command, apart from the log of the node.
+    on_timer_error: gets the name and the error of each timer's command that fails. The node logs them too.
     """
 
     def __init__(
@@ -65,7 +65,10 @@ class StoredCalls:
         return result
 
     def encode(self, replica: Any, method: str, args: Sequence[Any], kwargs: Mapping[str, Any]) -> bytes:
-        """Encode a call that a command makes. Raises TypeError, InvalidRequest and VersionTooNew as for other callers."""
+        """Encode a call that a command makes.
+
+        Raises TypeError, InvalidRequest and VersionTooNew as for other callers.
+        """
         name = f"{replica.__totora__.name}.{method}"
         kind = self.commands.get(name)
         if kind is None or kind.replica is not replica:
@@ -94,13 +97,16 @@ class StoredCalls:
         return self._steps(self.decoded(call))
 
     def decoded(self, call: bytes) -> Any:
-        """Raises InvalidRequest or VersionTooNew if the call cannot be executed."""
-        # Before anything is decoded, which may fail on some versions of Python only.
+        """Decode a stored call. Raises InvalidRequest or VersionTooNew if it cannot be executed."""
+        # The depth is checked first, because decoding a deep value may fail on some versions of Python only.
         require_depth(self._group, "an argument", call, CALL_DEPTH_MAX)
         return self._decoded(call, may_be_removed=False)
 
     def decoded_timer(self, call: bytes) -> Any:
-        """A timer was accepted earlier, so it is executed even if its command was removed since, and at any depth."""
+        """Decode the call of a timer.
+
+        The timer was accepted earlier, so its depth is not checked, and its command may have been removed since.
+        """
         return self._decoded(call, may_be_removed=True)
 
     def execute_timer(self, call: bytes) -> Steps[None]:
@@ -139,7 +145,7 @@ class StoredCalls:
         return replica.__totora_transactional__ and replica.__totora_converted__ <= program_of(self._version)
 
     def result_type(self, command: str) -> bytes:
-        """The encoded schema of the result of a command. Empty: it is unknown, or belongs to totora."""
+        """The encoded schema of a command's result. It is empty if the type is unknown, or the command is totora's."""
         kind = self.commands.get(command)
         if kind is None or kind.schema is None:
             return b""
@@ -160,7 +166,7 @@ class StoredCalls:
         return (yield from steps)
 
     def require_available(self, name: str) -> None:
-        """Raises VersionTooNew or InvalidRequest unless the version in force has the command with this name."""
+        """Check that the version in force has this command. Raises VersionTooNew or InvalidRequest if it does not."""
         self._require_available(self.commands[name], may_be_removed=False)
 
     def _require_available(self, kind: CallType, *, may_be_removed: bool) -> None:
@@ -180,13 +186,16 @@ class StoredCalls:
         return self._codecs[message, version]
 
     def identity(self, call: bytes) -> bytes:
-        """Equal for the calls that an idempotency key takes as the same, also in later releases."""
+        """Return bytes that identify a call, for the ID of a repeating timer.
+
+        They are equal for the calls that an idempotency key takes as the same, also in later releases.
+        """
         is_at_leader = HERE.call.new_command is not None
         assign = set_any_field if is_at_leader else set_field
         return name_of_call(call).encode() + self.fingerprints(self.decoded_timer(call), "", assign)[-1]
 
     def fingerprints(self, message: Any, key: str, assign: SetField = set_any_field) -> list[bytes]:
-        """See `Fingerprints.of_call`."""
+        """Compute the hashes by which a retry of this call is recognized (`Fingerprints.of_call`)."""
         kind = type(message)
         if kind not in self._fingerprints:
             command = self.commands.get(kind.__name__)
@@ -197,7 +206,10 @@ class StoredCalls:
 
 @lru_cache(maxsize=256)
 def _is_in_force(since: int, version: int, rules: int) -> bool:
-    """It is cached, because each timer and each call with an idempotency key asks."""
+    """Whether a command that needs the version `since` is available at this version and these rules.
+
+    The answer is cached, because each timer and each call with an idempotency key needs it.
+    """
     return includes(joined(version, library_version(rules)), since)
 
 

@@ -2,11 +2,11 @@
 
 IDs rise, so one record covers all timers that a release sets for a command.
 
-An unknown field of a timer is ignored only if it has its default, which must also be that of the stored rows. A timer that
-the leader has refused because it lacks a field waits for a member with more stored fields. A repeating one skips its runs
-meanwhile. It is tried about once a minute, which costs entries, because its next run may concern other rows. If the timer
-itself lacks the field, no release can run it, so it becomes a failed timer. If a validator rejects a timer, each node
-transfers its leadership at most once while its successor runs.
+An unknown field of a timer is ignored only if it has its default, which must also be that of the stored rows. A timer
+that the leader has refused because it lacks a field waits for a member with more stored fields. A repeating one skips
+its runs meanwhile. It is tried about once a minute, which costs entries, because its next run may concern other rows.
+If the timer itself lacks the field, no release can run it, so it becomes a failed timer. If a validator rejects a
+timer, each node transfers its leadership at most once while its successor runs.
 """
 
 from __future__ import annotations
@@ -30,13 +30,18 @@ from .timers import OWN_IDS, TIMERS
 TIMER_TYPES: Final = "(timer types)"
 
 CHANGES_MAX: Final = 256
-"""So many changes of one command's type are remembered. Earlier timers are read like those of release 0.5.0."""
+"""How many successive types of one command are remembered.
+
+Timers of earlier types are read without their schema, like those of release 0.5.0.
+"""
 
 
 class TimerTypes(Replicated):
-    """ranges: by command, each encoded schema with the first ID that it has written.
+    """Records the schema with which the call of each timer was encoded, so that another release can read it.
 
-    single: the schemas of repeating and retried timers, whose IDs have no order, and the partial ones.
+    ranges: for each command, its encoded schemas, each with the ID of the first timer that has it.
+    single: the schemas of single timers, by ID. These are repeating and retried timers, whose IDs have no order, and
+        timers whose schema leaves out fields that their caller lacked.
     """
 
     ranges: dict[str, list[tuple[int, bytes]]]
@@ -61,7 +66,7 @@ class TimerTypes(Replicated):
             self.single = {id: self.single[id] for id in kept}
 
     def copy(self, source: int, id: int, call: bytes) -> None:
-        """A new timer has the call of an earlier one."""
+        """Give the new timer `id` the schema of the timer `source`, whose call it retries."""
         if schema := self.written(source, name := name_of_call(call)):
             self.add(TimerTyped(id, name, schema))
 
@@ -83,7 +88,7 @@ class TimerTypes(Replicated):
             self.ranges[command] = [(first, marked(each)) for first, each in self.ranges[command]]
 
     def written(self, id: int, command: str) -> bytes:
-        """The encoded schema of a timer's call. Empty: it is not known."""
+        """The encoded schema of a timer's call, or empty bytes if it is not known."""
         if id >= OWN_IDS or id in self.single:
             return self.single.get(id, b"")
         for first, schema in reversed(self.ranges.get(command, ())):
@@ -94,13 +99,15 @@ class TimerTypes(Replicated):
     def read(
         self, id: int, call: bytes, reader: Interface, written: bytes = b""
     ) -> tuple[bytes, CallMatch | None]:
-        """The call of a timer in the form of a release, and how that differs from its writer. Raises Mismatch.
+        """Convert the call of a timer for the release with the interface `reader`.
 
-        written: its schema, if that is not applied yet.
+        written: the schema of the call, if the entry that records it is not applied yet.
+        Returns the call, and how its type differs from the reader's, or None if it needs no conversion.
+        Raises Mismatch if that release cannot understand the call.
         """
         name = name_of_call(call)
         if not (written := written or self.written(id, name)) and name not in reader.calls:
-            return call, None  # No release is known that could return, so it fails.
+            return call, None  # No known release has this command, so the timer fails.
         match = self._match(name, written, reader)
         if match.arguments is None:
             return call, None
@@ -114,7 +121,10 @@ class TimerTypes(Replicated):
         return _match(name, written, reader, database.in_force(catalog.version) if catalog else ALL_VERSIONS)
 
     def is_unchanged(self, id: int, command: str, reader: Interface) -> bool:
-        """Whether a release has the type that wrote a timer. It then understands the call, whatever its arguments are."""
+        """Whether a release has the type that wrote a timer.
+
+        It then understands the call, whatever its arguments are.
+        """
         try:
             return self._match(command, self.written(id, command), reader).arguments is None
         except Mismatch:

@@ -36,7 +36,7 @@ from .replicated import Replicated
 from .schedules import SCHEDULES, Schedules, failure_of
 
 TIMERS: Final = object_entries.TIMERS
-"""The name of the object. No class can have it."""
+"""The name of the `Timers` object. The parentheses in it prevent a clash with the name of a class."""
 
 POSTPONE_NS: Final = 5_000_000_000
 """A timer whose command needs a later release on other members is tried again after this time."""
@@ -47,26 +47,34 @@ CALLS_BYTES_MAX: Final = 256 << 20
 """The limit for the calls of all pending timers together."""
 
 SLOWEST_PERCENT: Final = 90
-"""While the time is ahead of the clocks, it passes at this share of the leader's monotonic time until they have caught up.
-That is slower than UTC even if the monotonic clock is 10 % fast."""
+"""The speed of the time of commands while it is ahead of the clocks, in percent of the leader's monotonic clock.
+
+That is slower than UTC even if the monotonic clock is 10 % fast, so the clocks catch up.
+"""
 
 FORMER_SLOWEST_PERCENT: Final = 99
 
 COUNTERS: Final = ("last", "now_ns", "age_ns")
 
 OWN_IDS: Final = 1 << 62
-"""Where the IDs of the timers begin that totora's own objects set in their commands, once the log requires rules 7.
-Every node executes those, so a leader does not know them when it gives out the IDs of later commands."""
+"""The first ID for the timers that totora's own objects set in their commands, once the log requires rules 7.
+
+They need their own range: every node executes those commands, so the leader does not know their timers yet when it
+gives IDs to the timers of later commands.
+"""
 
 REPEATING_IDS: Final = OWN_IDS + (1 << 61)
-"""Where the IDs of repeating timers begin. Each follows from its call, so that no call can have two."""
+"""The first ID for repeating timers. Each ID is derived from the call, so that no call can have two such timers."""
 
 _SET_ASIDE: Final = object()
 """The reason for which `set_aside` hides a timer."""
 
 
 class _Changes:
-    """The timers that a transaction has set or cancelled. Those that it has cancelled count for the limits until it commits."""
+    """The timers that a transaction has set or cancelled.
+
+    Those that it has cancelled count for the limits until it commits.
+    """
 
     def __init__(self) -> None:
         self.is_pending: Final[dict[int, bool]] = {}
@@ -123,21 +131,28 @@ class Timers(Replicated):
         self.now_ns, self.age_ns = now_ns, age_ns
 
     def reach_time(self, now_ns: int, age_ns: int) -> None:
-        """A command has read this time at the leader. An entry before its own may have read a later one."""
+        """Advance the time to one that a command has read at the leader, unless an earlier entry has read a later
+        one.
+        """
         if now_ns >= self.now_ns:
             self._set_time(now_ns, age_ns)
 
     def _changes(self) -> _Changes:
-        """Those of the current transaction. Outside of one, each change takes effect at once, so there are none."""
+        """The timers that the current transaction has set or cancelled.
+
+        Outside of a transaction there are none, because each change takes effect at once.
+        """
         if (transaction := current()) is None:
             return _Changes()
         changes: _Changes = transaction.staged.setdefault((id(self), _Changes), _Changes())
         return changes
 
     def add(self, moment: Moment, due_ns: int, call: bytes, lag_ns: int = 0, *, is_own: bool = False) -> int:
-        """Add a timer, and return its ID. Raises EntryTooLarge, OverflowError.
+        """Add a timer, and return its ID.
 
-        lag_ns: see `TimerSet`. is_own: its call belongs to one of totora's objects.
+        lag_ns: how far in the past the command wanted it.
+        is_own: whether its call belongs to one of totora's objects.
+        Raises EntryTooLarge for a large call, and OverflowError if the pending timers are too many or too large.
         """
         self._reserve(call)
         counters = staged(self, COUNTERS)
@@ -153,7 +168,10 @@ class Timers(Replicated):
         return id
 
     def add_repeating(self, due_ns: int, call: bytes, period_ns: int, identity: bytes) -> int:
-        """Like `add`. identity: equal for all encodings of the call."""
+        """Add or update a repeating timer, and return its ID. Raises the errors of `add`.
+
+        identity: determines the ID, and is equal for all encodings of the call.
+        """
         self._reserve(call)
         id = REPEATING_IDS + (int.from_bytes(sha256(identity).digest()[:8]) >> 3)
         self._changes().is_pending[id] = True
@@ -194,9 +212,10 @@ class Timers(Replicated):
             self._chains.behind = name_of_call(call), lag_ns
 
     def add_late(self, moment: Moment, due_ns: int, call: bytes) -> int:
-        """Like `add`, for a time before that of the command.
+        """Add a timer for a time before that of the command, and return its ID.
 
-        The timer takes its place behind those that are due. Otherwise a chain of such timers would keep them from running.
+        The timer takes its place behind those that are due. Otherwise a chain of such timers would keep them from
+        running.
         """
         now_ns, is_fair = self.read_time(moment), moment.batch.rules >= Rule.FAIR_TIMERS
         lag_ns = (now_ns - due_ns) // 1_000 * 1_000  # Commands see whole microseconds.
@@ -258,7 +277,7 @@ class Timers(Replicated):
         self._deadlines.hide(id, _SET_ASIDE)
 
     def hold(self, id: int, reason: int | str) -> None:
-        """Like `set_aside`, for a timer that only has to wait. It keeps its time."""
+        """Leave a timer out of `earliest` and `due` in this process while it has to wait. It keeps its time."""
         self._deadlines.hide(id, reason)
 
     def held_for(self, reason: int | str) -> Collection[int]:
@@ -269,7 +288,10 @@ class Timers(Replicated):
         self._deadlines.put(id, self.dues[id])
 
     def end_set_aside(self) -> None:
-        """Those that are held stay hidden, because they may be very many. `HeldTimers` shows them in steps."""
+        """Show all timers again that `set_aside` has hidden.
+
+        The timers of `hold` stay hidden, because they may be very many. `HeldTimers` shows them in steps.
+        """
         self._deadlines.show(_SET_ASIDE)
 
     @property
@@ -277,11 +299,11 @@ class Timers(Replicated):
         return self._deadlines.hidden_for(_SET_ASIDE)
 
     def earliest(self) -> int | None:
-        """The time of the next timer; None: there is none."""
+        """The time of the next timer, or None if there is none."""
         return self._deadlines.earliest()
 
     def earliest_of_finite(self) -> int | None:
-        """Like `earliest`, without the chains that stay behind the clock for ever. Replicas may differ in this."""
+        """The time of the next timer that belongs to no endless chain (`LateChains`). Replicas may differ in this."""
         return next(
             (due_ns for due_ns, id in self._deadlines.in_order() if not self._chains.is_endless(id)), None
         )
@@ -292,7 +314,11 @@ class Timers(Replicated):
         return [(id, name_of_call(self.calls[id])) for _, id in islice(found, count_max)]
 
     def fired_by(self, id: int, moment: Moment) -> int:
-        """The timer that the entry for this pending one executes: commands may have set an earlier one since it was appended."""
+        """Choose the timer that the entry for the pending timer `id` executes.
+
+        Since `Rule.TIMERS_IN_ORDER` that is the earliest one, which a command may have set after the entry was
+        appended.
+        """
         self.end_set_aside()
         # All replicas must choose the same one, whichever they have hidden.
         return self._deadlines.first_of_all() if moment.batch.rules >= Rule.TIMERS_IN_ORDER else id
@@ -300,9 +326,10 @@ class Timers(Replicated):
     @command
     @in_steps
     def fire(self, id: int, name: str) -> Steps[None]:
-        """If this timer is due, remove the earliest one and execute its command. Otherwise do nothing: the entry may repeat.
+        """If this timer is due, remove the earliest one and execute its command. Otherwise do nothing: the entry may
+        repeat.
 
-        name: that of the command of this timer, for log messages and for readers of the log.
+        name: the name of this timer's command, for log messages and for readers of the log.
         """
         due_ns, moment = self.dues.get(id), require_moment("a timer")
         if due_ns is None or due_ns > self.read_time(moment):
@@ -337,17 +364,20 @@ class Timers(Replicated):
 
 
 def next_run(id: int, due_ns: int, call: bytes, period_ns: int, now_ns: int) -> TimerRepeats:
-    """Missed periods are skipped. It is set before the command runs, which may fail or cancel it."""
+    """Build the change that schedules the next run of a repeating timer. Missed periods are skipped.
+
+    The change is made before the command runs, because the command may fail or cancel the timer.
+    """
     return TimerRepeats(id, now_ns + period_ns - (now_ns - due_ns) % period_ns, call, period_ns)
 
 
 def _as_int(id: Any) -> Any:
-    """Any number that equals an ID finds its timer, for example a float from JSON. The log holds only integers."""
+    """Convert a timer's ID to the integer that the log needs. Any equal number finds a timer, such as a JSON float."""
     return int(cast(Any, id).real) if isinstance(id, Number) else id
 
 
 def skip_timer(objects: Mapping[str, Replicated], command: Any) -> None:
-    """The operator skips this entry. If it fires a timer, remove that, because the leader would fire it again."""
+    """Remove the timer of an entry that the operator skips, if it has one. Otherwise the leader would fire it again."""
     timers = objects[TIMERS]
     if (
         isinstance(timers, Timers)

@@ -1,4 +1,6 @@
-"""Runs the commands and queries of a transactional class in a `Transaction`, and checks their results before it commits."""
+"""Runs the commands and queries of a transactional class in a `Transaction`, and checks their results before it
+commits.
+"""
 
 from __future__ import annotations
 
@@ -29,11 +31,13 @@ from .replicated import Replicated
 from .tables.results import encode_with_tables
 
 RESULT_DEPTH_MAX: Final = DEPTH_MAX + 10
-"""A result may have the deepest row inside a few collections or records."""
+"""The maximum nesting depth of a result. It leaves room for the deepest row inside a few collections or records."""
 
 
 def in_transaction(function: Callable[..., Any], method: object, *, writes: bool) -> Callable[..., Any]:
-    """Wrap a method of a transactional object. This is the outermost wrapper, so a bad result undoes the command too.
+    """Wrap a method so that it runs in a transaction.
+
+    This is the outermost wrapper, so an invalid result undoes the command too.
 
     method: the function of the user inside `function`.
     """
@@ -49,7 +53,7 @@ def in_transaction(function: Callable[..., Any], method: object, *, writes: bool
         return transaction.run(function, values)
 
     def run_query(*values: Any) -> Any:
-        """It is no entry, so the latest rules apply, and it has nothing to commit."""
+        """Run a query. It is not an entry of the log, so the latest rules apply, and it has nothing to commit."""
         transaction = Transaction(values[0].__totora__, APPLIED, False)
         try:
             result = transaction.execute(function, values)
@@ -67,7 +71,9 @@ def in_transaction(function: Callable[..., Any], method: object, *, writes: bool
 
 
 def local_transaction(replica: Replicated, writes: bool) -> Transaction:
-    """A new transaction for a call whose effects no leader records: one that every node executes, or one without a log."""
+    """A new transaction for a call whose effects no leader records: one that every node executes, or one without a
+    log.
+    """
     running = running_here()
     if running is None:
         return LocalTransaction(replica.__totora__, writes)
@@ -75,7 +81,7 @@ def local_transaction(replica: Replicated, writes: bool) -> Transaction:
 
 
 def atomic_transaction(replica: Replicated) -> Transaction:
-    """A new transaction for a migration or a hook of this object. No member runs it as a plain class does."""
+    """Create the transaction for a migration or a hook. It is atomic even while members still have the plain class."""
     new_command = HERE.call.new_command
     if new_command is not None:
         return cast(Transaction, new_command(replica.__totora__))
@@ -88,7 +94,8 @@ def atomic_transaction(replica: Replicated) -> Transaction:
 def checking_result(
     function: Callable[..., Any], as_plain: Callable[..., Any], returns: Any, name: str
 ) -> Callable[..., Any]:
-    """Wrap a transactional command so that it fails if its caller could not get its result, and returns a copy otherwise.
+    """Wrap a transactional command so that it fails if its caller could not get its result, and returns a copy
+    otherwise.
 
     as_plain: the command with the checks of a plain class. They apply while members have that class.
     """
@@ -122,7 +129,9 @@ def checking_result(
 
 
 def refusing_additions(function: Callable[..., Any], schema: Schema, name: str) -> Callable[..., Any]:
-    """Wrap a transactional command so that it fails if the previous release could not read its result, which nodes keep."""
+    """Wrap a transactional command so that it fails if the previous release could not read its result, which nodes
+    keep.
+    """
     if max(schema.versions) == 1:
         return function
     fitting_at = cache(partial(unreadable_additions, schema))
@@ -148,7 +157,10 @@ def refusing_additions(function: Callable[..., Any], schema: Schema, name: str) 
 
 
 def _untyped_copy(result: Any, encoded: bytes) -> Any:
-    """A copy of a result. The room on the stack differs between replicas, so it must not decide whether the command fails."""
+    """Copy a result that has no annotation. If it is too deep for `deepcopy`, decode its bytes instead.
+
+    The room on the stack differs between replicas, so it must not decide whether the command fails.
+    """
     try:
         return deepcopy(result)
     except RecursionError:

@@ -1,4 +1,5 @@
-"""`Transactional`: replicated objects whose commands take effect completely or not at all (docs/design/transactions.md).
+"""`Transactional`: replicated objects whose commands take effect completely or not at all
+(docs/design/transactions.md).
 
 The hook `skip_numbers`, which avoids IDs that were issued after a backup, is a transaction. With a catalog in the log,
 the leader runs it before the first command. If its release lacks a stored attribute, the first leader that has it runs
@@ -67,23 +68,25 @@ class Transactional(Replicated):
                 self.accounts[source].cents -= cents
                 self.accounts[target].cents += cents  # If this raises, nothing has happened.
 
-    A command takes effect completely or not at all, with its timers, events and jobs. A query gets copies, so it cannot change
-    the state. If a command calls a query with `.direct`, both use the same records, and a change by the query fails the
-    command. A value that would not be read back as it is fails the command that wrote it.
+    A command takes effect completely or not at all, with its timers, events and jobs. A query gets copies, so it cannot
+    change the state. If a command calls a query with `.direct`, both use the same records, and a change by the query
+    fails the command. A value that would not be read back as it is fails the command that wrote it.
 
-    The state is the set of annotated attributes. It is kept as encoded rows: one for each item of a `Table`, and one for each
-    other attribute. A call decodes the rows that it uses, so put whatever grows into a `Table`. Only the fields of a record are
-    stored, not other attributes that a command gives it. A list, dictionary or set that is no state needs `Final` or `ClassVar`.
+    The state is the set of annotated attributes. It is kept as encoded rows: one for each item of a `Table`, and one
+    for each other attribute. A call decodes the rows that it uses, so put whatever grows into a `Table`. Only the
+    fields of a record are stored, not other attributes that a command gives it. A list, dictionary or set that is no
+    state needs `Final` or `ClassVar`.
 
-    The leader alone executes a command, so it may use clocks and random numbers, and an edit of it needs no mark. It takes
-    effect at most once, but may run again or without an effect, so leave mails to jobs. Later commands wait for it, for up to
-    `Settings.command_timeout_s`. `Context(self)` sets timers. If the program also has a plain class, or `execute_on="all"`,
-    every node executes each command, and the rules of `Replicated` apply.
+    The leader alone executes a command, so it may use clocks and random numbers, and an edit of it needs no new
+    version. It takes effect at most once, but may run again or without an effect, so leave mails to jobs. Later
+    commands wait for it, for up to `Settings.command_timeout_s`. `Context(self)` sets timers. If the program also has a
+    plain class, or `execute_on="all"`, every node executes each command, and the rules of `Replicated` apply.
 
     If the class derived from `Replicated` before, declare the version of your program that converts it:
-    `class Ledger(Transactional, converted=2)`. Until that version is in force, a failed command keeps its changes and a table has
-    the order of a dictionary, as on the members with the former class. A node stops if such a member may keep a value that a row
-    refuses, so run your tests with the new class first. Afterwards tables are in the order of their keys, and objects inside
+    `class Ledger(Transactional, converted=2)`. Until that version is in force, a failed command keeps its changes and a
+    table has the order of a dictionary, as on the members with the former class. A node stops if such a member may keep
+    a value that a row refuses, so run your tests with the new class first. Afterwards tables are in the order of their
+    keys, and objects inside
     different rows are copies from the start: no command may rely on the former order, or on shared objects.
 
     `name`, `renamed` and `removed` are as in `Replicated`.
@@ -198,18 +201,21 @@ class Transactional(Replicated):
             if not changes and running is None:
                 check_query(transaction.drafts.values(), transaction.method, None)
 
-    if not TYPE_CHECKING:  # Type checkers would accept any name.
+    if not TYPE_CHECKING:  # If type checkers saw `__setattr__`, they would accept an assignment to any name.
 
         @property
         def __dict__(self) -> MutableMapping[str, Any]:
-            """With the real dictionary, `vars(self).update(...)` would change the object behind its transaction."""
+            """A view of the attributes.
+
+            With the real dictionary, `vars(self).update(...)` would bypass the transaction.
+            """
             if not follows(Rule.OWN_VIEWS):
                 return dict_of(self)
             return InstanceDict(self, partial(_assign_member, self), partial(delattr, self))
 
         def __setattr__(self, name: str, value: object) -> None:
             store = stores_of(self).get(name)
-            if name == "__dict__":  # `|=` assigns what it has changed.
+            if name == "__dict__":  # `self.__dict__ |= ...` assigns the mapping that it has changed.
                 if value is not dict_of(self) and type(value) is not InstanceDict:
                     raise ConfigurationError(
                         f"{type(self).__name__}.__dict__ cannot be replaced: use its update()"
@@ -235,7 +241,10 @@ class Transactional(Replicated):
 
 
 def _drop_drafts(replica: Transactional) -> None:
-    """Before `forget` replaces the rows. Raises ConfigurationError within a command, because that could not be undone."""
+    """Discard the current transaction's drafts of an object, before `forget` replaces its rows.
+
+    Raises ConfigurationError within a command, because the reset could not be undone.
+    """
     transaction = current()
     if transaction is None:
         return
@@ -291,7 +300,7 @@ def _add_stores(replica: Transactional, attributes: list[RowAttribute]) -> None:
 
 
 def _require_outside_of_calls(replica: Transactional, name: str) -> None:
-    """Raises ConfigurationError if a command or a query changes an attribute that is not stored."""
+    """Refuse with ConfigurationError that a command or a query changes an attribute that is not stored."""
     transaction = current()
     if transaction is None or transaction.owner is None:
         return
@@ -302,7 +311,7 @@ def _require_outside_of_calls(replica: Transactional, name: str) -> None:
 
 
 def _require_declared(kind: type, name: str, value: object) -> None:
-    """Raises ConfigurationError for a collection without an annotation.
+    """Refuse a mutable collection without an annotation, with ConfigurationError.
 
     A transaction cannot see a change of it, and no check of a node would notice that checkpoints lack its data.
     """
@@ -322,7 +331,10 @@ def _is_property(kind: type, name: str) -> bool:
 
 
 def _as_transaction(function: Callable[..., R], *, is_constructor: bool = False) -> Callable[..., R]:
-    """Wrap a method so that its changes in place are stored, although no node has called it."""
+    """Wrap a constructor or a migration so that it runs in a transaction, even if no node has called it.
+
+    Otherwise the values that it changes in place would not be stored.
+    """
 
     @wraps(function)
     def run(replica: Transactional, /, *args: Any, **kwargs: Any) -> R:

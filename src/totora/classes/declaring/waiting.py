@@ -48,7 +48,10 @@ def not_yet(replica: Replicated, why: str, *, key: Hashable = None, prefix: str 
 
 
 def _is_built_in(key: object) -> bool:
-    """Whether a key consists only of Python's own types. Subclasses do not count, because they may have other methods."""
+    """Whether a key consists only of Python's own types.
+
+    Subclasses do not count, because they may have other methods.
+    """
     if type(key) is tuple:
         return all(map(_is_built_in, cast("tuple[object, ...]", key)))
     return key is None or type(key) in (str, int, float, bool, bytes)

@@ -1,7 +1,7 @@
 """`RowAttribute`: an annotated attribute of a transactional class, and its rows in snapshots.
 
-A snapshot has the format that a plain class has for `dict[K, V]` or for the value. So stored schemas and their declarations apply
-unchanged, and a class can become transactional, or plain again, without a conversion of its files.
+A snapshot has the format that a plain class has for `dict[K, V]` or for the value. So stored schemas and their
+declarations apply unchanged, and a class can become transactional, or plain again, without a conversion of its files.
 """
 
 from __future__ import annotations
@@ -36,14 +36,16 @@ from .store import Store, stores_of
 from .table import DeclaredTable, Table
 
 _ONE_VALUE: Final = msgspec.msgpack.Decoder(msgspec.Raw).decode
-"""Raises ValueError if bytes are missing or left over."""
+"""Checks that bytes are exactly one MessagePack value. Raises ValueError if bytes are missing or left over."""
 
 
 class RowAttribute(Attribute):
-    """A table, or another attribute, which is one row. Raises ConfigurationError if it cannot be stored.
+    """An annotated attribute of a transactional class: either a table, or a value that is stored as one row.
 
-    keys: the type of the keys; None: it is no table. row_hint: the type of the values.
-    indexes: None: it has none.
+    keys: the type of the keys, or None if it is not a table.
+    row_hint: the annotation of the value of a row.
+    indexes: the definitions of its indexes, or None.
+    Raises ConfigurationError if the attribute cannot be stored.
     """
 
     __slots__ = ("_records_in", "_split_rows", "codec", "indexes", "keys", "row_hint")
@@ -102,13 +104,16 @@ class RowAttribute(Attribute):
         store.reset(self.initial_rows(store) if first is None else first.copy())
 
     def read_with(self, store: Store, reading: Reading | None) -> Steps[None]:
-        """Give the rows of one replica another meaning, also in their indexes. None: the one that this class gives them."""
+        """Let a store convert its rows with this `Reading` before it decodes or indexes them.
+
+        With None, the rows are decoded as they are.
+        """
         before = store.codec.reading
         if before is not reading and (before is None or reading is None or not before.is_like(reading)):
             yield from self._install(store, store.rows, reading)
 
     def write_out(self, store: Store) -> Steps[None]:
-        """Rewrite the rows, so that this class gives them the meaning that they have now."""
+        """Apply the store's `Reading` to all its rows for good, so that they decode to the same values without it."""
         if (reading := store.codec.reading) is not None:
             rows = store.rows.copy()
             for portion in portions(store.rows.items()):
@@ -118,7 +123,10 @@ class RowAttribute(Attribute):
             yield from self._install(store, rows, None)
 
     def _install(self, store: Store, rows: Rows, reading: Reading | None) -> Steps[None]:
-        """Only the last step changes the store, so its rows, their meaning and their indexes always match."""
+        """Give a store these rows and this `Reading`, and rebuild its indexes if necessary.
+
+        Only the last step changes the store, so that its rows, its reading and its indexes always match.
+        """
         if self.indexes is not None and rows.derived is not None:
             definitions = self.indexes.with_reading(reading)
             if definitions.edits != entries_of(rows).definitions.edits:
@@ -150,12 +158,15 @@ class RowAttribute(Attribute):
         return self.codec.is_same(value, self.codec.encode(self._default, Checks.EITHER))
 
     def _problem(self, hint: Any, restored: Any) -> str | None:
-        """An initial value may have any class that the annotation allows, such as a tuple for a `Sequence`."""
+        """Explain why the attribute cannot be stored, or return None.
+
+        An initial value may have any class that the annotation allows, such as a tuple for a `Sequence`.
+        """
         is_same = Comparison(hint).difference(self._default, restored) is None
         return super()._problem(hint, self._default if is_same else restored)
 
     def _decode(self, data: Any, tree: Builder | None) -> Any:
-        """Unlike a plain attribute, this one has no record that its own class rejects."""
+        """Decode a stored value. Unlike in a plain class, no record here can be one that its own class rejects."""
         return self._decode_typed(self._from_stored(bytes(data)) if self._from_stored.is_needed else data)
 
     def restore(self, replica: object, value: msgspec.Raw, tree: Builder | None, *, is_first: bool) -> None:
@@ -191,7 +202,7 @@ class RowAttribute(Attribute):
         store.rows.update(list(found), rows)
 
     def require_readable(self, replica: object) -> None:
-        """Decode all rows, because another type has written them. Raises ConfigurationError."""
+        """Check that all rows decode, after another type has written them. Raises ConfigurationError if one fails."""
         store = stores_of(replica)[self.name]
         for key, row in store.rows.items():
             try:
@@ -246,11 +257,11 @@ def require_valid_indexes(kind: type) -> None:
                     refusal = error
                 else:
                     continue
-                # It reports a problem of the records themselves first.
+                # This raises a problem of the records themselves, which is reported before one of the index.
                 RowAttribute(kind, table, hint, table)
                 raise refusal
 
 
 def row_attributes(attributes: dict[str, Attribute]) -> list[RowAttribute]:
-    """Those of a class that consist of rows. Its events do not."""
+    """Select the attributes that are stored as rows, which leaves out events."""
     return [each for each in attributes.values() if isinstance(each, RowAttribute)]

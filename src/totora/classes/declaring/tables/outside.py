@@ -13,7 +13,10 @@ from ...transactions.indexes.unique import require_unique
 from ...values.written.check import Checks
 
 ATTACHED_MAX: Final = 64
-"""So many of the latest values of an attribute stay attached after a call of the object, because each call encodes them again."""
+"""How many of the latest values of an attribute `Attached` keeps watching after a call of the object.
+
+The number is limited, because each call encodes them all again.
+"""
 
 
 class _Read(NamedTuple):
@@ -29,7 +32,9 @@ class _Read(NamedTuple):
 
 
 class Attached:
-    """The values that were read before the object is in use, so that `ledger.admins.append("root")` has its usual effect.
+    """Watches the values that are read before an object is in use, and stores the changes that are made to them.
+
+    That gives `ledger.admins.append("root")` its usual effect.
 
     A value is attached until its row is replaced. An assignment stores it, and so does the next call or the start.
 
@@ -54,7 +59,7 @@ class Attached:
         return self._reads[key].value
 
     def assigned(self, key: Any, value: Any) -> None:
-        """The row of this key was assigned. Any other value than its own has been copied."""
+        """Record that a row was assigned. Its value stays attached only if that same object was assigned."""
         read = self._reads.pop(key, None)
         if read is not None and read.value is value:
             self._attach(key, value)
@@ -67,7 +72,8 @@ class Attached:
             del self._reads[key]
 
     def _store_change(self, key: Any) -> None:
-        store, read = self._store, self._reads.pop(key)  # A value that cannot be stored fails once.
+        # It is removed first, so that a value that cannot be stored fails only once.
+        store, read = self._store, self._reads.pop(key)
         if store.table.rows.get(key) is not read.row:
             return
         if not self._is_changed(read):
@@ -87,9 +93,11 @@ class Attached:
 
 
 class OutsideDraft(Draft):
-    """Reads the stored rows, which a call may change at any time, also during a loop.
+    """The draft for a use outside of any transaction.
 
-    attached: None: a read gives a copy.
+    It reads the stored rows, which a call may change at any time, also during a loop.
+
+    attached: watches the values that are read. If it is None, a read gives a copy.
     """
 
     __slots__ = ("_attached",)

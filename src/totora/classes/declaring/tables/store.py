@@ -1,4 +1,6 @@
-"""`Store`: the typed view of one `StoredTable` in a transactional object, and the way to the draft of the current transaction."""
+"""`Store`: the typed view of one `StoredTable` in a transactional object, and the way to the draft of the current
+transaction.
+"""
 
 from __future__ import annotations
 
@@ -24,14 +26,18 @@ from ..names import object_here
 from .outside import Attached, OutsideDraft
 
 LARGE_ATTRIBUTE_BYTES: Final = 64 << 10
-"""An attribute that is no table gets a warning from this size on, because each command that uses it encodes all of it."""
+"""An attribute that is no table gets a warning from this size on, because each command that uses it encodes all of
+it.
+"""
 
 STORES: Final = "__totora_stores__"
 """The attribute in which a transactional object keeps its stores."""
 
 
 class Summed(NamedTuple):
-    """A copy of the rows, and the checksums of the values that this codec has decoded from them (`snapshots.tables`)."""
+    """A copy of the rows, and the checksums of the values that this codec has decoded from them
+    (`snapshots.tables`).
+    """
 
     rows: Rows
     checksums: Mapping[str, int]
@@ -39,15 +45,17 @@ class Summed(NamedTuple):
 
 
 class Store:
-    """The rows of one attribute. Each decodes to the value that a command has written, because only a commit changes them.
+    """The rows of one attribute of one object, with the codec that encodes and decodes them.
 
-    keys: their type; None: the attribute is no table.
-    plain: keys of exactly this class need no check for a read.
-    records_in: see `sharing.record_finder`.
-    first_rows: the rows with which the object was first used; None: it is not in use yet.
-    before_use: called before code of the user can read a row; None: it may. Only a table that lacks rows has it.
+    Each row decodes to the value that a command has written, because only a commit changes rows.
+
+    keys: the type of the keys, or None if the attribute is not a table.
+    plain: the class of keys that need no check for a read.
+    records_in: finds the records in a value (`sharing.record_finder`).
+    first_rows: the rows with which the object was first used, or None if it is not in use yet.
+    before_use: is called before code of the user can read a row. Only a table that lacks rows has it.
     unindexed: the indexed fields that decoding fills in some rows, until a migration has stored them.
-    new_draft: the class of its drafts, which a conversion replaces.
+    new_draft: the class of its drafts, which differs while a plain class is being converted.
     """
 
     __slots__ = (
@@ -99,11 +107,14 @@ class Store:
         return self.table.rows
 
     def name_of(self, key: Any, show: Callable[[Any], str] = reprlib.repr) -> str:
-        """The default must stay, because the errors of commands that every node executes contain it."""
+        """Name a row for messages, as in `Ledger.accounts['ann']`.
+
+        The default of `show` must not change, because the errors of commands that every node executes contain the name.
+        """
         return self.label if self.keys is None else f"{self.label}[{show(key)}]"
 
     def encode(self, key: Any, value: Any, checks: Checks) -> bytes:
-        """The row for a value. Raises InvalidRequest."""
+        """Encode a value as a row. Raises InvalidRequest if it cannot be stored."""
         try:
             row = self.codec.encode(value, checks)
         except Unstorable as refused:
@@ -120,7 +131,7 @@ class Store:
         return row
 
     def checked(self, key: Any) -> Any:
-        """The key as the table has it. Raises TypeError, although a dictionary would take it."""
+        """Return a key as the table stores it. Unlike a dictionary, this raises TypeError for a key of another type."""
         return key if self.keys is None else _accepted(self.keys.checked, key)
 
     def reset(self, rows: Rows) -> None:
@@ -132,7 +143,10 @@ class Store:
 
     @property
     def has_checksums(self) -> bool:
-        """Whether earlier checksums are known. Those of another codec do not count, because it gives rows other values."""
+        """Whether earlier checksums are known.
+
+        Those of another codec do not count, because it gives rows other values.
+        """
         return self._summed.codec is self.codec
 
     @property
@@ -141,15 +155,18 @@ class Store:
         return self._summed if self.has_checksums else Summed(Rows(), {})
 
     def remember_checksums(self, rows: Rows, checksums: Mapping[str, int], codec: RowCodec) -> None:
-        """rows: a copy that nothing changes."""
+        """Keep the checksums of these rows as the base for the next snapshot. Nothing may change `rows` afterwards."""
         self._summed = Summed(rows, dict(checksums), codec)
 
     def forget_checksums(self) -> None:
-        """Free the copy, which keeps replaced rows in memory."""
+        """Forget the checksums and their copy of the rows, which keeps replaced rows in memory."""
         self._summed = Summed(Rows(), {})
 
     def settled(self) -> Rows:
-        """The rows, with the changes in place before the object is in use. Raises InvalidRequest if one cannot be stored."""
+        """Return the rows, after storing the values that were changed in place before the object came into use.
+
+        Raises InvalidRequest if such a value cannot be stored.
+        """
         if self._attached is not None:
             self._attached.store_changes()
         return self.rows
@@ -158,7 +175,7 @@ class Store:
         self._metadata.saved.set_up_in_place = name
 
     def end_set_up(self) -> None:
-        """The object is in use from now on."""
+        """Mark the attribute as in use: store the changes of its set-up, and remember the result as `first_rows`."""
         self.settled()
         self._attached = None
         if self.first_rows is None:
@@ -167,7 +184,10 @@ class Store:
     # -- the current transaction
 
     def draft(self) -> Draft:
-        """This attribute as the current call sees it. Raises ConfigurationError where a change of a value would be lost."""
+        """This attribute as the current call sees it.
+
+        Raises ConfigurationError where a change of a value would be lost.
+        """
         call = HERE.call
         transaction: Transaction | None = call.transaction
         if transaction is None or call.is_expired:  # The usual case needs no call of `current`.
@@ -180,7 +200,7 @@ class Store:
         return within_call(items)
 
     def settled_draft(self) -> Draft:
-        """Like `draft`. Outside of a call, its rows have the changes in place too."""
+        """Return the current `draft`. Outside of a call, first store the values that were changed in place."""
         if self._attached is not None and current() is None:
             self.settled()
         return self.draft()
@@ -206,8 +226,8 @@ class Store:
         rows = self.table.rows
         version = HERE.call.rows
         if version is not None:
-            rows = version.get(self.table, rows)  # No version has the tables of a copy of an object.
-        # The rows decide, because a migration at the leader converts its rows before the stored ones are.
+            rows = version.get(self.table, rows)  # The tables of a copied object are not in `version`.
+        # The class of the rows decides, because a migration at the leader converts its own rows before the stored ones.
         is_converted = type(rows) is Rows
         new_draft = transaction.new_draft if is_converted else self.new_draft
         draft = new_draft(self, rows, transaction.keeps_all_values, transaction.lent)
@@ -215,7 +235,9 @@ class Store:
         return draft
 
     def _outside(self) -> Draft:
-        """The draft for one use without a transaction: by a query of a plain class, in the set-up, or on the local replica."""
+        """The draft for one use without a transaction: by a query of a plain class, in the set-up, or on the local
+        replica.
+        """
         if IS_CONVERTING.get():  # The transaction has ended, so the table would lack its changes.
             raise TypeError("a table cannot be inside a value: store its copy()")
         refuse_helper(self._metadata, self.label)
@@ -242,7 +264,7 @@ class Store:
 
     @property
     def is_only_read(self) -> bool:
-        """Whether the current call is a query of its own, so that no row changes meanwhile."""
+        """Whether the current call is a query that no command has called, so that no row changes meanwhile."""
         transaction = current()
         return transaction is not None and not transaction.writes and not transaction.lent
 
@@ -262,7 +284,7 @@ class Store:
         return draft
 
     def _changed(self, draft: Draft) -> None:
-        """Outside of a call, each change is stored at once."""
+        """Store a change at once if it was made outside of a call, where no transaction would commit it."""
         if current() is None:
             try:
                 encoded = draft.encoded(Checks.EITHER)
@@ -294,10 +316,13 @@ class Store:
         self._changed(draft)
 
     def miss(self, key: Any) -> None:
-        """The call wants this row deleted, and it does not exist. An undo must know that before it brings the row back."""
+        """Record that the command has tried to delete a row that does not exist.
+
+        An undo must know that before it brings the row back.
+        """
         transaction = current()
         if transaction is not None and transaction.is_recorded and transaction.writes:
-            with suppress(TypeError):  # A table that is still a dictionary lacks keys of any type.
+            with suppress(TypeError):  # A table that is still a dictionary may be asked for any key.
                 self.draft().miss(self.checked(key))
 
     def clear(self) -> None:
@@ -320,7 +345,10 @@ _NO_STORES: Final[Mapping[str, Store]] = {}
 
 
 def stores_of(replica: object) -> Mapping[str, Store]:
-    """The stores of an object by the names of their attributes. Empty: it is not transactional, or not initialized yet."""
+    """The stores of an object by the names of their attributes.
+
+    There are none if the object is not transactional, or not initialized yet.
+    """
     return getattr(replica, STORES, _NO_STORES)
 
 

@@ -35,9 +35,12 @@ _ONLY_IN_CLASS: Final = "declare an index in the body of the class, after `name:
 
 
 class TableView(Mapping[K, V]):
-    """The rows of a `Table` whose keys are in a range, in the order of the keys. `Table.range` and `Table.prefix` return one.
+    """The rows of a `Table` whose keys are in a range, in the order of the keys.
 
-    It copies nothing, and a command can change its records in place. `reversed` works on it, and on its keys, values and items.
+    `Table.range` and `Table.prefix` return one.
+
+    It copies nothing, and a command can change its records in place. `reversed` works on it, and on its keys, values
+    and items.
     """
 
     __slots__ = ("_start", "_stop", "_store")
@@ -94,7 +97,7 @@ class TableView(Mapping[K, V]):
         return f"<{type(self).__name__} {f'of {count:,}' if count > SHOWN_MAX else dict(self.items())}>"
 
     def __reduce__(self) -> tuple[Any, ...]:
-        """A copy is a dictionary."""
+        """Let `copy` and `pickle` produce a dictionary."""
         return dict, (list(self.items()),)
 
     def _items(self, *, reverse: bool) -> Iterator[tuple[K, V]]:
@@ -109,7 +112,7 @@ class TableView(Mapping[K, V]):
         return draft.scan(self._start, self._stop, reverse=reverse)
 
     def copy(self) -> dict[K, V]:
-        """A dictionary with the same keys and records. So a loop over it may add keys to the table."""
+        """Return a dictionary with the same keys and records. A loop over this copy may add keys to the table."""
         if not follows(Rule.OWN_VIEWS):
             raise AttributeError(f"{type(self).__name__!r} object has no attribute 'copy'")
         return dict(self.items())
@@ -129,7 +132,7 @@ class TableView(Mapping[K, V]):
     def range(
         self, start: K | tuple[Any, ...] | None = None, stop: K | tuple[Any, ...] | None = None
     ) -> TableView[K, V]:
-        """The rows whose keys are `start` or greater, and less than `stop`. None: there is no limit.
+        """The rows whose keys are `start` or greater, and less than `stop`. None means no limit.
 
         If the keys are tuples, a limit may have only their first items: `range(("ann", 2026), ("bob",))`.
         """
@@ -177,15 +180,16 @@ class Table(TableView[K, V], MutableMapping[K, V]):
         class Ledger(Transactional):
             accounts: Table[str, Account]
 
-    Each item is stored as one row, so a call costs only as much as the rows that it uses. A command changes records in place:
-    `self.accounts["ann"].cents += 5`. A query gets copies.
+    Each item is stored as one row, so a call costs only as much as the rows that it uses. A command changes records in
+    place: `self.accounts["ann"].cents += 5`. A query gets copies.
 
     Keys are `str`, `int`, `UUID`, or tuples of them. A key of another type raises TypeError, also in a read. Values are
     dataclasses, structs, pydantic models or plain values. A loop over a table may delete keys, but not add any.
 
     To find records by their fields, write `= Table()` after the annotation, and declare an `index` or a `unique` one.
 
-    Until the version in `converted=` is in force, it has the order of the dictionary that it replaces. Ranges and pages do not.
+    Until the version in `converted=` is in force, it has the order of the dictionary that it replaces. Ranges and pages
+    do not.
     """
 
     __slots__ = ()
@@ -193,7 +197,7 @@ class Table(TableView[K, V], MutableMapping[K, V]):
     """The remedy if this type is used in a plain class."""
 
     def __new__(cls, *_: object, **__: object) -> Self:
-        """`Table()` is only for the body of a class, so that its indexes can name the table."""
+        """Create the placeholder that `Table()` puts into the body of a class, so that indexes can name the table."""
         if _ or __:
             raise ConfigurationError(_ONLY_AS_ATTRIBUTE)
         return cast(Self, DeclaredTable())
@@ -221,11 +225,12 @@ class Table(TableView[K, V], MutableMapping[K, V]):
     def unique(self, fields: Callable[[V], F]) -> Index[K, V, F]: ...
 
     def unique(self, fields: Callable[[V], Any]) -> Any:
-        """Like `index`. A command, an import or a migration fails with `NotUnique` if it ends with a new duplicate::
+        """Declare an `Index` that allows no duplicates. The function names the fields, as for `index`::
 
             by_name = checks.unique(lambda c: (c.account, c.name))
 
-        A record with None or NaN in one of the fields is no duplicate. The program must execute its commands at the leader.
+        A command, an import or a migration fails with `NotUnique` if it ends with a new duplicate. A record with None
+        or NaN in one of the fields is no duplicate. The program must execute its commands at the leader.
         """
         raise ConfigurationError(_ONLY_IN_CLASS)
 
@@ -271,7 +276,7 @@ class Table(TableView[K, V], MutableMapping[K, V]):
             self[key] = default
         return self[key]
 
-    if not TYPE_CHECKING:  # It has the signatures of `MutableMapping.pop`.
+    if not TYPE_CHECKING:  # Type checkers use the signatures of `MutableMapping.pop`.
 
         def pop(self, key, default=_NO_DEFAULT):
             """Delete a row, and return its value. If it does not exist, return the default, or raise KeyError::
@@ -302,7 +307,10 @@ class Table(TableView[K, V], MutableMapping[K, V]):
 
 
 class DeclaredTable:
-    """The result of `Table()`. It stays in the class, so that subclasses can add indexes. Each object has its real table."""
+    """The result of `Table()`.
+
+    It stays in the class, so that subclasses can add indexes. Each object has its real table.
+    """
 
     __slots__ = ()
 
