@@ -34,7 +34,7 @@ from ..values.parts import Parts
 from .put_values import PutFitting
 
 EARLIER_MAX: Final = 16
-"""See `Agreed.earlier`. The latest ones are kept."""
+"""How many former types of an attribute `Agreed.earlier` keeps. The oldest are dropped."""
 
 
 @encoded_as("totora.machines.effects.agreement:_NotAgreed")
@@ -45,17 +45,18 @@ class _NotAgreed(Exception):
 class Agreement:
     """The agreed types at the end of the leader's log, and the checks of one `LeaderState`.
 
-    An agreed type widens to the one that this program declares when a command first needs that, and only while all members
-    have it. Until then the previous release can read everything, so it can return. New names and versions are left to
-    `catalog_changes`.
+    An agreed type widens to the one that this program declares when a command first needs that, and only while all
+    members have it. Until then the previous release can read everything, so it can return. New names and versions are
+    left to `catalog_changes`.
 
-    version: the one in force.
-    do_members_agree: whether all members have the stored types of this program; None: some were not seen, and the others
-        have. Any thread may call it.
-    rows: those of the leader's state.
+    version: the version in force.
+    do_members_agree: whether all members have the stored types of this program, or None if some were not seen, and the
+        others have. Any thread may call it.
+    rows: the rows of the leader's state.
     first: changes of the catalog that are not applied yet, and precede those of this state.
     pending: the changes of the agreed types that no call has taken yet.
-    hidden: for each stored name, the classes of which this program lacks stored fields. `HiddenFields` keeps their values.
+    hidden: for each stored name, the classes of which this program lacks stored fields. `HiddenFields` keeps their
+        values.
     """
 
     def __init__(
@@ -87,14 +88,16 @@ class Agreement:
 
         self._waiting: Final[dict[Name, set[str]]] = {}
         self._checks: Final[dict[Name, _Check | None]] = {}
-        """None: the declared type equals the agreed one, as it usually does."""
+        """The check for each stored name. It is None if the declared type equals the agreed one, as it usually does."""
         self._parts: Final[dict[tuple[Name, frozenset[tuple[str, str]]], Parts]] = {}
 
     def _declared_types(self, program: Program) -> dict[Name, Schema]:
         return dict(schemas_of(program, has_catalog=True))
 
     def _text_decoders(self, program: Program) -> dict[Name, Callable[[bytes], Any]]:
-        """For the streams of text or bytes, whose events the database keeps in MessagePack too."""
+        """The decoders of the streams of text or bytes, whose events `check` converts to MessagePack for the
+        database.
+        """
         return {
             name: each.log.codec.decode
             for name, each in program.release.places.items()
@@ -109,7 +112,8 @@ class Agreement:
     # -- for `LeaderState`
 
     def note_due_types(self) -> None:
-        """Record the defaults of added fields that all members have, because each reader has seen them in the older rows.
+        """Record the defaults of added fields that all members have, because each reader has seen them in the older
+        rows.
 
         A release whose version is not in force records none, so that a correction can change them.
         """
@@ -131,7 +135,10 @@ class Agreement:
         return self._waiting.get(name, set())
 
     def parts(self, name: Name, lacked: frozenset[tuple[str, str]]) -> Parts:
-        """For the rows, events or jobs with this stored name."""
+        """Return the `Parts` that split the rows, events or jobs with this stored name into their records.
+
+        lacked: the fields that this program or the caller lacks, each with the name of its class.
+        """
         if (name, lacked) not in self._parts:
             declared = Agreed(self._declared.get(name, ANY), 0, name in self._stores, self._is_table(name))
             # Decoding a row gives it the declared type, unless it has fields that this program lacks.
@@ -167,7 +174,7 @@ class Agreement:
                 change.value = self._message((change.queue, VALUES), change.value)
 
     def imported(self, name: Name, values: list[bytes], *, is_set: bool) -> list[bytes]:
-        """The same for values of a `Dict` or `Set`."""
+        """Give imported values of a `Dict` or `Set` the form in which they are stored. Raises VersionTooNew."""
 
         def fit(_: _Check) -> list[bytes]:
             try:
@@ -183,7 +190,11 @@ class Agreement:
         return self._fitted(name, lambda check: check.value(data, ".".join(filter(None, name)))) or data
 
     def _fitted(self, name: Name, use: Callable[[_Check], Any]) -> Any:
-        """What `use` returns, after widening the agreed type if the values need that. None: they need no check."""
+        """Call `use` with the check of a stored name, and widen the agreed type if the values need that.
+
+        Returns the result of `use`, or None if the name needs no check.
+        Raises VersionTooNew if the type cannot be widened yet.
+        """
         try:
             return self._use_check(name, use)
         except _NotAgreed as error:
@@ -208,7 +219,7 @@ class Agreement:
         return None if check is None else use(check)
 
     def _may_widen(self, name: Name) -> bool:
-        """The catalog only grows, so the declared type must cover all stored values."""
+        """Whether the declared type may replace the agreed one. It must cover all values, as the catalog only grows."""
         if name not in self._agreed:
             return False
         agreed = self._agreed[name].schema
@@ -219,7 +230,9 @@ class Agreement:
         return name in self._stores and self._stores[name].keys is not None
 
     def _adopt_shared_type(self, name: Name) -> bool:
-        """Take the type that all members have had, if this is a later release that builds on it. Returns whether it has.
+        """Take the type that all members have had, if this is a later release that builds on it.
+
+        Returns whether it has.
 
         The release before that type is then two releases back, and need not return.
         """
@@ -233,7 +246,7 @@ class Agreement:
         return is_later_release
 
     def _adopt(self, name: Name) -> None:
-        """Take the type that this program declares."""
+        """Make the type that this program declares the agreed one."""
         declared = Agreed(self._declared[name], self._version, name in self._stores, self._is_table(name))
         self._record(name, adopted(declared, self._agreed.get(name)))
 
@@ -254,7 +267,9 @@ def _leaves_unchanged(draft: Draft, former: Rows, encoded: Encoded) -> bool:
 
 
 def adopted(declared: Agreed, before: Agreed | None) -> Agreed:
-    """The agreed type after that of this program has replaced it, as far as its version is in force."""
+    """Build the agreed type that results when the declared type, as far as its version is in force, replaces
+    `before`.
+    """
     schema = declared.schema.at(declared.version)
     if before is None:
         return replace(declared, schema=schema)
@@ -291,7 +306,7 @@ class _Check:
             for each in lossy
             if not keeps_hidden
         ]
-        """Each raises Unfit for a stored row with a value that this program would lose."""
+        """The checks of a stored row. Each raises Unfit if the row has a value that this program would lose."""
         self._keys: Final = Fitting(declared.parameter(0), agreed.schema.parameter(0))
         self._has_wider_keys: Final = agreed.is_table and self._keys.is_needed
         self._awaited: Final = max(pending.values(), default=0)
@@ -300,7 +315,10 @@ class _Check:
         )
 
     def value(self, data: bytes, name: str) -> bytes:
-        """The stored form of an event or a job. The codec of a table has completed its rows already."""
+        """Convert an event or a job to its agreed type.
+
+        Unlike a row, which the codec of its table has completed already, it first passes `Reading.written`.
+        """
         try:
             data = self._reading.written(data)
         except Unfit as unfit:
@@ -311,7 +329,11 @@ class _Check:
             raise _NotAgreed(f"{name}{unfit.path} cannot be stored with this value") from None
 
     def rows(self, draft: Draft, former: Rows, encoded: Encoded, *, keeps_read: bool) -> Encoded:
-        """keeps_read: a row whose value has not changed keeps its bytes."""
+        """Convert the rows that a transaction writes to their agreed type.
+
+        keeps_read: whether a row whose value has not changed keeps its bytes.
+        Raises `_NotAgreed` if a row needs a wider type, and VersionTooNew if a stored value would be lost.
+        """
         store = draft.store
         if self._reads:
             removed = (
@@ -336,7 +358,10 @@ class _Check:
         return fitted
 
     def _require_read(self, draft: Draft, former: Rows, keys: Iterable[Any]) -> None:
-        """A row is neither replaced nor deleted if this program has ignored a part of it, which a command may have moved."""
+        """Check that this program can read all of each row that is replaced or deleted. Raises VersionTooNew if not.
+
+        The command may have moved the record, which would lose the part that this program has ignored.
+        """
         for key in keys:
             row = former.get(key)
             if not row:
@@ -389,7 +414,10 @@ def is_only_read(draft: Draft, old: bytes | None, new: bytes) -> bool:
 
 
 def schemas_of(program: Program, *, has_catalog: bool = False) -> Iterator[tuple[Name, Schema]]:
-    """Those that get an agreed type. Without a catalog, dictionaries and sets have none."""
+    """Yield each stored name that gets an agreed type, with the type that this program declares for it.
+
+    Without a catalog, the values of a `Dict` or `Set` get none.
+    """
     for name, types in program.signature.objects.items():
         yield from (((name, stored), schema) for stored, schema in types.attributes.items())
         yield from (((name, VALUES), each.schema) for each in types.values if each.is_compared or has_catalog)

@@ -20,13 +20,19 @@ def new_agreement(
     rows: Version,
     first: Sequence[Change],
 ) -> Agreement:
-    """See `Agreement` for the arguments."""
+    """Create the kind of `Agreement` that fits the log, with or without a catalog.
+
+    That class describes the arguments.
+    """
     kind = AgreementBeforeCatalog if program.database.catalog is None else Agreement
     return kind(program, version, do_members_agree, rows, first)
 
 
 class DueTypes:
-    """Tells whether `LeaderState.take_types` would change the applied state. That is cheap while the agreed types stay."""
+    """Tells whether `LeaderState.take_types` would change the applied state.
+
+    That is cheap while the agreed types stay.
+    """
 
     def __init__(self, program: Program, do_members_agree: Callable[[], bool | None]) -> None:
         self._program: Final = program
@@ -34,7 +40,7 @@ class DueTypes:
         self._agreed: Mapping[Name, Agreed] | None = None
         self._version = 0
         self._are_due = False
-        """If all members have the types of this program, for those agreed types and that version."""
+        """The cached answer for `_agreed` and `_version`, assuming that all members have the types of this program."""
 
     def are_due(self, version: int) -> bool:
         agreed = self._program.database.agreed

@@ -1,4 +1,7 @@
-"""`EffectsApplier`: changes the state as a call did at the leader. Every node does this, and it runs no command of the user."""
+"""`EffectsApplier`: changes the state as a call did at the leader.
+
+Every node does this, and it runs no command of the user.
+"""
 
 from __future__ import annotations
 
@@ -49,7 +52,10 @@ _DECIDING: Final = frozenset((KeyUsed, RecordsImported, RecordsReturned))
 
 
 class EffectsApplier:
-    """Any error means that this node cannot follow the others. It must never become the outcome of a call."""
+    """Applies the effects that the leader has recorded to the state of this node.
+
+    Any error here means that this node cannot follow the others. It must never become the outcome of a call.
+    """
 
     def __init__(self, program: Program) -> None:
         self._program: Final = program
@@ -57,7 +63,10 @@ class EffectsApplier:
         self._database: Final = program.database
         self._usability: Final = program.usability
         self._before_catalog: Final = ChangesBeforeCatalog(program)
-        """The changes of one entry can begin or end the catalog, so each change chooses anew."""
+        """Handles changes while there is no catalog.
+
+        Each change checks for one, because an entry can begin or end it.
+        """
 
     def start(self, effects: Effects) -> object:
         """Apply the effects, and return the outcome of their call. Raises `steps.Unfinished` if there are many."""
@@ -72,7 +81,7 @@ class EffectsApplier:
             and type(changes[0]) is TimerFired
             and type(changes[1]) is RowsWritten
         ):
-            self._fire(changes[0])  # The same command, called by a timer.
+            self._fire(changes[0])  # A fast path for the usual command, called by a timer.
             self._write(changes[1])
             self._program.timers.end_firing()
             return _outcome_of(effects)
@@ -104,7 +113,7 @@ class EffectsApplier:
             yield from self._apply_all(effects.changes)
 
     def apply_ranges(self, items: Iterable[RangeItem]) -> Steps[None]:
-        """Apply what belongs to no call."""
+        """Apply the row ranges and the changes of types or of the catalog, which belong to no call."""
         for item in items:
             if isinstance(item, RowRange):
                 self._replace(item)
@@ -129,7 +138,7 @@ class EffectsApplier:
                 yield from self._usability.read_written()
 
     def _apply(self, change: Change) -> int:
-        """Make one change. Returns the number of items for `steps`."""
+        """Make one change. Returns the number of items that it has handled, as a measure of its work."""
         replicas = self._program.objects
         timers = self._program.timers
         match change:
@@ -169,7 +178,10 @@ class EffectsApplier:
             self._execute_timer(call)
 
     def _execute_timer(self, call: bytes) -> None:
-        """A call of totora's own objects may fail, equally on all nodes. It has no caller, and its error is logged already."""
+        """Execute a timer that calls one of totora's own objects.
+
+        An error that all nodes get is ignored, because the call has no caller, and the error is logged already.
+        """
         outer = sys.exception()
         try:
             finish(self._program.stored.execute_timer(call))
@@ -201,7 +213,10 @@ class EffectsApplier:
 
 
 def known_outcomes(items: list[bytes]) -> list[object] | None:
-    """The outcomes that `EffectsApplier.start` will return for these encoded effects. None: one of them depends on the state."""
+    """The outcomes that `EffectsApplier.start` will return for these encoded effects.
+
+    Returns None if one of them depends on the state.
+    """
     outcomes: list[object] = []
     for effects in decode_items(listed(items)):
         if effects is None or not _DECIDING.isdisjoint(map(type, effects.changes)):

@@ -1,7 +1,7 @@
 """What differs while the leader executes commands, and the log has no catalog yet (docs/design/schemas.md).
 
-That is so under rules 7, and under later ones until the leader has copied its rows into the log. The objects then hold the
-state, so a node cannot keep what its release lacks.
+That is so under rules 7, and under later ones until the leader has copied its rows into the log. The objects then hold
+the state, so a node cannot keep what its release lacks.
 """
 
 from __future__ import annotations
@@ -25,7 +25,10 @@ from .agreement import Agreement, schemas_of
 
 
 class AgreementBeforeCatalog(Agreement):
-    """No catalog records new names and versions, so this class does. It takes all types of a version when that is in force."""
+    """The `Agreement` of a log without a catalog. It records new names and versions itself.
+
+    It adopts all types of a version when that version is in force.
+    """
 
     def __init__(
         self,
@@ -48,11 +51,11 @@ class AgreementBeforeCatalog(Agreement):
         return dict(schemas_of(program, has_catalog=False))
 
     def _text_decoders(self, program: Program) -> dict[Name, Callable[[bytes], Any]]:
-        """Events keep the encoding of their stream."""
+        """Return no decoders, because without a catalog events keep the encoding of their stream."""
         return {}
 
     def _hidden_classes(self) -> dict[Name, set[str]]:
-        """No field is kept for another release. A change of a row that has one is refused instead."""
+        """Return no classes. Without a catalog, a change of a row with a field that this program lacks is refused."""
         return {}
 
     def note_due_types(self) -> None:
@@ -63,7 +66,7 @@ class AgreementBeforeCatalog(Agreement):
         return self._adopt_version() or super()._adopt_shared_type(name)
 
     def _may_widen(self, name: Name) -> bool:
-        """Any type that all members have may replace the agreed one, and a new name may get its first one."""
+        """Allow any type that all members have to replace the agreed one, or to be the first type of a new name."""
         return True
 
     def _adopt_version(self) -> bool:
@@ -89,24 +92,34 @@ def has_no_types(version: int, agreed: Mapping[Name, Agreed]) -> bool:
 
 
 def do_enough_agree(agreed: Mapping[Name, Agreed], do_members_agree: Callable[[], bool | None]) -> bool:
-    """Without an earlier type, no command could run. So the first types do not wait for a member that was not seen."""
+    """Whether enough members have the types of this program for the leader to record them.
+
+    Usually all must. The first types do not wait for a member that was not seen, because no command can run without
+    them.
+    """
     return bool(do_members_agree()) if agreed else do_members_agree() is not False
 
 
 class ChangesBeforeCatalog:
-    """The part of `EffectsApplier` that stops the node if it would lose a value. Its methods raise ConfigurationError."""
+    """The part of `EffectsApplier` that stops the node if it would lose a value.
+
+    Its methods raise ConfigurationError.
+    """
 
     def __init__(self, program: Program) -> None:
         self._program: Final = program
         self._readers: Final[dict[Name, tuple[Schema, Fitting]]] = {}
 
     def require_kept(self, name: Name) -> None:
-        """A node cannot keep an attribute that it lacks. That is no loss if its release declares it as removed."""
+        """Check that this release has the attribute or declares it as removed. Otherwise its value would be lost."""
         if name not in self._program.stores and not self._program.release.removal_of(name):
             raise unreadable(f"a value of {'.'.join(name)}")
 
     def emit(self, change: EventEmitted) -> None:
-        """Snapshots describe events with the type of this program. So all of one must fit that type, unlike of a row."""
+        """Add an event from the log, after checking that it fits the type of this program completely.
+
+        Unlike rows, events need that, because snapshots describe them with this program's type.
+        """
         name = change.owner, change.stream
         replica = self._program.objects[change.owner]
         log = event_log_at(replica, change.stream)
@@ -124,7 +137,7 @@ class ChangesBeforeCatalog:
         log.add_recorded(replica, change.event, change.position)
 
     def _reader(self, name: Name, agreed: Schema) -> Fitting:
-        """It raises Unfit for an event of the agreed type that the type of this program cannot hold."""
+        """Return a check that raises Unfit for an event of the agreed type that this program's type cannot hold."""
         if name not in self._readers or self._readers[name][0] is not agreed:
             owner, stream = name
             declared = event_schema(state_of(type(self._program.objects[owner])).stored[stream].schema)

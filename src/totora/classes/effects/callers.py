@@ -18,16 +18,19 @@ from ...schema.models import encode
 
 @encoded_as("totora.machines.effects.callers:CallerRefused")
 class CallerRefused(InvalidRequest):
-    """Another release could make the same call, so its idempotency key stays unused."""
+    """The call was refused, because its caller's release lacks a field or cannot read the result.
+
+    Another release could make the same call, so its idempotency key stays unused.
+    """
 
 
 @encoded_as("totora.machines.effects.callers:LeaderRefused")
 class LeaderRefused(VersionTooNew):
-    """The call could lose a field that the leader lacks, so a timer waits for another release."""
+    """The call was refused, because it could lose a field that the leader lacks. A timer waits for another release."""
 
 
 def result_for(caller: CallMatch, result: object) -> bytes:
-    """A result in the form of its caller. Raises CallerRefused."""
+    """Encode a result for the release of its caller. Raises CallerRefused if that release could not read it."""
     try:
         return encode(result) if caller.result is None else caller.result(encode(result))
     except Mismatch as mismatch:

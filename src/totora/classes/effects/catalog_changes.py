@@ -1,6 +1,8 @@
-"""`CatalogChanges`: the changes by which a leader brings the catalog, the stored names and their types up to its release.
+"""`CatalogChanges`: the changes by which a leader brings the catalog, the stored names and their types up to its
+release.
 
-They follow from the applied state, so all commands of the log must be applied. The release must be able to use that state.
+They follow from the applied state, so all commands of the log must be applied. The release must be able to use that
+state.
 
 The leader appends removals and conversions to a `Table` when all members have its release, and its version is in force.
 Only then can the catalog also end, for `execute_on="all"`. A release that would lose data at the entry that begins or
@@ -51,10 +53,10 @@ from .agreement import adopted, schemas_of
 from .leader_state import LeaderState
 
 READERS_MAX: Final = 8
-"""See `Agreed.readers`. The latest ones are kept."""
+"""How many types of other leaders `Agreed.readers` keeps. The oldest are dropped."""
 
 LEADERS_MAX: Final = 64
-"""The same for `Catalog.leaders`."""
+"""How many releases of leaders `Catalog.leaders` keeps. The oldest are dropped."""
 
 
 class _Update(enum.Enum):
@@ -71,7 +73,11 @@ class _Update(enum.Enum):
 
 
 class _TypeUpdate(NamedTuple):
-    """before: None: the name is new. now: without the way in which this leader stores it."""
+    """A planned change of the agreed type of one stored name.
+
+    before: the present type, or None if the name is new.
+    now: the new type, to which `_for_leader` has yet to add how this leader stores it.
+    """
 
     name: Name
     reason: _Update
@@ -81,14 +87,19 @@ class _TypeUpdate(NamedTuple):
     @property
     def changes_catalog(self) -> bool:
         if self.reason is _Update.NEW_FIELDS and self.before is not None:
-            # The catalog must keep the values' type of each leader. For attributes, `Agreed.readers` suffices.
+            # For a ready-made object, the catalog must keep each leader's type of the values. For attributes,
+            # `Agreed.readers` suffices.
             is_values = self.name[1] == VALUES
             return self.before != (self.now if is_values else replace(self.now, readers=self.before.readers))
         return self.reason in (_Update.NEW_VERSION, _Update.NEW_NAME)
 
 
 class CatalogChanges:
-    """version: the one in force. leader: the digest of this release for `Catalog.leaders`; 0: it is recorded later."""
+    """Computes the changes that begin the catalog in the log, or bring it up to the leader's release.
+
+    version: the version in force.
+    leader: the digest of this release for `Catalog.leaders`, or 0 if it is recorded later.
+    """
 
     def __init__(self, program: Program, version: int, leader: int = 0) -> None:
         self._leader: Final = leader
@@ -103,7 +114,10 @@ class CatalogChanges:
         }
 
     def begin_copy(self) -> Iterator[Change]:
-        """The first step to a catalog. All members must have this release."""
+        """Yield the changes that precede the copy of all rows into the log, which is the first step to a catalog.
+
+        All members must have this release.
+        """
         yield from (NameRemoved(*name) for name in self._database.agreed if name not in self._own)
         for name in self._own:
             yield TypeAgreed(
@@ -112,12 +126,15 @@ class CatalogChanges:
         yield CopyBegun()
 
     def uncopied(self, extents: Extents) -> dict[Name, Store]:
-        """The attributes that still need row ranges."""
+        """The attributes whose rows are not yet completely copied into the log."""
         stores = self._program.stores.items()
         return {name: each for name, each in stores if name in self._own and extents.get(name) != ALL}
 
     def end_copy(self, next_number: int) -> Iterator[Change]:
-        """The last step, which follows the last row range. next_number: see `Group`."""
+        """Yield the changes that begin the catalog, after the last rows were copied into the log.
+
+        next_number: where numbers continue after the last restore from a backup, or 0.
+        """
         yield CatalogAgreed(self._catalog().encode())
         for name, place in self._places.items():
             if name in self._own and place.log is not None:
@@ -127,10 +144,12 @@ class CatalogChanges:
         yield from (NumbersSkipped(owner, next_number) for owner in sorted(self._present) if next_number)
 
     def due(self, *, have_types: bool, have_tables: bool, is_outnumbered: bool = False) -> Iterator[Change]:
-        """All changes after the copy.
+        """Yield the changes that bring an existing catalog up to this release, as far as the members allow.
 
-        have_types, have_tables: all members have those of this release, and their version is in force.
-        is_outnumbered: no majority is known to stay usable. Any addition could exclude a release that the log does not know.
+        have_types, have_tables: whether all members have the types, or the tables, of this release, and their version
+            is in force.
+        is_outnumbered: True if no majority is known to stay usable. Nothing is added then, because any addition could
+            exclude a release that the log does not know.
         """
         catalog = self._database.catalog
         assert catalog is not None, "the copy has ended"
@@ -157,7 +176,8 @@ class CatalogChanges:
             allowed.add(_Update.WIDER_TYPE)
         if have_types and catalog.version < self._version:
             allowed.add(_Update.NEW_VERSION)
-        # What a node may lack does not wait for the members. It is declared all at once, so the releases form a chain.
+        # Additions do not wait for the members, because a node may lack them. A release declares all its additions at
+        # once, so each catalog extends the one before.
         if self._may_add(catalog) and not is_outnumbered:
             allowed |= {_Update.NEW_NAME, _Update.NEW_FIELDS}
         return allowed
@@ -171,7 +191,7 @@ class CatalogChanges:
                 yield _TypeUpdate(name, reason, self._database.agreed.get(name), now)
 
     def _possible_updates(self, name: Name) -> Iterator[_Update]:
-        """The first one that is allowed applies."""
+        """Yield the reasons for which the agreed type of a name could change. The first allowed one applies."""
         is_new = name not in self._database.agreed
         # A release that lacks a field could not tell the members of a set apart.
         is_set = any(each.is_set for each in self._present[name[0]].values)
@@ -230,7 +250,10 @@ class CatalogChanges:
             yield FieldsRemoved(*name)
 
     def widened(self, name: Name) -> Agreed | None:
-        """The agreed type for a value that needs this release, once all members have it. None: it must stay as it is."""
+        """The agreed type for a value that needs this release, once all members have it.
+
+        Returns None if the type must stay as it is.
+        """
         catalog = self._database.catalog
         if catalog is None or name not in self._own or self._version < self._release.version:
             return None
@@ -246,7 +269,7 @@ class CatalogChanges:
         return self._is_in_force(catalog) and self.knows_all
 
     def _as_led(self, catalog: Catalog) -> Catalog:
-        """The catalog with this leader, and with a history of migrations if release 0.6.0 has written it."""
+        """Add this leader's release to the catalog, and the history of migrations, which a catalog of 0.6.0 lacks."""
         led = replace(catalog, leaders=self._leaders())
         # A release that lacks an object does not know which migrations that object has had.
         if catalog.history is None and self.knows_all:
@@ -264,7 +287,7 @@ class CatalogChanges:
 
     @property
     def adds_names(self) -> bool:
-        """Whether `due` has a catalog with new names, whatever the other members have."""
+        """Whether `due` would add names to the catalog, whatever the other members have."""
         catalog = self._database.catalog or Catalog()
         return self._may_add(catalog) and self._has_new_names(catalog)
 
@@ -294,7 +317,10 @@ class CatalogChanges:
         return replace(agreed, required=agreed.schema, history=0, readers=()) if is_required else agreed
 
     def _for_leader(self, name: Name, agreed: Agreed, *, may_split: bool) -> Agreed:
-        """What each leader records before it writes. None of it keeps the previous release from returning."""
+        """Add to an agreed type how this leader stores it: as a table or not, with which history and decoding code.
+
+        Each leader records this before it writes. None of it prevents a rollback to the previous release.
+        """
         if (place := self._places.get(name)) is None:
             return agreed
         # While rows lack indexed fields, the next leader must read them too, so no code counts as known.
@@ -337,7 +363,10 @@ class CatalogChanges:
         )
 
     def _first_version(self, name: str) -> int:
-        """Before the first catalog, only its mark kept entries from using an object."""
+        """The first version of the program in which entries may have used this object.
+
+        Before the first catalog, only its `Since` kept entries from using it.
+        """
         if (catalog := self._database.catalog) is None:
             return program_of(lifetime_of(self._program.objects[name]).since) or 1
         return catalog.first_versions.get(name, self._version)
@@ -349,7 +378,11 @@ def _drops_fields(before: Agreed, now: Schema) -> bool:
 
 
 def _with_additions(name: Name, agreed: Agreed, own: Schema, version: int) -> Agreed:
-    """Each type of a leader that can use the data still can afterwards. Otherwise the fields wait for all members."""
+    """Extend an agreed type with the fields that this release's type `own` adds.
+
+    Each leader's type that can use the data must still be able to afterwards. Otherwise the fields are left out until
+    all members have them.
+    """
     if own == agreed.schema:
         return agreed
     extended = with_first_defaults(own, agreed.schema, agreed.common)
@@ -378,7 +411,10 @@ def _with_additions(name: Name, agreed: Agreed, own: Schema, version: int) -> Ag
 
 
 def _outline(catalog: Catalog) -> object:
-    """What equal releases have in common. A process may compute its defaults."""
+    """Reduce a catalog to its version and the digests of its schemas, to compare two releases.
+
+    Whole catalogs of equal releases can differ, because a process may compute its defaults.
+    """
     schemas = {
         name: (
             {stored: schema.digest for stored, schema in each.attributes.items()},
@@ -390,7 +426,7 @@ def _outline(catalog: Catalog) -> object:
 
 
 def unskipped(program: Program, next_number: int) -> list[Name]:
-    """The attributes of this release that have yet to learn of the last restore from a backup."""
+    """The attributes of this release for which `skip_numbers` has not run since the last restore from a backup."""
     database = program.database
     return [
         name
@@ -401,10 +437,12 @@ def unskipped(program: Program, next_number: int) -> list[Name]:
 
 
 def skip_numbers(state: LeaderState, next_number: int, on_error: Callable[[Exception], None]) -> None:
-    """Run their hooks like commands. Call it within a new `CurrentCall`. One that needs another release stays due.
+    """Run each hook `skip_numbers` that is due after a restore, like a command.
 
-    The attributes that this release lacks stay due too. The hook of a later one then changes only those, because it could set
-    the others back.
+    Call this within a new `CurrentCall`.
+
+    A hook that needs another release stays due, and so do the attributes that this release lacks. When a later release
+    runs the hook again, only those attributes change, because it could set the others back.
     """
     HERE.call.rows = state.rows
     HERE.call.new_command = state.new_transaction

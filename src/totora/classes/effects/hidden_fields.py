@@ -1,18 +1,20 @@
 """`HiddenFields`: keeps the values of fields that the leader or the caller of a command lacks (docs/design/schemas.md).
 
-They stay with the record that was read, wherever it is stored. A new record under an existing key or attribute takes those
-of the one that it replaces. A deletion removes them. If the command has read or overwritten their row, and creates a record of
-that class, it may have made a copy without them, which is reported. So is a deleted record in a timer.
+They stay with the record that was read, wherever it is stored. A new record under an existing key or attribute takes
+those of the one that it replaces. A deletion removes them. If the command has read or overwritten their row, and
+creates a record of that class, it may have made a copy without them, which is reported. So is a deleted record in a
+timer.
 
 The items of a list have no keys. An update that may have rebuilt one without such a value is refused (`list_items`).
 
-A caller that has such a field sends its default, or the leader would not understand the call. Its record has that default
-wherever it is stored. A copy of it, or a timer, may have lost the default, which is reported too.
+A caller that has such a field sends its default, or the leader would not understand the call. Its record has that
+default wherever it is stored. A copy of it, or a timer, may have lost the default, which is reported too.
 
-Inside a row, several assignments to one place count as one, and two records that are copied into each other's places look
-like two updates. For an old caller, a default in a new record means "unchanged", so a command that must reset such a field
-assigns it in the record that it has read. A job with an old caller's record of a stored class is refused, unless a row gets
-that record too. A new worker gets defaults for the fields that an old `Queue.put` or an earlier job lacks, also with a mark.
+Inside a row, several assignments to one place count as one, and two records that are copied into each other's places
+look like two updates. For an old caller, a default in a new record means "unchanged", so a command that must reset such
+a field assigns it in the record that it has read. A job with an old caller's record of a stored class is refused,
+unless a row gets that record too. A new worker gets defaults for the fields that an old `Queue.put` or an earlier job
+lacks, also with a mark.
 
 If a value cannot be kept, an old leader raises `VersionTooNew`, and an old caller gets `InvalidRequest`. A deletion is
 never refused, because the remaining row would make each later call fail too.
@@ -45,7 +47,7 @@ from .list_items import has_same_items, lost_values
 
 
 class TracedDraft(Draft):
-    """Notes each record when it is decoded, before the command can move it.
+    """A draft that tells `HiddenFields` of each record when it is decoded, before the command can move it.
 
     replaced: for an assigned key, the last value under it that was read from any row.
     """
@@ -73,10 +75,14 @@ class TracedDraft(Draft):
 
 
 class HiddenFields:
-    """The records of one transaction. before: the rows with which it begins. classes: the names of all classes in rows.
+    """Follows the records of one transaction, and puts back the values of fields that the leader or the caller lacks.
 
+    before: the rows with which the transaction begins.
+    classes: the names of all classes in rows.
     dropped: the fields that the caller's records have and the leader lacks, each with the name of its class.
-    arguments: the parts of its call. messages: its events and jobs. timers: the calls of its timers.
+    arguments: the parts of the call. A `Part` is a record or a collection inside a value.
+    messages: the events and jobs of the transaction.
+    timers: the calls of the timers that it sets.
     """
 
     def __init__(
@@ -96,19 +102,21 @@ class HiddenFields:
         self.possible_copies: Final[dict[str, set[str]]] = {}
         """The fields whose values a copy may have lost, such as "Ping.body", each with the names of the rows."""
         self._rows: Final[dict[tuple[RowStore, Any], Part]] = {}
-        """Those that the command has read or overwritten. Its caller may have read the latter with a query."""
+        """The rows that the command has read or overwritten. Its caller may have read the latter with a query."""
         self.read: Final[dict[int, Part]] = {}
-        """By the `id` of the object, which the part keeps alive."""
+        """The parts that the command has read from rows, by the `id` of their object, which the part keeps alive."""
         self._given: Final[set[tuple[str, str, bytes]]] = set()
         """What decoding has put into the lacked fields of the arguments. It counts as a default."""
         self._stored: Final[set[Part]] = set()
         """The records that were read, or are inside a kept value, and are stored again."""
         self._updated: Final[dict[Part, Part]] = {}
-        """The new record for each one that it replaces."""
+        """For each record that the command has replaced, the new record in its place."""
         self._reset: Final[dict[Part, tuple[set[str], str]]] = {}
-        """Among the same replaced records, the fields whose values an argument has reset, and the name of the row."""
+        """For each record that an argument has replaced, the fields that this has reset, and the name of the row."""
         self._changed_lists: Final[list[tuple[Part, Part, str]]] = []
-        """The collections whose items have no predecessors, each with its former state and the name of its row."""
+        """The collections whose items cannot be paired with former ones, each with its former state and its row's
+        name.
+        """
         self._inside_arguments: Final[set[Part]] = set()
         self._in_rows: Final[dict[int, Part]] = {}
         """The new records of `_updated` by their `id`, so that messages get the values of their rows."""
@@ -129,7 +137,10 @@ class HiddenFields:
         return part.value
 
     def complete(self, encoded: list[tuple[Draft, Encoded]]) -> None:
-        """Add the values to the rows, events and jobs. Raises LeaderRefused or CallerRefused."""
+        """Put the values of lacked fields back into the rows, events and jobs of the transaction.
+
+        Raises LeaderRefused or CallerRefused if a value cannot be kept.
+        """
         self._given.update((each.label, *item) for each in self.arguments for item in each.used.items())
         encoded = [each for each in encoded if self._parts_of(each[0].store).is_needed]
         for draft, rows in encoded:
@@ -166,7 +177,10 @@ class HiddenFields:
             self.possible_copies.setdefault(field, set()).add(place)
 
     def _note_in_timer(self, part: Part, gone: Mapping[Part, str]) -> None:
-        """A timer cannot hold the fields that the leader lacks. gone: the records that no row has any more."""
+        """Report or refuse the values that a record loses in a timer, which cannot hold fields that the leader lacks.
+
+        gone: the records that no row has any more, each with the name of its former row.
+        """
         if (source := self.read.get(id(part.value))) is None:
             self._note_created(part)
             # The timer forgets these defaults, so a row that gets this record keeps its value.
@@ -186,7 +200,9 @@ class HiddenFields:
         return part.used.keys() - self._created[part.label]
 
     def _read_and_changed(self, encoded: list[tuple[Draft, Encoded]]) -> Iterator[tuple[Part, str]]:
-        """The parts of the rows that the command has overwritten, or has read and deleted, each with the name of its row."""
+        """The parts of the rows that the command has overwritten, or has read and deleted, each with the name of its
+        row.
+        """
         for draft, rows in encoded:
             changed = {*draft.removed, *(key for key, _ in rows)}
             for (store, key), row in self._rows.items():
@@ -195,7 +211,10 @@ class HiddenFields:
                     yield from ((part, place) for part in row)
 
     def require_complete_jobs(self) -> None:
-        """A worker takes each default in a job for a value, and may save it. Raises LeaderRefused or CallerRefused."""
+        """Refuse a job with a record of an argument's class whose lacked fields are unset, unless a row gets it too.
+
+        A worker would take each default for a real value, and might save it. Raises LeaderRefused or CallerRefused.
+        """
         for change, job in self.messages:
             for part, name in self._unknown(job):
                 if (
@@ -206,7 +225,10 @@ class HiddenFields:
                     raise _refusal(part, name, f"a job of {change.queue}")
 
     def partial_timers(self) -> Iterator[TimerTyped]:
-        """Remove the fields that the caller lacks from timers, which then run like its own calls. Raises CallerRefused."""
+        """Remove the fields that the caller lacks from timers, which then run like its own calls.
+
+        Raises CallerRefused.
+        """
         for change, call in self.timers:
             if unknown := list(self._unknown(call)):
                 own, fields = call.parts.stored, {(part.label, name) for part, name in unknown}
@@ -218,7 +240,7 @@ class HiddenFields:
                 yield TimerTyped(change.id, name_of_call(change.call), partial, is_partial=True)
 
     def _unknown(self, message: Part) -> Iterator[tuple[Part, str]]:
-        """The fields of its new records that nobody has set, though a row may have a value for them.
+        """Yield the lacked fields that nobody has set in the new records of a message, though rows may have values.
 
         A removed field does not count, because the release that declares its removal makes such messages for good.
         """
@@ -249,7 +271,7 @@ class HiddenFields:
             return old
         if completed == row:
             return row
-        # The code of a record has not seen the values that only the caller lacks.
+        # The record's validators have not yet seen the values that were put back for the caller, so they run now.
         checked: list[bytes] = []
         if error := failure_of(
             lambda: checked.append(store.encode(key, store.codec.decode(completed), Checks.AS_WRITTEN))
@@ -260,7 +282,11 @@ class HiddenFields:
         return completed if any(each.hidden for each in part) else checked[0]
 
     def _completed(self, part: Part, former: Part | None, place: str) -> bytes:
-        """former: what was under its key or attribute."""
+        """Encode a part with the values of its lacked fields put back, at every depth.
+
+        former: the part that was under the same key or attribute before.
+        place: names the row, queue or stream in messages.
+        """
         if (source := self.read.get(id(part.value))) is not None:
             self._stored.add(source)
             names = source.hidden
@@ -283,7 +309,7 @@ class HiddenFields:
         return part.with_items(changed)
 
     def _predecessors(self, part: Part, source: Part, place: str) -> Mapping[Any, Part]:
-        """What the parts inside this one replace, by their slots."""
+        """The former parts that the parts inside this one replace, by their field, key or position."""
         if part.record is not None or has_same_items(part, source, self._was_read):
             return source.inner
         self._changed_lists.append((part, source, place))
@@ -293,7 +319,7 @@ class HiddenFields:
         return id(part.value) in self.read
 
     def _note_update(self, part: Part, former: Part, place: str) -> None:
-        """A new record replaces one that may have a value where the caller has sent the default."""
+        """Record where a replaced record had a value in a field for which the caller has sent the default."""
         names = self._sent_defaults(part.label) & former.used.keys()
         if self._is_argument(part):
             self._reset[former] = names, place
@@ -307,7 +333,8 @@ class HiddenFields:
         return {name for owner, name in self._dropped if owner == label}
 
     def _is_argument(self, part: Part) -> bool:
-        if part.is_shared and part not in self._inside_arguments:  # New records have the same object.
+        # New records share this object, so its identity proves nothing.
+        if part.is_shared and part not in self._inside_arguments:
             return False
         return part.value is not None and id(part.value) in self._argument_ids
 
@@ -335,7 +362,7 @@ class HiddenFields:
         return set() if self._was_read(part) else part.lacked.keys() - self._set_or_sent_in(part)
 
     def _note_created(self, part: Part) -> set[str]:
-        """Returns the lacked fields that the command or its caller has set."""
+        """Record that the command has created this part. Returns the lacked fields that it or its caller has set."""
         names = self._set_or_sent_in(part)
         if part.label:
             self._created[part.label] = self._created.get(part.label, names) & names
@@ -343,12 +370,12 @@ class HiddenFields:
 
 
 def _key_text(key: Any) -> str:
-    """Long enough for a UUID, so that the user can find the row and repair it."""
+    """Format a key for a message. A UUID is shown completely, so that the user can find the row and repair it."""
     return f"{key!r:.100}"
 
 
 def _without(record: Record, fields: set[tuple[str, str]]) -> Record:
-    """No positional field moves."""
+    """Remove these fields from a record's schema. A positional record also loses all later ones, so that none moves."""
     select = takewhile if record.in_order else filter
     return replace(
         record, fields=tuple(select(lambda each: (record.label, each.name) not in fields, record.fields))

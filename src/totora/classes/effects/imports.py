@@ -1,7 +1,8 @@
-"""The entry of an import or an undo: the leader checks its rows, and every node checks the records of ready-made objects.
+"""The entry of an import or an undo: the leader checks its rows, and every node checks the records of ready-made
+objects.
 
-The leader's state lacks those objects. So if an entry has both kinds of records, only the nodes that apply it know whether it
-writes them (docs/design/transactions.md#who-checks-an-entry).
+The leader's state lacks those objects. So if an entry has both kinds of records, only the nodes that apply it know
+whether it writes them (docs/design/transactions.md#who-checks-an-entry).
 
 The leader's next command therefore waits for that outcome. An entry takes no idempotency key, because its expected
 values already protect a repetition.
@@ -48,7 +49,10 @@ _DEPLOYING: Final = "the members may have different fields: import when all run 
 
 
 def record_piece(state: LeaderState, id: bytes, offset: int, data: bytes, is_last: bool) -> list[int] | None:
-    """See `Records.write_piece`. The effects of the last piece have the whole records, so no other node needs the pieces."""
+    """Execute `Records.write_piece` on the leader's state: collect a chunk of an import, and import after the last.
+
+    The effects of the last chunk have the whole records, so no other node needs the chunks.
+    """
     whole = state.program.records.uploads.joined(id, offset, data, is_last)
     if not whole:
         return None if whole is None else []
@@ -56,7 +60,7 @@ def record_piece(state: LeaderState, id: bytes, offset: int, data: bytes, is_las
 
 
 def record_undo(state: LeaderState, id: bytes, offset: int, data: bytes, is_last: bool) -> list[int] | None:
-    """Like `Records.undo`, on the leader's state."""
+    """Execute `Records.undo` on the leader's state: collect a chunk of an undo, and write its rows after the last."""
     whole = state.program.records.uploads.joined(id, offset, data, is_last)
     if not whole:
         return None if whole is None else []
@@ -81,7 +85,10 @@ def record_import(
     *,
     is_in_pieces: bool = False,
 ) -> list[int] | None:
-    """Like `Records.write`, on the leader's state. None: the entry has no rows, so every node executes it."""
+    """Execute an import (`Records.write`) on the leader's state, and return the positions of the conflicting rows.
+
+    Returns None if the leader has nothing to write or convert, so that every node executes the entry.
+    """
     rows, others = _divided(state, version, names, changes)
     fitted = _fitted_values(state, version, names, others, is_forced)
     others = [(position, fitted.get(position, each)) for position, each in others]
@@ -97,7 +104,10 @@ def record_import(
 def _divided(
     state: LeaderState, version: int, names: Sequence[Name], changes: Sequence[_Record]
 ) -> tuple[list[tuple[int, _Record]], list[tuple[int, _Record]]]:
-    """The rows, and the records of ready-made objects, each with its position. Raises InvalidRequest, EntryTooLarge."""
+    """Split an import into rows and records of ready-made objects, each with its position in the entry.
+
+    Raises InvalidRequest or EntryTooLarge.
+    """
     program = state.program
     program.records.require_valid(version, changes)
     rows: list[tuple[int, _Record]] = []
@@ -166,7 +176,10 @@ def _fitted_values(
     changes: list[tuple[int, _Record]],
     is_forced: bool,
 ) -> dict[int, _Record]:
-    """By position, the records of each `Dict` and `Set` whose agreed type is not that of this release, in the agreed form."""
+    """Convert the imported records of each `Dict` and `Set` whose agreed type differs from that of this release.
+
+    Returns the converted records by their position in the entry.
+    """
     program, fitted = state.program, dict[int, _Record]()
     for index, source in (
         program.records.sources_for(names, changes).items() if program.database.catalog else ()
@@ -198,7 +211,10 @@ def _decodes(source: Source, value: bytes) -> bool:
 
 
 def _may_differ(program: Program, source: Source, value: bytes) -> bool:
-    """Whether the importer may have other fields than this leader. It has compared its types with those of any one member."""
+    """Whether the importer may have other fields than this leader.
+
+    That is possible during a deploy, because the importer has compared its types with only one of the members.
+    """
     if not source.schema.records:
         return False
     agreed, own = program.database.agreed.get(source.name), msgspec.msgpack.encode(source.schema)

@@ -55,21 +55,26 @@ _ENCODE: Final = msgspec.msgpack.Encoder().encode
 
 
 class LeaderState:
-    """Create it when all earlier commands are applied. One thread at a time may then use it, while the node applies more.
+    """The leader's private copy of the state, on which it executes commands before they are committed.
 
-    That is safe, because it has its own copy of all that later entries change, or notes each such change before it is applied.
+    Create it when all earlier commands are applied. One thread at a time may then use it, while the node applies more.
+    That is safe, because it has its own copy of all that later entries change, or records each such change before it is
+    applied.
 
-    rules: those of the entries that get its effects. They are at least `Rule.EFFECTS`.
+    rules: the rules of the entries that get its effects. They are at least `Rule.EFFECTS`.
     rows: its own version of the database.
     counters: the latest IDs, positions and time, by the `id` of their owner.
     keys: the idempotency keys that were used since `settle`.
-    changes: those of the current call. command: its name. is_timer: a timer has made it.
-    unchanged: the keys that it has assigned, deleted or fetched without a change.
-    caller: how that call differs in the release that has sent it, such as the fields that it lacks; None: not at all.
-    size_bytes: of all changes so far. room_bytes: how much the current request may add.
-    is_uncertain: it has the rows of an import that the nodes may still refuse (`imports`), the failure of an interrupted
-        call, or timers that an operator has cancelled. No later call can use it.
-    is_changing: it has only a part of a transaction, which its `changes` may contain completely. An error now stops the node.
+    changes, command: the changes and the name of the current call.
+    is_timer: whether a timer has made that call.
+    unchanged: the keys that the call has assigned, deleted or fetched without a change.
+    caller: how the call differs in the release that has sent it, such as the fields that it lacks, or None.
+    size_bytes: the size of all changes so far.
+    room_bytes: how much the current request may add.
+    is_uncertain: True if no later call can use this state. It then has the rows of an import that the nodes may still
+        refuse (`imports`), the failure of an interrupted call, or timers that an operator has cancelled.
+    is_changing: True while it has only a part of a transaction, which `changes` may contain completely. An error then
+        stops the node.
     """
 
     def __init__(self, program: Program, rules: int) -> None:
@@ -101,7 +106,7 @@ class LeaderState:
         self.is_changing = False
 
     def settle(self) -> None:
-        """All its commands are applied, so the applied state has their timers and keys."""
+        """Forget the timers and keys of the executed commands. Call this once the applied state has them all."""
         self.timers.settle()
         self.keys.clear()
 
@@ -138,13 +143,13 @@ class LeaderState:
         unchanged: tuple[UnchangedKeys, ...] = ()
         for draft, written in self._as_agreed(changes, encoded):
             before = self.rows[draft.store.table]
-            rows = draft.changed(written, before)  # The log gets no row whose bytes stay the same.
+            rows = draft.changed(written, before)  # Rows whose bytes stay the same are left out of the log.
             if draft.missed or len(rows) < len(draft.written):
                 note = unchanged_keys(self._names[draft.store], draft, rows, self._rules)
                 if note is not None:
                     unchanged += (note,)
                     size_bytes += len(_ENCODE(note))
-            has_taken_copy = draft.rows is not before  # For example by `clear`.
+            has_taken_copy = draft.rows is not before  # For example, `clear` gives a draft its own rows.
             has_indexes = before.derived is not None
             if not (rows or draft.removed or has_taken_copy or has_indexes):
                 continue
@@ -203,7 +208,7 @@ class LeaderState:
     def keep(
         self, changes: list[Change], encoded: list[tuple[Draft, Encoded]], staged: dict[Any, Any]
     ) -> None:
-        """Let later transactions see this one. It checks nothing."""
+        """Add the changes of a transaction to this state without any check, so that later transactions see them."""
         for draft, rows in encoded:
             table = draft.store.table
             self.rows[table] = draft.applied_to(self.rows[table], rows)
@@ -245,7 +250,7 @@ class LeaderState:
         return self._hidden | self.caller.lacked if self.caller else self._hidden
 
     def hidden_fields(self) -> HiddenFields | None:
-        """For a new transaction; None: it needs none."""
+        """Create the `HiddenFields` of a new transaction, or return None if neither leader nor caller lacks a field."""
         if not self.lacked:
             return None
         return HiddenFields(
@@ -267,7 +272,7 @@ class LeaderState:
 
 
 class CheckedTransaction(Transaction):
-    """The transaction if the caller has another release, or the leader lacks stored fields.
+    """A transaction with the extra checks for a caller of another release, or for a leader that lacks stored fields.
 
     It fails unless the caller can read its result, and it resets no field that one of them lacks.
     """
@@ -300,7 +305,7 @@ class CheckedTransaction(Transaction):
         self._sent = value
 
     def add(self, change: Change, effect: Any, values: tuple[Any, ...]) -> None:
-        """Take messages apart now, because the command may change their objects afterwards."""
+        """Add a change, and note the records in its timer, job or event now, before the command can modify them."""
         super().add(change, effect, values)
         if self._fields is None:
             return
@@ -322,7 +327,7 @@ class CheckedTransaction(Transaction):
         partial_types: list[TimerTyped] = []
         if self._fields is not None:
             self._fields.complete(encoded)
-            if not leader.is_timer:  # It could never be sent again by another release.
+            if not leader.is_timer:  # A refused timer could never be sent again by another release.
                 self._fields.require_complete_jobs()
             if leader.timers.records_types:
                 partial_types += self._fields.partial_timers()
@@ -333,7 +338,7 @@ class CheckedTransaction(Transaction):
 
 
 def _counted(program: Program) -> Iterator[tuple[object, tuple[str, ...]]]:
-    """Everything for which a transaction may call `staged`."""
+    """Yield each object whose counters a transaction may change through `staged`, with the names of those counters."""
     yield program.timers, TIMER_COUNTERS
     for replica in program.listed.values():
         if isinstance(replica, Queue):

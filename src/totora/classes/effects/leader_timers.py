@@ -20,10 +20,13 @@ _ENCODE: Final = msgspec.msgpack.Encoder().encode
 
 
 class LeaderTimers:
-    """A part of `LeaderState`. It has only what has changed since `settle`, and reads all else from the applied timers.
+    """The timers of a `LeaderState`.
 
-    rules: those of the entries that get the effects. Members with earlier rules do not know all changes of timers:
-    records_types: whether the log gets `TimerTyped`. records_failures: whether it gets `TimerFailed`.
+    It holds the changes since `settle`, and reads all else from the applied timers.
+
+    rules: the rules of the entries that get the effects.
+    records_types, records_failures: whether the log gets `TimerTyped`, and `TimerFailed`. Members with earlier rules do
+        not know these changes.
     """
 
     def __init__(self, program: Program, rules: int) -> None:
@@ -38,17 +41,20 @@ class LeaderTimers:
         self._candidates: Final[list[tuple[int, int]]] = []
         """A heap of times and IDs, for `earliest`."""
         self._typed: Final[dict[str | int, int]] = {}
-        """The first timer that this leader has set for each command, and each repeating one by its ID. `settle` keeps them."""
+        """The ID of the first timer whose type this leader has recorded, by command, or by ID for a repeating timer.
+
+        `settle` does not clear this.
+        """
 
     def settle(self) -> None:
-        """All commands are applied, so the applied state has their timers."""
+        """Forget the changed timers. Call this when all commands are applied, so that the applied state has them."""
         self._changed.clear()
         self._periods.clear()
         self._partial.clear()
         self._candidates.clear()
 
     def pending(self, id: int) -> tuple[int, bytes] | None:
-        """The time and the call of a timer; None: it is not pending."""
+        """The time and the call of a timer, or None if it is not pending."""
         if id in self._changed:
             return self._changed[id]
         applied = self._program.timers
@@ -57,11 +63,11 @@ class LeaderTimers:
         return None if due_ns is None or call is None else (due_ns, call)
 
     def read(self, id: int, call: bytes) -> tuple[bytes, CallMatch | None]:
-        """See `TimerTypes.read`."""
+        """Convert the call of a timer for this release, as `TimerTypes.read` does. Raises Mismatch."""
         types = self._program.timer_types
         has_single_type = id >= OWN_IDS or id in self._partial or id in types.single
         first_typed = self._typed.get(id if has_single_type else name_of_call(call))
-        # This leader has set it, so it has this release's type.
+        # This leader has set the timer, so its call has this release's type.
         if first_typed is not None and first_typed <= id:
             return call, None
         return types.read(id, call, self._program.interface, self._partial.get(id, b""))
@@ -87,16 +93,17 @@ class LeaderTimers:
         return list(types.values())
 
     def next_run(self, id: int, due_ns: int, call: bytes, now_ns: int) -> Change | None:
-        """The change that sets a timer again after it has fired; None: it does not repeat."""
+        """The change that sets a timer again after it has fired, or None if it does not repeat."""
         period_ns = self._periods.get(id) or self._program.schedules.periods.get(id)
         return next_run(id, due_ns, call, period_ns, now_ns) if period_ns else None
 
     def earliest(self, id: int, due_ns: int, is_held: Callable[[int, bytes], bool]) -> int:
-        """The timer to fire for an entry of this one. Entries come in the order of the applied timers.
+        """Choose the timer that the entry for the timer `id` fires.
 
-        A command may have set an earlier one since. This one then remains a candidate for the following entries.
+        Entries come in the order of the applied timers, but a command may have set an earlier timer since. That one
+        fires then, and `id` remains a candidate for the following entries.
 
-        is_held: gets the ID and the call of a candidate. One that is held gets an entry of its own in a later round.
+        is_held: gets the ID and the call of a candidate. A held timer gets an entry of its own in a later round.
         """
         heappush(self._candidates, (due_ns, id))
         while True:

@@ -3,7 +3,8 @@
 They have no keys, so nothing says which former item a new record stands for. A list that loses an item with a lacked
 value therefore cannot get a new record without one, unless it is unchanged or only keeps its latest items.
 
-Only positions decide whether a list keeps its latest items, because a new item may equal a changed copy of the dropped one.
+Only positions decide whether a list keeps its latest items, because a new item may equal a changed copy of the dropped
+one.
 """
 
 from __future__ import annotations
@@ -48,7 +49,10 @@ def lost_values(part: Part, former: Part, unset_in: Callable[[Part], set[str]]) 
 
 
 def _oldest_items(part: Part, former: Part) -> Iterator[Part]:
-    """Those that a list has dropped to keep its latest items. It may be inside an item that was rebuilt at its position."""
+    """Yield the items that a list has dropped in order to keep only its latest ones.
+
+    The list may be inside an item that was rebuilt at its position.
+    """
     items, former_items = _items_of(part), _items_of(former)
     if part.is_sequence and _keeps_latest(items, former_items):
         yield from _without(former_items, items)
@@ -67,7 +71,7 @@ def _keeps_latest(items: list[Part], former_items: list[Part]) -> bool:
 
 
 def _items_of(part: Part) -> list[Part]:
-    """Those that have no key, and contain records."""
+    """The items of a collection that have no key and contain records."""
     return [item for slot, item in part.inner.items() if type(slot) is int and _records_in([item])]
 
 

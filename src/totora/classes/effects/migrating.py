@@ -1,6 +1,7 @@
 """`MigrationRecorder`: runs the migrations of an upgrade on a `LeaderState`, and returns their encoded effects.
 
-The applied state stays as it is, also its version. So a failed or abandoned attempt needs no clean-up (docs/design/rules.md).
+The applied state stays as it is, also its version. So a failed or abandoned attempt needs no clean-up
+(docs/design/rules.md).
 """
 
 from __future__ import annotations
@@ -36,7 +37,9 @@ _TOO_LARGE: Final = (
 
 
 class _MigratedState(LeaderState):
-    """Its `changes` have no rows. Several migrations may write the same row, so the tables are compared at the end.
+    """The state on which the leader runs migrations.
+
+    Its `changes` have no rows. Several migrations may write the same row, so the tables are compared at the end.
 
     used: the tables that a migration has used, each with whether one has cleared it.
     """
@@ -54,10 +57,12 @@ class _MigratedState(LeaderState):
 
 
 class MigrationRecorder:
-    """Create it when all commands of the log are applied. Another thread may then call `record`, once.
+    """Runs the migrations of one upgrade at the leader, without changing the applied state.
+
+    Create it when all commands of the log are applied. Another thread may then call `record`, once.
 
     before, now: the version in force, and the new one.
-    name: that of the migration that is running, for other threads.
+    name: describes the migration that is running, for other threads.
     """
 
     def __init__(
@@ -74,12 +79,14 @@ class MigrationRecorder:
         self._state: Final = _MigratedState(program, rules)
         self._state.rows.update((table, rows.unshared()) for table, rows in list(self._state.rows.items()))
         self._written: Final = LeaderState(program, rules)
-        """Gets the outcome of all migrations, and checks and describes it like that of a command."""
+        """A second state, which gets the outcome of all migrations, and checks and encodes it like that of a
+        command.
+        """
         self._written.rows.update((table, Rows(rows)) for table, rows in list(self._written.rows.items()))
         self._before_rows: Final = {table: Rows(rows) for table, rows in self._written.rows.items()}
         for rows in self._written.rows.values():
             rows.derived = (
-                None  # It gets the rows in portions, between which a unique index may have duplicates.
+                None  # No indexes: rows arrive in portions, between which a unique index may have duplicates.
             )
         due = CatalogChanges(program, now).due(have_types=bool(do_members_agree()), have_tables=False)
         self._first = list(due) if program.database.catalog else []
@@ -93,7 +100,10 @@ class MigrationRecorder:
         self.name = "the migration"
 
     def record(self) -> list[bytes]:
-        """The items for `pieces_of`. Raises MigrationFailed. Call it within a new `CurrentCall`."""
+        """Run the migrations, and return their encoded effects for `pieces_of`.
+
+        Call it within a new `CurrentCall`. Raises MigrationFailed.
+        """
         HERE.call.rows = self._state.rows
         HERE.call.new_command = self._state.new_transaction
         skip_numbers(self._state, self._next_number, _hook_failed)
@@ -116,7 +126,9 @@ class MigrationRecorder:
             ) from error
 
     def _store_indexed_fields(self) -> None:
-        """Write what decoding fills in, whether or not a migration changes these rows."""
+        """Store the indexed fields that so far only decoding fills in, whether or not a migration changes these
+        rows.
+        """
         for store, keys in self._unindexed.items():
             rows = self._state.rows[store.table]
             self._state.used.setdefault(store, False)
@@ -130,14 +142,17 @@ class MigrationRecorder:
                 ) from error
 
     def _convert(self, version: int) -> None:
-        """From the version that converts a class on, its tables are in the order of their keys."""
+        """Put the tables into the order of their keys, for each class that is transactional as of this version."""
         rows = self._state.rows
         for store in self._program.stores.values():
             if store.replica.__totora_converted__ <= version:
                 rows[store.table] = Rows(rows[store.table])
 
     def _remove(self, version: int) -> None:
-        """Later migrations see the initial state of a removed object. Each node discards the real one itself."""
+        """Reset the objects that this version removes, so that later migrations see their initial state.
+
+        Each node discards the real state itself.
+        """
         for replica in self._program.objects.values():
             if replica.__totora_transactional__ and lifetime_of(replica).removed == version:
                 for attribute in row_attributes(state_of(type(replica)).attributes):
@@ -145,7 +160,7 @@ class MigrationRecorder:
                     self._state.rows[store.table] = attribute.initial_rows(store)
 
     def _items(self) -> Iterator[bytes]:
-        """There is at least one, so that no node runs the migrations itself."""
+        """Yield the encoded effects of all migrations. There is at least one item, so that no node runs them itself."""
         written = self._written
         if self._first:
             yield encode_effects(Effects(self._first))
@@ -176,7 +191,10 @@ class MigrationRecorder:
                 yield draft, [(key, row) for key, row in changed.items() if row is not None]
 
     def _other_changes(self) -> Iterator[list[Change]]:
-        """Jobs, timers and events, in their order. All migrations have the same time, so the log needs it once."""
+        """Yield the changes of jobs, timers and events in portions, in their order.
+
+        All migrations have the same time, so only the first `TimeRead` is kept.
+        """
         portion: list[Change] = []
         has_time = False
         for change in self._state.changes:
@@ -194,7 +212,7 @@ def _hook_failed(error: Exception) -> None:
 
 
 def _differences(old: Rows, new: Rows) -> Iterator[dict[Any, bytes | None]]:
-    """The new row of each key whose row differs, in portions; None: it was deleted."""
+    """The new row of each key whose row differs, in portions, or None if it was deleted."""
     starts = [keys[0] for keys, _ in new.spans()]
     for start, stop in pairwise([None, *starts[1:], None]):
         keys, rows = next(new.spans(start, stop), ([], []))

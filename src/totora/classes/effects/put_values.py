@@ -14,15 +14,19 @@ from ...schema.translation import ARRAYS, MAPS
 
 
 class PutFitting(Fitting):
-    """Raises Unfit. It changes as little as possible, because `swap` compares bytes, and nothing in a member of a set."""
+    """Converts a caller's encoded value to the agreed type, and raises Unfit if that is not possible.
+
+    It changes as little as possible, because `swap` compares bytes. It changes nothing in a member of a set.
+    """
 
     def __init__(self, written: Schema, agreed: Schema, is_set: bool) -> None:
         names = {field.name for each in written.records for field in each.fields}
         removed = {name for each in agreed.records for name, _ in each.removed}
         source = without_removed(written, agreed, kept=names - removed)
         found = SchemaComparison(written, agreed, Use.STATE)
-        # A caller omits the defaults of marked fields, and a struct may omit all. They are written if the agreed type has
-        # others. The same holds if it omits none, because a later release may then change them.
+        # A caller omits the defaults of fields with a version, and a struct may omit all defaults. They are written out
+        # if the agreed type has other defaults. They are also written if the agreed type omits none, because a later
+        # release may then change them.
         filled = {
             old
             for old, new in found.compared
@@ -42,7 +46,10 @@ class PutFitting(Fitting):
 
 
 def lacked_fields(known: Schema, stored: Schema, version: int) -> set[tuple[str, str]]:
-    """Like `Matching.lacked`. A field also counts while its removal is not in force."""
+    """The fields of the type `stored` that the type `known` lacks, each with the name of its class.
+
+    Unlike in `Matching.lacked`, a removed field counts too while its removal is not in force.
+    """
     records = (
         replace(each, removed=tuple(one for one in each.removed if one[1] <= version))
         for each in known.records
@@ -51,7 +58,10 @@ def lacked_fields(known: Schema, stored: Schema, version: int) -> set[tuple[str,
 
 
 def with_removed_fields(own: Schema) -> Schema:
-    """A type before its removals, as far as the marks tell. They name no default, so each value of such a field counts."""
+    """Reconstruct a type as it was before its fields were removed, as far as `removed=` tells.
+
+    That declaration names no default, so each value of such a field counts as set.
+    """
     records = []
     for each in own.records:
         removed = (Field(name, "any", optional=True, attribute=name) for name, _ in each.removed)

@@ -41,7 +41,7 @@ from .leader_state import LeaderState
 from .timer_pauses import TimerPauses
 
 INTERRUPTED_MAX: Final = 3
-"""After so many interrupted calls, the remaining commands of their request fail without an execution."""
+"""After this many interrupted calls, the remaining commands of their request fail without an execution."""
 
 SUSPENDED_NS: Final = 300_000_000_000
 
@@ -59,16 +59,19 @@ class Role(enum.Enum):
     """What the leader must do with a call."""
 
     USER = enum.auto()
-    """Execute it: it is a command of a transactional class."""
+    """A command of a transactional class, which the leader executes."""
     KEYED = enum.auto()
     TIMER = enum.auto()
     IMPORT = enum.auto()
     CANCEL = enum.auto()
-    """Take a new state afterwards. Every node executes it, and it removes timers that commands can read."""
+    """An operator's cancellation of timers, which every node executes.
+
+    Commands can read those timers, so the leader takes a new state afterwards.
+    """
     JOB = enum.auto()
-    """Count its ID. Every node executes it."""
+    """A `put` into a queue, which every node executes. The leader only counts the ID that the job takes."""
     OTHER = enum.auto()
-    """Nothing: every node executes it, and it changes nothing that a command can read."""
+    """A call that every node executes, and that changes nothing that a command can read. The leader passes it on."""
 
 
 def roles_of(program: Program) -> dict[str, Role]:
@@ -80,7 +83,10 @@ def roles_of(program: Program) -> dict[str, Role]:
 
 
 def may_run_commands(program: Program, batch: Batch) -> bool:
-    """Whether a batch without effects may run a command of the user. A leader that runs commands once appends no such batch."""
+    """Whether a batch without effects may run a command of the user.
+
+    A leader that runs commands once appends no such batch.
+    """
     for call in batch.each_payload():
         try:
             name = name_of_call(bytes(call))
@@ -105,7 +111,11 @@ def _role_of(kind: CallType) -> Role:
 
 
 class _DueTimer(Struct, gc=False):
-    """converted: its call in the form of this release. now_ns: the time of its command."""
+    """A timer that the leader is about to run.
+
+    converted: its call in the form of this release.
+    now_ns: the time that its command sees.
+    """
 
     id: int
     due_ns: int
@@ -125,11 +135,14 @@ class _Late(Exception):
 
 
 _LATE_ITEM: Final = checked_item(Effects([], None, encode_exception(0, too_late())))
-"""It is encoded once, because a refusal must cost less than an execution."""
+"""The effects of a call that is refused as too late. They are encoded once, so that a refusal is cheap."""
 
 
 def _item_of(effects: Effects) -> bytes:
-    """`LeaderState.commit` has checked the changes, so only the outcome can be at fault. The changes must stay."""
+    """Encode the effects of a call. If its outcome cannot be encoded, an error takes the outcome's place.
+
+    The changes must stay, and cannot be at fault, because `LeaderState.commit` has checked and applied them.
+    """
     try:
         return checked_item(effects)
     except InvalidRequest as error:
@@ -137,11 +150,14 @@ def _item_of(effects: Effects) -> bytes:
 
 
 class Recorder:
-    """Each call has its effects in `state` as soon as `record` returns. If that is interrupted, `state` must be dropped.
+    """Executes calls on the leader's state, and encodes their effects for the log.
+
+    Each call has its effects in `state` as soon as `record` returns. If that is interrupted, `state` must be dropped.
 
     read: decodes a call as the version in force does.
-    pauses: None: no timer is paused.
-    interrupted: the number of calls for which `begin` has raised CommandInterrupted. No later request may use this recorder then.
+    pauses: the pauses of timers that hang. With None, no timer is paused.
+    interrupted: the number of calls for which `begin` has raised CommandInterrupted. No later request may use this
+        recorder then.
     """
 
     def __init__(
@@ -171,7 +187,7 @@ class Recorder:
         self._is_late: Callable[[str], bool]
         self._moment: Moment
         self._now_ns: int | None = None
-        """The time of that moment, once the effects of a timer have it."""
+        """The time of commands at `_moment`, once a timer has read it."""
 
     def enter(
         self,
@@ -184,8 +200,8 @@ class Recorder:
     ) -> None:
         """Let the commands of this thread use the leader's state. Call it within a new `CurrentCall`.
 
-        begin: gets the name of each command and the ID of its timer, or 0, before any code of the user runs for it. An error
-            that it raises is the outcome of the command.
+        begin: gets the name of each command and the ID of its timer, or 0, before any code of the user runs for it. An
+            error that it raises is the outcome of the command.
         may_fire: whether there is time for another timer. Otherwise its entry does nothing, and it stays due.
         is_late: whether the caller has no time left for the command with this name. It then fails with Overloaded.
         gets_signals: this thread may run signal handlers. Their exceptions can come at any line. So `record` raises
@@ -201,7 +217,10 @@ class Recorder:
         HERE.call.new_command = self.state.new_transaction
 
     def record(self, call: bytes, matches: dict[str, CallMatch] | None = None) -> bytes:
-        """Execute a call, and return its item for `pieces_of`. matches: see `Proposed`."""
+        """Execute a call, and return its encoded effects for `pieces_of`.
+
+        matches: for each command, how it differs in the caller's release (`Proposed`).
+        """
         state = self.state
         self._matches = matches
         changes: list[Change] = []
@@ -223,7 +242,7 @@ class Recorder:
             may_be_of_signal = self._gets_signals and (follows_commit or not isinstance(error, Exception))
             if state.is_changing or may_be_of_signal:
                 raise
-            # No other node executes it, so even a lack of memory is only its result.
+            # No other node executes the call, so even a MemoryError can be its outcome without a divergence.
             effects = Effects(changes, None, escaped(self._raised(error)))
         if state.unchanged and effects is not None:
             effects = NotedEffects(changes, effects.result, effects.raised, effects.typed, state.unchanged)
@@ -232,7 +251,10 @@ class Recorder:
         return item
 
     def _begin(self, name: str, timer: int) -> None:
-        """Call this before any code of the user. Its error is the outcome of the call. timer: 0: a client has made the call."""
+        """Announce a call before any code of the user runs for it. An error from here is the outcome of the call.
+
+        timer: identifies the timer that makes the call. It is 0 for the call of a client.
+        """
         self.state.command = name
         self.state.is_timer = bool(timer)
         if not timer and self._is_late(name):  # A timer has no caller, so it is never too late.
@@ -259,7 +281,7 @@ class Recorder:
         return VersionTooNew(0, f"{name} is new, and cannot be used until {awaited}")
 
     def _raised(self, error: BaseException) -> Raised:
-        """Encoding an error runs code of the user, which may raise anything."""
+        """Encode the error of a command. That runs code of the user, so a plain message replaces it on any failure."""
         try:
             return encode_exception(0, self._as_exception(error))
         except CallInterrupted:
@@ -278,7 +300,7 @@ class Recorder:
         return RuntimeError(f"{self._name} raised {type(error).__name__}").with_traceback(error.__traceback__)
 
     def _effects_of(self, call: bytes) -> Effects | None:
-        """None: every node executes the call."""
+        """Handle a call according to its `Role`. Returns its effects, or None if every node executes it."""
         role = self._role(call)
         if self.state.is_uncertain and role not in (Role.JOB, Role.OTHER):
             raise InvalidRequest(
@@ -292,7 +314,8 @@ class Recorder:
             return self._fire(self._decoded(call).id)
         if role is Role.IMPORT:
             return self._import(call)
-        if self._name != RENEWAL and self._is_late(self._name):  # A holder relies on each committed renewal.
+        # A renewal is never refused as late, because the holder of a lease relies on each committed one.
+        if self._name != RENEWAL and self._is_late(self._name):
             raise _Late
         if role is Role.CANCEL:
             cancel = self._decoded(call)
@@ -302,7 +325,7 @@ class Recorder:
         return None
 
     def _end_pauses(self, id: int, command: str) -> None:
-        """The arguments are those of `Schedules.cancel`."""
+        """End the pauses of the timers that an operator cancels: all of `command`, or else the timer `id`."""
         if command:
             self._pauses.forget_command(command)
         elif (pending := self.state.timers.pending(id)) is not None:
@@ -310,7 +333,10 @@ class Recorder:
             self._pauses.forget_timer(id, name_of_call(call))
 
     def _role(self, call: bytes) -> Role:
-        """A call that this leader cannot read fails: a member with a later release must not execute it."""
+        """Make this the current call, and return its role.
+
+        A call that this leader cannot read fails, so that no member with a later release executes it.
+        """
         try:
             self._name = name_of_call(call)
         except ValueError as error:
@@ -359,13 +385,16 @@ class Recorder:
         return Effects(self.state.changes, result if is_plain else encode(result))
 
     def _count_job(self, role: Role) -> None:
-        """No later command may give its job the ID that this call takes."""
+        """Reserve the ID that this call takes if it puts a job, so that no later command gives out the same ID."""
         if role is Role.JOB:
             replica = self._program.stored.commands[self._name].replica
             self.state.counters[id(replica.queue if isinstance(replica, Delays) else replica)].last += 1
 
     def _once(self, once: Any) -> Effects | None:
-        """A call with an idempotency key. None: every node executes it, and keeps its outcome."""
+        """Execute a call with an idempotency key, unless it is a retry.
+
+        Returns its effects, or None if every node executes it and keeps its outcome.
+        """
         state = self.state
         stored = self._program.stored
         rules = self._moment.batch.rules
@@ -405,14 +434,14 @@ class Recorder:
         return self._with_result(result)
 
     def _fire(self, id: int) -> Effects:
-        """Like `Timers.fire`. Without a `TimerFired` in the effects, the timer stays as it is."""
+        """Execute an entry of `Timers.fire` at the leader. Without `TimerFired` in the effects, the timer stays."""
         has_time = not self.interrupted and self._may_fire()
         if has_time and (timer := self._choose_timer(id)) is not None:
             self._run_timer(timer)
         return Effects(self.state.changes)
 
     def _choose_timer(self, id: int) -> _DueTimer | None:
-        """The timer that the entry for this one runs; None: it runs none."""
+        """Choose the timer that the entry for the timer `id` runs. Returns None if it runs none."""
         timers = self.state.timers
         pending = timers.pending(id)
         if pending is None:  # It has fired or was cancelled since this entry was made.
@@ -436,7 +465,7 @@ class Recorder:
         return bool(pauses.held) and pauses.reason_to_hold(id, name_of_call(call)) is not None
 
     def _run_timer(self, timer: _DueTimer) -> None:
-        """Remove it, set its next run if it repeats, and execute its command."""
+        """Remove a timer, set its next run if it repeats, and execute its command."""
         state = self.state
         self._name = name_of_call(timer.call)
         # The command of a retried timer may be gone. It then fails again.

@@ -1,4 +1,7 @@
-"""Row ranges: the leader's bytes of rows that no command has changed. They make the rows of all replicas equal (`equal_rows`)."""
+"""Row ranges: the leader's bytes of rows that no command has changed.
+
+They make the rows of all replicas equal (`equal_rows`).
+"""
 
 from __future__ import annotations
 
@@ -16,10 +19,13 @@ from ..store.equal_rows import ALL, Extents
 
 ROWS_MAX: Final = 4_096
 BYTES_MAX: Final = 128 << 10
-"""The ranges that are appended together end with the row that reaches one of these limits. A node applies them in one step."""
+"""The row ranges that are appended together end with the row that reaches this size, or `ROWS_MAX`.
+
+A node applies them in one step.
+"""
 
 DECODED_COST: Final = 16
-"""A row that the leader must decode counts as this many."""
+"""A row that the leader must decode counts as this many rows towards `ROWS_MAX`."""
 
 _ENCODE: Final = msgspec.msgpack.Encoder().encode
 
@@ -27,7 +33,11 @@ _ENCODE: Final = msgspec.msgpack.Encoder().encode
 def next_ranges(
     program: Program, extents: Extents, tables: Mapping[Name, Store], rows_of: Version
 ) -> list[RowRange]:
-    """The ranges that follow the applied ones. rows_of: the rows of each store at the end of the log."""
+    """Build the next row ranges to copy into the log.
+
+    extents: how far each table is copied already.
+    rows_of: the rows of each table at the end of the log.
+    """
     ranges: list[RowRange] = []
     count = size_bytes = 0
     for name, store in tables.items():

@@ -1,4 +1,6 @@
-"""`TimerPauses`: timers that keep hitting the time limit run less and less often, because each run blocks all commands."""
+"""`TimerPauses`: timers that keep hitting the time limit run less and less often, because each run blocks all
+commands.
+"""
 
 from __future__ import annotations
 
@@ -7,19 +9,21 @@ from typing import Final, NamedTuple, TypeAlias
 from ..declaring.timers import REPEATING_IDS
 
 DOUBLINGS_MAX: Final = 6
-"""The longest pause is 64 time limits, which is 53 minutes by default."""
+"""How often a pause can double. The longest pause is 64 time limits, which is 53 minutes by default."""
 
 RECORDS_MAX: Final = 1_024
-"""Beyond this, the oldest record is forgotten."""
+"""The maximum number of timers and commands whose interruptions are remembered. The oldest is forgotten first."""
 
 Key: TypeAlias = int | str
 """The ID of a repeating timer, or the name of a command for all its timers."""
 
 
 class Record(NamedTuple):
-    """interruptions: how many runs have hit the time limit.
+    """The interruptions of one repeating timer, or of all timers of one command.
 
-    timer: the ID of the last one. until_ns: the end of the pause after it.
+    interruptions: how many runs have hit the time limit.
+    timer: the ID of the timer that did so last.
+    until_ns: the end of the pause after that run.
     """
 
     command: str
@@ -29,15 +33,18 @@ class Record(NamedTuple):
 
 
 class TimerPauses:
-    """Only the leader knows them. Times are those of commands.
+    """Decides which timers pause after hitting the time limit, and for how long.
+
+    Only the leader knows the pauses. All times here are in the time that commands see.
 
     The first interruption causes no pause, because it may be due to the arguments of one timer, or to a slow moment.
 
     records: a job changes them in its thread, so other threads read a copy.
-    timed_out: the times of the timers whose arguments could not be checked within the time limit, by ID. These runs fail.
-    held: what the latest round has left out. It stays the same during the round, so that the end of a pause cannot let a
-        later timer run before an earlier one. A pause that begins within a round, as after a run of `timed_out`, applies
-        from the next round on.
+    timed_out: the times of the timers whose arguments could not be checked within the time limit, by ID. These runs
+        fail.
+    held: what the latest round has left out. It stays the same during the round, so that the end of a pause cannot let
+        a later timer run before an earlier one. A pause that begins within a round, as after a run of `timed_out`,
+        applies from the next round on.
     """
 
     def __init__(self, limit_ns: int) -> None:
@@ -51,13 +58,14 @@ class TimerPauses:
         return {key: each.until_ns for key, each in dict(self.records).items() if each.until_ns > now_ns}
 
     def reason_to_hold(self, id: int, command: str) -> Key | None:
-        """None: this timer may run in the current round."""
+        """The key of the pause that holds this timer back, or None if it may run in the current round."""
         if command in self.held:
             return command
         return id if id in self.held else None
 
     def interrupted(self, id: int, command: str, now_ns: int) -> None:
-        # A repeating timer that hangs alone does not pause the others. If several hang, their own pauses would not be enough.
+        # A repeating timer that hangs alone does not pause the others. If several hang, their own pauses would not be
+        # enough.
         latest = self.records.get(command)
         if latest is None or latest.timer != id:
             self._count(command, id, command, now_ns)
@@ -78,10 +86,11 @@ class TimerPauses:
         return self._limit_ns << min(interruptions, DOUBLINGS_MAX)
 
     def ended(self, id: int, command: str, now_ns: int) -> None:
-        """A run has ended within the time limit.
+        """Record that a timer has ended within the time limit.
 
         That alone proves little, because only some of the timers may hang. So a record stays until there has been no
-        interruption for as long as the longest pause takes. Otherwise timers that hang a little later each would never be paused.
+        interruption for as long as the longest pause takes. Otherwise timers that hang a little later each would never
+        be paused.
         """
         for key in id, command:
             record = self.records.get(key)
@@ -89,18 +98,21 @@ class TimerPauses:
                 del self.records[key]
 
     def forget_timer(self, id: int, command: str) -> None:
-        """An operator has cancelled this timer. It may have been the last one of its command that hangs."""
+        """End the pauses of a cancelled timer and of its command, because it may have been the last one that hangs."""
         self.records.pop(id, None)
         self.records.pop(command, None)
 
     def forget_command(self, command: str) -> None:
-        """An operator has cancelled all its timers."""
+        """End all pauses of a command, after an operator has cancelled its timers."""
         for key, record in list(self.records.items()):
             if record.command == command:
                 del self.records[key]
 
     def paused(self, now_ns: int) -> dict[Key, Record]:
-        """Those that are paused. They count for one more time limit, because their next run has no outcome before that."""
+        """The records of the timers and commands that are paused.
+
+        Each counts for one more time limit after its pause, because its next run may have no outcome before that.
+        """
         return {
             key: record
             for key, record in dict(self.records).items()

@@ -23,10 +23,15 @@ _ENCODE: Final = msgspec.msgpack.Encoder().encode
 
 
 def unchanged_keys(name: Name, draft: Draft, changed: Encoded, rules: int) -> UnchangedKeys | None:
-    """changed: the rows of the draft that the log gets. None: these rules have no notes."""
+    """Build the note of the keys that a command has used in a table without changing their rows.
+
+    changed: the rows of the draft that the log gets.
+    Returns None before `Rule.UNCHANGED_KEYS`.
+    """
     if rules < Rule.UNCHANGED_KEYS:
         return None
-    changed_keys = {key: None for key, _ in changed}  # `dict(changed)` would stop all threads.
+    # `dict(changed)` would hold the GIL until it is done, and so stop all threads.
+    changed_keys = {key: None for key, _ in changed}
     fetched: list[Any] = []
     assigned: list[bytes] = []
     for key in draft.written:
