@@ -16,7 +16,7 @@ from ...raft.system.real import real_ports
 from .timers.timer_runner import TimerRunner
 
 ROUNDS_MAX: Final = 100_000
-"""The number of times at which timers may run during one call."""
+"""The maximum number of different times at which timers may run during one `advance`."""
 
 ROUND_NS: Final = 100_000_000
 

@@ -1,4 +1,4 @@
-"""Checks that each call of a node runs the body of the method of a replicated object."""
+"""Refuses methods of replicated objects whose body would not run when a node calls them, such as `async def`."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ _OBJECT_HOOKS: Final = ("forget", "prepare", "pass_time", "next_deadline", "use_
 
 
 def require_runnable_objects(machine: object) -> None:
-    """Like `require_runnable_hooks`, for a state machine that may consist of replicated objects."""
+    """Check that calling the hooks and methods of a state machine, or of its replicated objects, runs their bodies."""
     if not isinstance(machine, Objects):
         require_runnable_hooks(machine)
         return

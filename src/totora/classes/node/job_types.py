@@ -1,4 +1,7 @@
-"""`JobTypes`: writes the types of jobs to the log when releases differ in them. Old workers learn the new defaults there."""
+"""`JobTypes`: writes the types of jobs to the log when releases differ in them.
+
+Old workers learn the new defaults there.
+"""
 
 from __future__ import annotations
 
@@ -20,7 +23,10 @@ from ..ready_made.set_aside import TYPES_MAX, SetAside
 
 
 class JobTypes:
-    """stored: the catalog of the data directory, which has the types of earlier releases."""
+    """Proposes the type of a queue's jobs to the log when this node meets a release with another type.
+
+    stored: the catalog of the data directory, which has the types of earlier releases.
+    """
 
     def __init__(self, context: Context, program: Program, stored: Catalog) -> None:
         self._context, self._own = context, program.interface.values
@@ -30,13 +36,13 @@ class JobTypes:
             if isinstance(each, SetAside)
         }
         self._pending: Final[dict[tuple[str, bytes], bool]] = {}
-        """Each with whether it is being sent."""
+        """The queues and encoded types that are still to be logged, each with whether its proposal is in flight."""
         for name, types in stored.objects.items():
             for each in types.values:
                 self.compare({name: each.schema})
 
     def compare(self, values: Mapping[str, Schema]) -> None:
-        """Another release has these types of values."""
+        """Compare the types of another release with this one's, and schedule both for the log where they differ."""
         for name in self._queues:
             if name in values and values[name] != self._own[name] and len(self._pending) < TYPES_MAX:
                 for schema in (self._own[name], values[name]):

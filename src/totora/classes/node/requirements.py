@@ -16,7 +16,10 @@ from ..objects import Objects
 
 
 class Requirements(Observer):
-    """Writes the requirements of the state machine while this node leads. guard: calls a function while the node runs."""
+    """Writes the requirements of the state machine while this node leads.
+
+    guard: calls a function while the node runs.
+    """
 
     def __init__(self, engine: Engine, objects: Objects, guard: Callable[..., None]) -> None:
         self._engine = engine
@@ -26,7 +29,7 @@ class Requirements(Observer):
 
     @property
     def _may_write(self) -> bool:
-        """Whether this node leads, and knows more than the log requires."""
+        """Whether this node leads, and knows another version than the log requires."""
         state = self._engine.raft.state
         return state.role.name == "leader" and state.log.summary.machine_version != state.known_version
 
@@ -40,7 +43,7 @@ class Requirements(Observer):
         )
 
     def applied(self, _: LogIndex) -> None:
-        """More entries are executed."""
+        """Append an entry that raises the required version, if the applied state now needs a later one."""
         if not self._may_write:
             return
         state = self._engine.raft.state
@@ -56,5 +59,5 @@ class Requirements(Observer):
             self._guard(lambda: self._engine.keep_time(machine_version=version))
 
     def stop(self) -> None:
-        """The node stops. Its objects may outlive it."""
+        """Remove the callback from the objects, which may outlive the stopping node."""
         self._objects.group.on_rules = lambda: None

@@ -13,7 +13,9 @@ T = TypeVar("T")
 
 
 async def between_commands(node: Node[Any, Any, Any, Any], read: Callable[[Objects], T]) -> T:
-    """Call `read` when no command and no restore is unfinished, and return its result. It must be quick and change nothing.
+    """Call `read` when no command and no restore is unfinished, and return its result.
+
+    It must be quick and change nothing.
 
     Unlike a query, it needs no encoding, so clients cannot call it. The caller must cancel the wait if the node stops.
     """

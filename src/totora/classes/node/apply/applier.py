@@ -19,7 +19,10 @@ from .local import LocalObjects
 
 
 class ObjectsApplier(Applier):
-    """A batch of effects precedes the calls that it belongs to. Those calls are not executed again."""
+    """Applies the log to replicated objects, including the effects that the leader has recorded.
+
+    A batch of effects precedes the calls that it belongs to. Those calls are not executed again.
+    """
 
     def __init__(self, local: LocalObjects, around: Surroundings, settings: Settings) -> None:
         super().__init__(local, around, settings)
@@ -32,7 +35,8 @@ class ObjectsApplier(Applier):
     def is_between_batches(self) -> bool:
         if not isinstance(self.progress.stage, BetweenBatches):
             return False
-        # Effects that wait for their calls are no part of the state. Migrations that the leader has tried are ahead of it.
+        # Effects that wait for their calls are no part of the state. Migrations that the leader has tried are ahead of
+        # it.
         return not self._effects.is_waiting and self.migrator.tried is None
 
     def suspend(self) -> None:
@@ -40,7 +44,7 @@ class ObjectsApplier(Applier):
         self._recorded.clear()
 
     def _advance(self, stage: InSteps) -> None:
-        """Run up to the next `yield`, which follows a whole step (`marked_steps`)."""
+        """Run the next step of a stage. A step that is a `Task` may continue in a thread."""
         self.progress.stage = stage
         step = next(stage.steps, None)
         if step is None:
@@ -51,7 +55,7 @@ class ObjectsApplier(Applier):
             stage.awaits_task = not self._tasks.run(step, self.progress.applied_index, on_end)
 
     def _task_ended(self, stage: InSteps) -> None:
-        """If a snapshot has replaced the state meanwhile, nobody continues this stage."""
+        """Resume applying after a task has ended. If a snapshot has replaced the state, nobody continues this stage."""
         stage.awaits_task = False
         self.wake()
 
@@ -78,7 +82,7 @@ class ObjectsApplier(Applier):
             self._postpone_due(batch)
         effects = self._effects.of_migrations(batch) if batch.kind == Kind.NOOP else None
         self.migrator.recorded = None if effects is None else partial(self._objects.apply_migrations, effects)
-        # Whoever waits for an index must learn of each later batch, so they cannot form a group.
+        # Whoever waits for an index must learn of each later batch, so batches are then not applied as a group.
         may_join = None if self._due else self.source.upcoming
         return self._recorded if self._recorded.read(batch, may_join) else self._executed
 

@@ -1,4 +1,4 @@
-"""`RecordedBatches` stores the leader's effects."""
+"""`RecordedBatches`: applies the calls whose effects the leader has recorded."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from .local import LocalObjects
 
 
 class RecordedBatches:
-    """Batches with the effects that the leader has recorded.
+    """Applies batches of calls by their recorded effects, in place of executing them.
 
     entries: the rest of the batch: the effects of each call, or the call itself if every node executes it.
     """
@@ -35,14 +35,17 @@ class RecordedBatches:
         self.entries = NO_ENTRIES
         self.last_index: LogIndex = 0
         self._group: Sequence[Batch] = ()
-        """The batches that are applied together, because all their calls have effects. Empty: there is a single other batch."""
+        """The batches that are applied together, because all their calls have effects. Otherwise it is empty."""
 
     def clear(self) -> None:
         self.reader.clear()
         self.entries, self._group = NO_ENTRIES, ()
 
     def read(self, batch: Batch, upcoming: deque[Batch] | None) -> bool:
-        """Returns whether the batch has calls with effects. upcoming: the batches that may join its group."""
+        """Read a batch, and return whether it has calls with recorded effects.
+
+        upcoming: the later batches that may be applied together with it.
+        """
         try:
             effects = self.reader.read(batch)
         except ValueError as error:
@@ -56,7 +59,11 @@ class RecordedBatches:
         return effects is not None
 
     def _with_moments(self, batches: Sequence[Batch], effects: Iterator[Any]) -> Iterator[Effects]:
-        """Nodes form different groups. So a timer of totora's own objects, which each node executes, must see its own batch."""
+        """Yield the effects of a group of batches, and set the `Moment` of each batch before its effects.
+
+        Nodes form different groups. So a timer of totora's own objects, which each node executes, must see its own
+        batch.
+        """
         age_ns = self._time.age_ns
         for batch in batches:
             self._run.moment = Moment(batch, age_ns)
@@ -71,7 +78,10 @@ class RecordedBatches:
             self.last_index = batch.last_index if batch.count == 1 else 0
 
     def apply(self, entries: Iterable[Effects | Payload]) -> Steps[None] | None:
-        """An error stops the node, because the leader has decided their outcomes."""
+        """Apply entries until the time slice ends. Returns the remaining steps if an entry needs several.
+
+        An error in applying effects stops the node, because the leader has decided their outcome.
+        """
         progress = self._progress
         for entry in entries:
             if not isinstance(entry, Effects):
@@ -80,7 +90,7 @@ class RecordedBatches:
             elif progress.is_unusable:
                 progress.outcomes.append(None)
             else:
-                # Later effects depend on these.
+                # An entry with effects cannot be skipped, because later effects depend on it.
                 if self._skipped and progress.applied_index + 1 in self._skipped:
                     self._around.log("warning", "command_not_skipped", index=progress.applied_index + 1)
                 RUNNING[self._run] = None
@@ -98,7 +108,10 @@ class RecordedBatches:
         self._progress.outcomes.append((yield from marked_steps(self._run, steps)))
 
     def end(self, first_index: LogIndex, outcomes: list[object], moment: Moment | None) -> None:
-        """All nodes have the leader's results, so there are no digests to compare. Each keeps them for a repeated request."""
+        """Keep the outcomes of the applied batches for repeated requests, and answer the callers that wait here.
+
+        All nodes have the leader's results, so there are no digests to compare.
+        """
         progress = self._progress
         group, self._group, self.entries = self._group, (), NO_ENTRIES
         if not group:  # This node has executed some of the calls.

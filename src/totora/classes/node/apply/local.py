@@ -40,7 +40,10 @@ from .timekeeping import ObjectsTime
 
 
 class LocalObjects(LocalMachine):
-    """A state machine of replicated objects. The simulator wraps `machine` to check what it applies, but not `objects`."""
+    """A state machine of replicated objects.
+
+    The simulator wraps `machine` to check what it applies, but not `objects`.
+    """
 
     def _set_up(self) -> tuple[MachineTime, MachineState]:
         machine = self.machine
@@ -91,7 +94,7 @@ class LocalObjects(LocalMachine):
         return self.objects.program.kept.reader(self.commands)
 
     def release(self) -> tuple[str | None, tuple[str, ...]]:
-        """`release` and `lacks` of the status."""
+        """A short hash of this release and the stored names that it lacks, for `release` and `lacks` of the status."""
         name = (self.program ^ self.codec.types.stored_digest) & 0xFFFFFFFF
         return f"{name:08x}", self.objects.program.usability.lacked
 
@@ -124,7 +127,10 @@ class LocalObjects(LocalMachine):
         return EffectsApplier(self.objects.program).migrate(effects)
 
     def must_prepare(self, batch: Batch) -> bool:
-        """If every node executes a command of the user, the stored values may get other types than the agreed ones."""
+        """Whether the agreed types must be given up before this batch is executed.
+
+        If every node executes a command of the user, the stored values may get other types than the agreed ones.
+        """
         return bool(self.objects.database.agreed) and may_run_commands(self.objects.program, batch)
 
     def prepare(self) -> Steps[None]:

@@ -25,7 +25,7 @@ from ..user_code.short_code import is_short
 
 
 class ObjectQueries:
-    """The `QuerySource` of replicated objects. Only transactional ones have earlier versions."""
+    """The `QuerySource` of replicated objects. Only transactional ones can be read while commands continue."""
 
     threads_max: int = THREADS_MAX
     threads_per_method_max: int = THREADS_PER_METHOD_MAX
@@ -37,7 +37,7 @@ class ObjectQueries:
     def analyze(self, message: type) -> Method:
         kind = self._objects.kind_of_query(message)
         if self._may_run_code_for_export(kind):
-            # It belongs to no object with versions, so commands wait for it.
+            # This query cannot read an earlier version of the state, so commands wait for it.
             return Method(message.__name__, is_own=False, is_short=False, may_get_thread=True, is_pinned=True)
         is_own = self._objects.is_own_query(message)
         is_transactional = kind.replica.__totora_transactional__
@@ -51,7 +51,10 @@ class ObjectQueries:
         )
 
     def _may_run_code_for_export(self, kind: CallType) -> bool:
-        """The description of the records compares each attribute with its initial value. All else of an export uses bytes."""
+        """Whether this is the query `describe` of an export, and may run code of the user.
+
+        That query compares each attribute with its initial value. The rest of an export uses only bytes.
+        """
         program = self._objects.program
         if kind.replica is not program.records or kind.method.name != "describe":
             return False
@@ -60,7 +63,7 @@ class ObjectQueries:
 
     @cached_property
     def _decoded_later(self) -> dict[str, type]:
-        """By their names, the messages of the transactional queries whose arguments are not passive."""
+        """The message types of the transactional queries whose arguments may run code of the user, by name."""
         return {
             message.__name__: message
             for message, kind in self._objects.program.queries.items()
@@ -87,14 +90,17 @@ class ObjectQueries:
         return map(waiters_of, self._objects.listed.values())
 
     def interrupt_abandoned(self) -> None:
-        """They notice it at their next access to the state."""
+        """Do nothing, because an abandoned query is interrupted at its next access to the state."""
 
     def is_passive(self, error: RaftError) -> bool:
         return is_passive_value(error)
 
 
 class _ObjectReading:
-    """The `Reading` of a `StateVersion`. While a class is converted there is none, so all its queries are pinned."""
+    """Lets queries in a thread read a `StateVersion`.
+
+    While a plain class is being converted there is no such version, so commands wait for the queries.
+    """
 
     def __init__(self, objects: Objects, read_time: Callable[[], int] | None) -> None:
         self._objects: Final = objects

@@ -14,7 +14,10 @@ from ...transactions.running import RUNNING
 
 
 class ObjectsTime(MachineTime):
-    """Replicated objects get the complete version, and not only that of the program."""
+    """Passes the time and the version to replicated objects.
+
+    They get the whole version, not only the program's part.
+    """
 
     def __init__(self, machine: Any) -> None:
         super().__init__(machine)

@@ -11,8 +11,8 @@
 - `short_commands`: the commands that the leader executes on its event loop, which saves two changes of thread.
 - `stages`: the stages of the `Executor`, one class each.
 
-A call passes `Executor.add`, `CallOrder.take_group`, `Runner.run`, `Recorder.record` and `Appender.step`. The
-queue is in `state.supervision`, because SQLite methods use it too.
+A call passes `Executor.add`, `CallOrder.take_group`, `Runner.run`, `Recorder.record` and `Appender.step`. The queue is
+in `state.execution`, because SQLite methods use it too.
 
 At `command_timeout_s`, `Executor._timed_out` notes the failure and drops the leader's state. It neither kills the
 thread nor waits for it: the thread's next access to the state raises `CallInterrupted`. The calls that were not

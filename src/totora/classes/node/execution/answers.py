@@ -14,7 +14,10 @@ from ....types import LogIndex, Term
 from ...effects.applying import known_outcomes
 
 EFFECTS_BYTES_MAX: Final = 16 << 10
-"""Larger effects are not decoded twice. Their caller waits until they are applied."""
+"""The largest effects whose caller is answered at the commit, which decodes them a second time.
+
+The caller of larger effects waits until they are applied.
+"""
 
 
 class Answers:
@@ -27,7 +30,7 @@ class Answers:
         self.batches: Final[dict[LogIndex, tuple[Term, list[bytes]]]] = {}
 
     def add(self, parts: Sequence[Part], last_index: LogIndex, term: Term) -> None:
-        """These proposals are in the log, and end at this index."""
+        """Keep the effects of these proposals, which were just appended and end at `last_index`."""
         first_index = last_index + 1
         for part in reversed(parts):
             first_index -= len(part.items)
@@ -35,12 +38,15 @@ class Answers:
                 self.batches[first_index] = term, part.items
 
     def take(self, index: LogIndex, term: Term) -> list[object] | None:
-        """The outcomes of the batch that begins with this entry. None: they are known only when it is applied."""
+        """The outcomes of the batch that begins with this entry.
+
+        Returns None if they are known only when it is applied.
+        """
         appended_term, items = self.batches.pop(index, (0, []))
         return known_outcomes(items) if appended_term == term else None
 
     def forget(self, applied_index: LogIndex) -> None:
-        """Callers in this process and at other nodes never take their outcomes from here."""
+        """Drop the batches that are applied. Callers in this process and at other nodes never take theirs from here."""
         for index in list(self.batches):
             if index <= applied_index:
                 del self.batches[index]

@@ -1,4 +1,4 @@
-"""`Appender`: appends effects with their calls. Large effects take several turns of the event loop."""
+"""`Appender`: appends effects with their calls. Large effects take several iterations of the event loop."""
 
 from __future__ import annotations
 
@@ -19,11 +19,14 @@ from ...store.effects import RangeItem, encode_effects, pieces_of
 from .answers import Answers
 
 Basis: TypeAlias = tuple[Term, int, int]
-"""See `EffectsProposed.basis`."""
+"""The term, the version and the rules with which calls were executed (`EffectsProposed.basis`)."""
 
 
 class Appending(Struct):
-    """What the appender has, until it gives the last piece to the core. parts: empty: the pieces hold row ranges."""
+    """The effects that are being appended, until the Raft core gets their last piece.
+
+    parts: the calls that follow the effects. It is empty if the pieces hold row ranges.
+    """
 
     pieces: Pieces
     parts: Sequence[Part]
@@ -31,11 +34,13 @@ class Appending(Struct):
 
 
 class Appender:
-    """Call `begin`, and then `step` until it is no longer busy. Each proposal has got its response or its entries by then.
+    """Appends effects to the log in pieces, followed by their calls.
 
-    appending: None: it is not busy.
-    last_index: the last call that it has appended.
-    ranges_index: the last piece of row ranges.
+    Call `begin`, and then `step` until it is no longer busy. Each proposal has got its response or its entries by then.
+
+    appending: the work in progress, or None.
+    last_index: the index of the last call that it has appended.
+    ranges_index: the index of the last piece of row ranges.
     """
 
     def __init__(self, engine: Engine, settings: Settings) -> None:
@@ -69,7 +74,10 @@ class Appender:
         self.appending = Appending(Pieces(self._engine, self._settings, all_pieces), (), basis)
 
     def step(self) -> bool:
-        """Append the next pieces, and after the last one the calls. Returns False if the core has refused any of them."""
+        """Append the next pieces, and after the last one the calls.
+
+        Returns False if the core has refused any of them.
+        """
         appending = self.appending
         assert appending is not None, "it has begun"
         has_begun = appending.pieces.after > 0
@@ -77,13 +85,16 @@ class Appender:
             return True
         pieces = appending.pieces.take()
         if is_last_piece(pieces[-1]):
-            self.appending = None  # Before the core gets them, because its responses may lead back here.
+            self.appending = None  # This comes first, because the core's responses may call us again.
             if appending.parts:
                 return self._append_with_calls(appending, pieces)
         return self._append_pieces(appending, pieces)
 
     def _append_with_calls(self, appending: Appending, pieces: list[bytes]) -> bool:
-        """The core responds to each of the proposals, also if it refuses them."""
+        """Append the last pieces together with their calls, and return whether all were appended.
+
+        The core responds to each of the proposals, also if it refuses them.
+        """
         expected_index = self._log.last_index + len(pieces)
         proposals: list[Proposed] = []
         for part in appending.parts:
@@ -110,7 +121,10 @@ class Appender:
         return False
 
     def cancel(self) -> Sequence[Part]:
-        """Give up, and return the proposals. The next entry makes their pieces void."""
+        """Stop appending, and return the calls that were to follow.
+
+        The next entry voids the pieces that are in the log.
+        """
         appending = self.appending
         self.appending = None
         return () if appending is None else appending.parts

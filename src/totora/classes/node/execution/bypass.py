@@ -1,7 +1,7 @@
 """`Bypass`: decides which proposals are appended at once, without waiting for the commands before them.
 
-These are calls of ready-made objects that change nothing that a command can read. Every node executes them, so they have no
-effects. That is why leases are renewed, and jobs are taken, beside a slow command (docs/design/execution.md).
+These are calls of ready-made objects that change nothing that a command can read. Every node executes them, so they
+have no effects. That is why leases are renewed, and jobs are taken, beside a slow command (docs/design/execution.md).
 """
 
 from __future__ import annotations
@@ -22,7 +22,10 @@ from .appender import Appender
 
 
 class Bypass:
-    """executes_calls: see `Executor._executes_calls`."""
+    """Decides whether a proposal may overtake the commands that wait at the leader.
+
+    executes_calls: tells whether the leader alone executes commands at present (`Executor._executes_calls`).
+    """
 
     def __init__(
         self, context: Context, program: Program, appender: Appender, executes_calls: Callable[[], bool]
@@ -49,7 +52,10 @@ class Bypass:
         work.proposal.is_renewal = all(map(is_renewal, work.calls)) and self._may_mark_renewals()
 
     def _may_use_new_object(self, work: Work) -> bool:
-        """The other members may lack a queue until the catalog has it. A job refuses the calls of such an object."""
+        """Whether the proposal may call an object that the catalog does not have yet.
+
+        Other members may lack such a queue, so its calls must go to the `Recorder`, which refuses them.
+        """
         kept = self._program.kept
         has_applied_earlier_terms = self._local.time.term == self._raft.current_term
         if self._program.database.catalog or has_applied_earlier_terms:

@@ -2,11 +2,12 @@
 
     engine -> `Waiting` -> `CallOrder` chooses -> `Runner` runs a `Job` on the leader's state -> `Appender` -> the core
 
-Nothing of a call is in the log until its execution has ended, and only the leader's state has its effects until then. So a
-running command is cancelled by dropping that state (`_drop_state`). Three things can happen while a command runs:
+Nothing of a call is in the log until its execution has ended, and only the leader's state has its effects until then.
+So a running command is cancelled by dropping that state (`_drop_state`). Three things can happen while a command runs:
 
-* It reaches `command_timeout_s`. See `Runner._timed_out`, and then `_timed_out`: the call is appended with CommandInterrupted.
-  The timeout of its caller does not stop it. That only keeps a call from beginning, see `Deadlines`.
+* It reaches `command_timeout_s`. See `Runner._timed_out`, and then `_timed_out`: the call is appended with
+  CommandInterrupted. The timeout of its caller does not stop it. That only keeps a call from beginning, see
+  `Deadlines`.
 * This node loses the leadership. See `abandon`: the call is refused, and its sender proposes it to the next leader.
 * Its sender proposes it again. See `add`: the retry waits for the original, and is not executed.
 """
@@ -48,19 +49,20 @@ from .runner import Runner
 from .stages import RENEW_BYTES, CatchingUp, Executing, NoState, Origin, Ready, Stage
 
 POLL_NS: Final = 10_000_000
-"""While it cannot go on, it looks again at this interval, and whenever entries are applied."""
+"""While the executor has to wait, it checks again at this interval, and whenever entries are applied."""
 
 
 class Executor(Observer):
-    """Gets every proposal of a leader whose program runs commands once.
+    """Queues, executes and appends the proposals of a leader that alone executes the commands.
 
-    Each call is executed on the effects of all earlier ones. So if one of those does not reach the log, the leader's state is
-    dropped. A new one is taken only when all earlier commands are applied (`stages`).
+    Each call is executed on the effects of all earlier ones. So if one of those does not reach the log, the leader's
+    state is dropped. A new one is taken only when all earlier commands are applied (`stages`).
 
     A job and the appender can be at work together, because the calls before a slow one do not wait for it.
 
-    runs_once: False: it executes commands only until all members have chosen to execute them on every node.
-    timer_pauses: they outlast each state.
+    runs_once: whether the program asks for that. If not, it executes commands only until all members have chosen to
+        execute them on every node.
+    timer_pauses: the pauses of timers that hang, which outlast each state.
     """
 
     def __init__(
@@ -102,16 +104,19 @@ class Executor(Observer):
 
     @property
     def has_work(self) -> bool:
-        """`abandon` frees all that a former leader has."""
+        """Whether this node leads. A former leader has nothing left to do here, because `abandon` frees everything."""
         return isinstance(self._raft.role, Leader)
 
     @property
     def is_active(self) -> bool:
-        """Whether it must get all proposals. Otherwise they could overtake those that wait."""
+        """Whether all proposals must go through the executor.
+
+        That stays true while any calls wait here, because other proposals could overtake them.
+        """
         return bool(self._waiting.calls) or self._executes_calls()
 
     def _executes_calls(self) -> bool:
-        """False: every node executes them, so the leader only appends."""
+        """Whether the leader alone executes commands at present. If not, it only appends them for every node."""
         summary = self._raft.log.summary
         if self.runs_once:
             return summary.rules >= Rule.EFFECTS and self._can_run_once(summary.machine_version)
@@ -134,7 +139,7 @@ class Executor(Observer):
 
     @property
     def running_ns(self) -> int:
-        """For how long the current commands have been running; 0: none are."""
+        """For how long the current commands have been running, or 0 if none are."""
         running = self._runner.running
         return 0 if running is None else running.age_ns
 
@@ -158,7 +163,10 @@ class Executor(Observer):
     # -- events
 
     def take_outcomes(self, index: LogIndex, term: Term) -> list[object] | None:
-        """Give away the outcomes of a committed batch, if this leader knows them before it has applied it, and may tell them."""
+        """Return the outcomes of a committed batch before it is applied, and forget them.
+
+        Returns None if this leader does not know them yet, or may not answer calls now.
+        """
         gate = self._context.gate
         if gate.refusal is not None or gate.calls.is_held:
             return None
@@ -180,8 +188,8 @@ class Executor(Observer):
                 if waiting.calls:
                     self._order.heard(proposal.session & HOLDER_MASK, now)
             if waiting.calls and is_appended(self._raft, proposal):
-                # A retry of calls in the log. The core responds with their index, and that need not wait for other calls.
-                # If none waits, `_take_group` finds it.
+                # A retry of calls in the log. The core responds with their index, and that need not wait for other
+                # calls. If none waits, `_take_group` finds it.
                 for_core.append(proposal)
                 continue
             if waiting.calls and waiting.has_original(proposal):
@@ -202,7 +210,7 @@ class Executor(Observer):
             self._advance()
 
     def applied(self, index: LogIndex) -> None:
-        """The entries up to this index are applied."""
+        """Free what was kept for the entries that are now applied, up to `index`, and continue with waiting calls."""
         if self._appender.answers.batches:
             self._appender.answers.forget(index)
         stage = self._stage
@@ -216,15 +224,19 @@ class Executor(Observer):
         self.review()
 
     def review(self) -> None:
-        """Call this regularly, because a member may get the release of this node without any entry."""
+        """Continue if calls wait, or if changes of the catalog are due.
+
+        Call this regularly, because a member may get the release of this node without any entry.
+        """
         if not self._wakeups.is_soon and (self._order.size or self._poll_ranges()):
             self._context.guard(self._advance)
 
     def _timed_out(self, failure: Failure) -> None:
-        """The running call has reached the time limit, and its job is abandoned.
+        """Fail the running call, which has reached the time limit and whose job is abandoned.
 
-        That job may have left a part of a command in the state. So the state is dropped, and the calls of the group that are not
-        appended are executed again on a new one. Only this call is not: `Job._begin` gives it the failure as its outcome.
+        That job may have left a part of a command in the state. So the state is dropped, and the calls of the group
+        that are not appended are executed again on a new one. Only this call is not: `Job._begin` gives it the failure
+        as its outcome.
         """
         for work in self._stage.group:
             position = len(work.items)
@@ -235,25 +247,25 @@ class Executor(Observer):
         self._advance()
 
     def abandon(self) -> None:
-        """This node no longer leads. A running job is abandoned, and the leader's state is dropped.
+        """Abandon the running job and drop the leader's state, because this node no longer leads.
 
-        No call that waits or runs is in any log. So all are refused, and their senders propose them to the next leader, which
-        executes them from the beginning.
+        No call that waits or runs is in any log. So all are refused, and their senders propose them to the next leader,
+        which executes them from the beginning.
         """
         self._refuse_all("not_leader")
         self._attempts.lost_leadership()
         self._appender.answers.clear()
 
     def stop(self) -> None:
-        """The node stops."""
+        """Cancel the executor's timers, because the node stops."""
         self._ranges.stop()
         self._wakeups.cancel_timer()
 
     # -- the loop
 
     def _advance(self) -> None:
-        """Do what is possible in this iteration of the event loop, and arrange for the next look."""
-        if self._is_advancing:  # A response to this node itself has led back here.
+        """Do what is possible in this iteration of the event loop, and schedule the next attempt."""
+        if self._is_advancing:  # A response to this node's own proposal can call this method again.
             return
         self._is_advancing = True
         try:
@@ -271,7 +283,8 @@ class Executor(Observer):
         if self._appender.appending is not None:
             self._advance_again(at_once=self._appender.can_step)
         elif running is not None:
-            # The calls that have ended before the slow one must not wait for it. The interval grows with the age of the job.
+            # The calls that have ended before the slow one must not wait for it. The interval grows with the age of the
+            # job.
             self._wakeups.within(max(POLL_NS, min(running.age_ns, REPORT_NS)))
         elif self._waiting.calls:
             self._advance_again(at_once=has_begun)
@@ -287,7 +300,8 @@ class Executor(Observer):
         leader = self._raft.role
         if not isinstance(leader, Leader) or not (self._waiting.calls or self._poll_ranges()):
             return False
-        is_state_wrong = self._context.gate.refusal is not None  # Its effects would give that state to all.
+        # Effects that were computed from a wrong state would spread it to all members.
+        is_state_wrong = self._context.gate.refusal is not None
         if leader.is_leaving or leader.upgrade is not None or is_state_wrong:
             self._refuse_all("transfer")  # The senders try again in a moment.
             return False
@@ -312,7 +326,7 @@ class Executor(Observer):
         return True
 
     def _take_group(self, stage: Ready) -> Executing | None:
-        """Go on to the next proposals. None: there are none to execute."""
+        """Choose the next proposals to execute, and enter the stage `Executing`. Returns None if there are none."""
         while self._order.line:
             if group := self._order.take_group():
                 self._stage = executing = stage.execute(group)
@@ -323,23 +337,30 @@ class Executor(Observer):
         return None
 
     def _is_turn_over(self, stage: Executing) -> bool:
-        """The time of a job counts only when it has ended."""
+        """Whether the current client has used up its time slice. The time of a job counts only when it has ended."""
         return self._runner.running is None and self._order.is_turn_over(stage.group, is_short=stage.is_short)
 
     def _ends_turn_soon(self, stage: Executing) -> bool:
-        """Whether the running job is the last of a turn. A part that left now would extend that turn, perhaps again and again."""
+        """Whether the running job is the last one in its client's time slice.
+
+        Appending a part of the proposal now would extend that time slice, perhaps again and again.
+        """
         if self._runner.running is None or self.running_ns >= CONFIRMATION_NS:
             return False
         return self._order.is_turn_over(stage.group, is_short=stage.is_short)
 
     def _end_turn(self, stage: Executing) -> None:
-        """Let the next client of the group go on. The state is kept, so it must have no effects that are not appended."""
+        """Let the next client of the group go on.
+
+        The state is kept, so it must have no effects that are not appended.
+        """
         first = stage.group[0]
         if len(first.items) > first.appended:
             first.must_end = True
             return
         if stage.recorder.interrupted:
-            stage.recorder.state.is_uncertain = True  # As at the end of its proposal, see `Job._execute`.
+            # The next command must wait until the interruption is committed, as in `Job._end_call`.
+            stage.recorder.state.is_uncertain = True
         self._order.put_back(stage.take_first_client())
         if not stage.group:
             self._end_group(stage.finish())
@@ -350,7 +371,7 @@ class Executor(Observer):
             self._give_back(works)
 
     def _give_back(self, works: list[Work]) -> None:
-        """Their clients may be gone. A live one proposes them again in a moment, with the same numbers."""
+        """Refuse these proposals, whose clients may be gone. A live client soon resends them with the same numbers."""
         for proposal in self._waiting.forget_all(work.rest for work in works):
             self._engine.refuse(proposal, "transfer")
 
@@ -359,14 +380,14 @@ class Executor(Observer):
         if self._appender.appending is not None:
             is_complete = self._append_step()
             if is_complete:
-                self._append_bypassing()  # They could not come between the pieces.
+                self._append_bypassing()  # These proposals could not come between the pieces.
         elif isinstance(self._stage, Executing):
             has_begun = self._begin_appending(self._stage)
             if has_begun:
                 self._append_step()
 
     def _append_step(self) -> bool:
-        """Returns whether the appender is free again."""
+        """Append the next pieces of effects. Returns whether the appender is free again."""
         if not self._appender.step():
             self._drop_state()  # It has the effects of a call that the core has refused.
         if self._appender.appending is not None:
@@ -376,7 +397,7 @@ class Executor(Observer):
         return True
 
     def _begin_appending(self, stage: Executing) -> bool:
-        """Returns whether the appender has got any calls."""
+        """Give the appender the calls of the group that have been executed. Returns whether it has got any."""
         first = stage.group[0]
         if len(first.items) == first.appended:
             return False
@@ -388,7 +409,7 @@ class Executor(Observer):
             self._end_group(stage.finish())
         elif self._raft.log.summary.rules >= Rule.DIVIDED_PROPOSALS:
             is_turn_over = self._is_turn_over(stage)
-            # A part of short commands is not worth another message of the sender.
+            # Dividing a proposal of short commands is not worth the extra message that its sender needs for the rest.
             if is_turn_over or not (stage.is_short or self._ends_turn_soon(stage)):
                 self._waiting.divide(stage.group[0], self.running_ns, at_once=is_turn_over)
         if not self._waiting.parts:
@@ -398,7 +419,10 @@ class Executor(Observer):
         return True
 
     def _report_when_due(self) -> None:
-        """Tell the senders that their calls wait for commands. A leader that waits for anything else may be stuck."""
+        """Regularly tell the senders that their calls wait behind running commands.
+
+        A leader that waits for anything else sends no such report, because it may be stuck.
+        """
         now = self._context.clock.now_ns()
         if now < self._next_report_ns:
             return
@@ -418,7 +442,10 @@ class Executor(Observer):
         return basis, self._context.progress.restore_count
 
     def _prepare_state(self) -> Ready | Executing | None:
-        """Move towards a stage with a usable state, and return it. None: the state after the last command is not known yet."""
+        """Move towards a stage with a usable state, and return it.
+
+        Returns None if the state after the last command is not known yet.
+        """
         origin = self._current_origin()
         if self._stage.origin != origin or self._needs_new_state():
             self._drop_state()
@@ -451,7 +478,10 @@ class Executor(Observer):
         return Recorder(state, roles_of(state.program), self._context.local.commands.read, self.timer_pauses)
 
     def _drop_state(self) -> None:
-        """Abandon the running job, and forget all effects that the appender has not got. Their proposals are queued again."""
+        """Abandon the running job, and forget all effects that the appender has not got.
+
+        Their proposals are queued again.
+        """
         self._runner.abandon()
         self._order.put_back(self._stage.group)
         self._end_group(NoState())
@@ -459,7 +489,7 @@ class Executor(Observer):
     # -- entries that belong to no call
 
     def _poll_ranges(self) -> bool:
-        """See `RangeWriter.poll`. Its entries come only between groups."""
+        """Whether `RangeWriter` has something to append now. Its entries come only between groups of calls."""
         if not isinstance(self._raft.role, Leader) or self._stage.group:
             return False
         return self._executes_calls() and self._ranges.poll()
@@ -476,10 +506,12 @@ class Executor(Observer):
     # -- proposals that leave without an execution
 
     def _append_bypassing(self) -> None:
-        """Append the proposals that `Bypass` allows, and that have only waited for large effects or for their client's calls."""
+        """Append the proposals that `Bypass` allows, and that have only waited for large effects or for their client's
+        calls.
+        """
         allows = partial(self._bypass.allows, now=self._context.clock.now_ns())
         works = self._order.take_early(allows, self._stage.group)
-        for work in works:  # Before any is appended, so that the marks follow from the same log as `allows`.
+        for work in works:  # Mark all before appending any, so that `mark` sees the same log as `allows`.
             self._bypass.mark(work)
         for work in works:
             self._leave_to_core(work)

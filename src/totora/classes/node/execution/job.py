@@ -1,4 +1,4 @@
-"""`Job`: the commands that are executed at a time."""
+"""`Job`: executes the calls of a group for one short stretch of time."""
 
 from __future__ import annotations
 
@@ -22,19 +22,23 @@ SLICE_NS: Final = 2_500_000
 """A job begins no call after this time. So the calls before it are appended, and the next ones get a new time."""
 
 ROUND_NS: Final = 500_000_000
-"""A proposal begins no timer after this time. The rest stays due, so progress is committed and commands go in between."""
+"""A proposal of timers begins no further timer after this time.
+
+The rest stay due, so that progress is committed and other commands run in between.
+"""
 
 
 class Job:
-    """Executes calls in their order. Their effects go only to its recorder's state, and to the lists of items that it began with.
+    """Executes calls in their order. Their effects go only to its recorder's state, and to the lists of items that it
+    began with.
 
-    So the event loop can abandon it at any time, even if it never ends. Until then, it also sets `Work.began_ns`, notes each
-    call in `Attempts`, and counts the late ones.
+    So the event loop can abandon it at any time, even if it never ends. Until then, it also sets `Work.began_ns`, notes
+    each call in `Attempts`, and counts the late ones.
 
     began_ns: the present time.
-    warnings: to be logged on the event loop.
-    name, timer: of the command that it executes. timer: 0 if no timer has called it.
-    call: the identity of that command; None: it has begun none.
+    warnings: the warnings that the event loop must log.
+    name, timer: the name of the current command, and the timer that has called it, or 0.
+    call: the identity of that command, or None if it has begun none.
     error: a fault of the node itself, which must stop it.
     is_short: it runs on the event loop.
     spent: the durations of the calls that have ended.
@@ -86,7 +90,7 @@ class Job:
             execution.group = self._recorder.state.program.group
             try:
                 self._execute(execution.call)
-                # The note may be that of a later job if this one is abandoned.
+                # If this job is abandoned, the record in `Attempts` may already belong to a later job.
                 if not (self.is_short or execution.call.is_expired):
                     self._attempts.end()
             except Exception as error:
@@ -116,7 +120,7 @@ class Job:
                     return
 
     def _begin_proposal(self, work: Work, position: int) -> bool:
-        """Go on with its call at this position. Returns False if that needs a new state."""
+        """Prepare to execute a proposal from the call at this position on. Returns False if that needs a new state."""
         recorder = self._recorder
         if position == work.turn_start:
             if recorder.state.is_uncertain:
@@ -124,7 +128,7 @@ class Job:
             recorder.state.room_bytes = EFFECTS_BYTES_MAX
             work.began_ns = self._awake_ns
         if work.failures:
-            # The failures among its appended calls count too, although an earlier recorder may have had them.
+            # Failures among the proposal's appended calls count too, although an earlier recorder may have had them.
             earlier_failures = sum(failed < position for failed in work.failures)
             recorder.interrupted = max(recorder.interrupted, earlier_failures)
         self._work = work
@@ -150,7 +154,7 @@ class Job:
             self.spent.append(Spent(work, self._command, duration_ns))
 
     def spent_until(self, now: int) -> list[Spent]:
-        """Like `spent`, with the call that is still running."""
+        """The durations of the calls so far, including that of the call that is still running."""
         return [*self.spent, Spent(self._work, self._command, now - self._began_ns)]
 
     def _refuse_if_late(self, name: str) -> bool:
@@ -164,14 +168,21 @@ class Job:
         return True
 
     def _may_fire(self) -> bool:
-        """The first timer always runs. A round with a failure must reach it, or its timer would use up the time limit again."""
+        """Whether there is time for another timer in this proposal.
+
+        The first timer always runs. A proposal that is repeated after a timeout must reach the failed timer, or that
+        timer would use up the time limit again.
+        """
         work = self._work
         if self._position == 0 or work.failures:
             return True
         return not work.must_end and self._clock.awake_ns() - work.began_ns < ROUND_NS
 
     def _begin(self, name: str, timer: int) -> None:
-        """Code of the user is about to run. Raises the error of a call that must not be executed again."""
+        """Record that code of the user is about to run for a call.
+
+        Raises its error if it must not be executed again.
+        """
         self.name = name
         self._command = name
         self.timer = timer
@@ -184,7 +195,7 @@ class Job:
         self._attempts.begin(self.call, name, is_short=self.is_short, refuse_blocker=refuse_blocker)
 
     def blocked(self) -> None:
-        """It has kept the event loop from running."""
+        """Record that the current call has blocked the event loop."""
         if self.call is not None:
             self._attempts.blocked(self.call)
 
@@ -196,7 +207,10 @@ class Job:
 
 
 def refuse_blocker(attempts: Attempts, call: Call, name: str) -> CommandInterrupted:
-    """The error for a call that keeps blocking the event loop. A timer has no caller to tell, so it is only postponed."""
+    """The error for a call that keeps blocking the event loop.
+
+    A timer has no caller to tell, so it is only postponed.
+    """
     is_timer = call[0] == 0
     if is_timer:
         attempts.allow_once_more(call)

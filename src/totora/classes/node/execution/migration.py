@@ -1,14 +1,17 @@
-"""`LeaderMigration`: the leader alone runs the migrations of an upgrade, and appends their effects with the new version.
+"""`LeaderMigration`: the leader alone runs the migrations of an upgrade, and appends their effects with the new
+version.
 
-    a thread runs them on the leader's state -> pieces, over several turns of the event loop -> the entry with the version
+    a thread runs them on the leader's state -> pieces, over several loop iterations -> the entry with the version
 
-Nothing changes the applied state until that entry is committed. So the attempt can end at any point (docs/design/rules.md).
+Nothing changes the applied state until that entry is committed. So the attempt can end at any point
+(docs/design/rules.md).
 
-The log must require `Rule.EFFECTS` before it has effects. If it does not yet, the leader appends an entry for that once the
-migrations have succeeded. If the leader fails just then, the new rules are in force without the version, and
+The log must require `Rule.EFFECTS` before it has effects. If it does not yet, the leader appends an entry for that once
+the migrations have succeeded. If the leader fails just then, the new rules are in force without the version, and
 `totora finalize` completes the upgrade.
 
-The first entry of a new cluster has no version if the program has migrations. These wait for no further member and no hold.
+The first entry of a new cluster has no version if the program has migrations. These wait for no further member and no
+hold.
 """
 
 from __future__ import annotations
@@ -37,15 +40,21 @@ from ...objects import Objects
 from ...store.effects import pieces_of
 
 FIRST_READS_NS: Final = 2_000_000_000
-"""The first reads of a leader wait this long. So after a restart of all nodes, they see the result of a short migration."""
+"""How long the first reads of a leader wait for its migrations.
+
+After a restart of all nodes, they then see the result of a short migration.
+"""
 
 
 class LeaderMigration:
-    """One attempt. Call `start` when all entries before `batch` are applied, and `review` after each commit.
+    """An attempt of the leader to run the migrations of an upgrade alone, and to append their effects.
+
+    Call `start` when all entries before `batch` are applied, and `review` after each commit.
 
     batch: the entry that the core has prepared. The migrations get its time.
     is_wanted: whether the leader still waits for the outcome.
-    failed: appends a failure. succeeded: the entry with the version is the last one in the log.
+    failed: appends a failure.
+    succeeded: the entry with the version is the last one in the log.
     is_over: one of these two was called, or the attempt was interrupted.
     """
 
@@ -74,7 +83,7 @@ class LeaderMigration:
         self._piece_bytes: Final = piece_bytes_for(context.settings)
         self._attempts: Final = context.supervisor.attempts
         self._call: SupervisedCall | None = None
-        """None: its thread has ended."""
+        """The call that runs the migrations in a thread, or None once it has ended."""
         self._error: Exception | None = None
         self._pieces: Final[list[bytes]] = []
         self._outgoing: Final = Pieces(context.engine, context.settings, self._pieces.__iter__)
@@ -130,7 +139,9 @@ class LeaderMigration:
             self._call.abandon()
 
     def _give_up_if_outdated(self) -> None:
-        """If the state was replaced meanwhile, the migrations may have read a wrong one."""
+        """End the attempt if it is no longer wanted, or if a restore has replaced the state that the migrations
+        read.
+        """
         is_replaced = self._context.progress.restore_count != self._restore_count
         if not self.is_over and (is_replaced or not self._is_wanted()):
             self._give_up()

@@ -1,4 +1,5 @@
-"""`RangeWriter`: decides when the leader appends what belongs to no call (docs/design/schemas.md).
+"""`RangeWriter`: decides when the leader appends rows, types and catalog changes outside of any call
+(docs/design/schemas.md).
 
 all members have one release -> `CopyBegun` -> they compare their values -> row ranges -> the first catalog
 then: new names, versions and conversions -> no catalog again, if every node is to execute commands
@@ -31,20 +32,25 @@ from ..replica.confirmation import Confirmation
 from .appender import Appender, Basis
 
 ASK_NS: Final = 250_000_000
-"""While the leader waits for a confirmation, it asks at this interval."""
+"""The interval at which the leader asks the members to confirm that they have its state."""
 
 _Epoch: TypeAlias = tuple[int, int, int, int]
 
 
 class _Copy(Struct):
-    """A copy of the rows that this node has begun. is_asking: it has begun to ask the members for their confirmation."""
+    """A copy of all rows into the log that this leader has begun.
+
+    is_asking: whether it has begun to ask the members to confirm its state.
+    """
 
     epoch: _Epoch
     is_asking: bool = False
 
 
 class _Findings(Struct):
-    """Whether this release would change the catalog. It is worked out again only when one of the first three fields changes.
+    """Whether this release would change the catalog.
+
+    It is worked out again only when one of the first three fields changes.
 
     if_all_agree: changes would be due if all members had this release.
     by_members: whether changes are due, by the result of `RangeWriter._shared`.
@@ -58,11 +64,16 @@ class _Findings(Struct):
 
 
 class RangeWriter:
-    """Ranges replace the rows of all members. So a majority must first confirm the leader's state, unless it is the initial one.
+    """Copies the leader's rows into the log as row ranges, and afterwards keeps the catalog up to date.
 
-    The next ranges wait until the previous ones are applied. So commands continue meanwhile, and the state tells where to go on.
+    Ranges replace the rows of all members. So a majority must first confirm the leader's state, unless it is the
+    initial one.
 
-    The agreed types of a new version take the same way, because the members may have other releases by the next command.
+    The next ranges wait until the previous ones are applied. So commands continue meanwhile, and the state tells where
+    to go on.
+
+    The agreed types of a new version take the same way, because the members may have other releases by the next
+    command.
 
     on_confirmed: ranges may have become due, although no entry was applied.
     """
@@ -91,7 +102,9 @@ class RangeWriter:
         self._copy: _Copy | None = None
         self._findings: _Findings | None = None
         self._skipped_in: _Epoch | None = None
-        """The epoch in which this node has skipped the numbers that a restore may have lost, or has found none to skip."""
+        """The epoch in which this node has skipped the numbers that a restore may have lost, or has found none to
+        skip.
+        """
         self._timer: Timer | None = None
 
     def poll(self) -> bool:
@@ -109,12 +122,15 @@ class RangeWriter:
         elif self._runs_once:
             is_due = self._poll_copy()
         else:
-            return False  # Every node executes the commands, which needs neither.
+            return False  # Every node executes the commands, which needs neither ranges nor types.
         return is_due or self._types.are_due(log.summary.machine_version)
 
     @property
     def _epoch(self) -> _Epoch:
-        """A copy and its confirmation hold while this stays. `end_count` rises if the nodes execute something themselves."""
+        """The values that must stay the same for a copy of the rows and its confirmation to remain valid.
+
+        `end_count` rises if the nodes execute something themselves.
+        """
         raft = self._raft.state
         end_count = self._database.equal_rows.end_count
         return raft.current_term, raft.log.summary.machine_version, self._progress.restore_count, end_count
@@ -155,7 +171,7 @@ class RangeWriter:
         return bool(self._objects.group.next_number) and self._poll_numbers()
 
     def _shared(self) -> tuple[bool, bool, bool]:
-        """The arguments of `_changes_if` for the present members."""
+        """Whether all members share this release's types, and its storage, and whether it is outnumbered."""
         is_in_force = self._is_in_force
         peers = self._peers
         catalog = self._database.catalog
@@ -175,7 +191,10 @@ class RangeWriter:
             yield CatalogAgreed(b"")
 
     def _poll_numbers(self) -> bool:
-        """Whether numbers must be skipped after a restore. A hook that needs another release is tried once in each epoch."""
+        """Whether numbers must be skipped after a restore.
+
+        A hook that needs another release is tried once in each epoch.
+        """
         epoch = self._epoch
         if self._skipped_in == epoch or self._local.time.term < self._raft.current_term:
             return False
@@ -210,7 +229,10 @@ class RangeWriter:
         return self._database.equal_rows.is_untouched and self._local.first_rules >= Rule.LOGGED_CATALOG
 
     def _may_copy(self) -> bool:
-        """A new cluster does not wait for a member that was not seen."""
+        """Whether the rows may be copied into the log: the rules allow it, and all members store them alike.
+
+        A new cluster does not wait for a member that was not seen.
+        """
         version = self._raft.log.summary.machine_version
         if library_of(version) < Rule.LOGGED_CATALOG or not self._is_in_force:
             return False
@@ -218,7 +240,7 @@ class RangeWriter:
         return self._is_new if is_same is None else is_same
 
     def _poll_copy(self) -> bool:
-        """Whether a copy should begin, or go on."""
+        """Whether the copy of the rows into the log should begin or continue. It asks for a missing confirmation."""
         if not self._may_copy():
             self._copy = None
             return False
@@ -265,7 +287,7 @@ class RangeWriter:
     # -- appending
 
     def can_begin(self) -> bool:
-        """Changes of the catalog follow from the applied state, so it must have all commands."""
+        """Whether all appended commands are applied. Changes of the catalog are computed from the applied state."""
         return self._progress.applied_index >= min(self._appender.last_index, self._raft.log.last_index)
 
     def begin(self, state: LeaderState, basis: Basis) -> bool:

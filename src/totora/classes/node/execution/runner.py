@@ -29,7 +29,7 @@ __totora_calls_user__ = True  # `place_in` looks for the user's line only inside
 
 
 class Runner:
-    """One job at a time counts. An abandoned one keeps its thread until it ends, and the next job gets another.
+    """Runs one `Job` at a time. An abandoned job keeps its thread until it ends, and the next job gets another.
 
     A job of short commands runs on the event loop, so it has no time limit and is never abandoned.
 
@@ -90,7 +90,10 @@ class Runner:
             self._run_in_thread(job)
 
     def _next_moment(self, leader: Leader, now: int) -> Moment:
-        """The time for the next commands, and an index that is not above theirs, in the header of a batch without entries."""
+        """Build the `Moment` for the next commands, whose batch does not exist yet.
+
+        It has the header of a stand-in batch, with their time and an index that is not above theirs.
+        """
         raft = self._context.raft.state
         summary = raft.log.summary
         header = (
@@ -134,7 +137,10 @@ class Runner:
         )
 
     def abandon(self) -> None:
-        """Give up the running job, and do not wait for it. Its thread goes on until its next access to the state raises."""
+        """Give up the running job, and do not wait for it.
+
+        Its thread goes on until its next access to the state raises.
+        """
         call = self.running
         if call is None:
             return
@@ -172,7 +178,7 @@ class Runner:
             self._abandoned.remove(call)
 
     def _timed_out(self, job: Job, line: str) -> None:
-        """line: the one that the thread executes."""
+        """Abandon a job at the time limit, and report the failure of its call. `line` is where its thread is."""
         limit_s = self._context.settings.command_timeout_s
         name = job.name
         self._context.log("error", "command_interrupted", call=name, duration_s=limit_s, place=line)

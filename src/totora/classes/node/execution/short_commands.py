@@ -10,14 +10,14 @@ from ..user_code.short_code import is_short
 
 
 class ShortCommands:
-    """The code decides, as for queries, and is read at the first call."""
+    """Tells which commands are short enough for the event loop. It analyzes the code of each at its first call."""
 
     def __init__(self, objects: Objects) -> None:
         roles = roles_of(objects.program)
         self._unread: Final = {
             name: kind for kind in objects.command_types if roles[name := kind.message.__name__] is Role.USER
         }
-        # The leader only counts these. A timer, a key or an import may lead to any code.
+        # The leader does not execute these calls. A timer, an idempotency key or an import may lead to any code.
         self._short: Final = {name for name, role in roles.items() if role in (Role.JOB, Role.OTHER)}
 
     def include(self, names: set[str]) -> bool:
@@ -28,5 +28,5 @@ class ShortCommands:
         return names <= self._short
 
     def took_long(self, name: str) -> None:
-        """A command was slow. If it looked short, its next calls get a thread."""
+        """Give a thread to the next calls of a command that was slow, even if its code looked short."""
         self._short.discard(name)

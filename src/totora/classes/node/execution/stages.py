@@ -1,7 +1,7 @@
 """The stages of the `Executor`, one class each. A field that is valid in only one stage is only in its class.
 
-The leader's state is the applied state plus the effects of all calls that the leader has executed since. The stages say whether
-there is such a state, and whether it has effects that are not appended yet:
+The leader's state is the applied state plus the effects of all calls that the leader has executed since. The stages say
+whether there is such a state, and whether it has effects that are not appended yet:
 
     NoState -> CatchingUp -> begin -> Ready -> execute -> Executing -> finish -> Ready
     any stage -> `Executor._drop_state` -> NoState
@@ -21,21 +21,29 @@ from .appender import Basis
 
 RENEW_CALLS: Final = 16_384
 RENEW_BYTES: Final = 16 << 20
-"""After this much, the leader waits until all is applied, and takes a new state. That frees what only the old one has."""
+"""After effects of this size, or `RENEW_CALLS` calls, the leader takes a new state once all are applied.
+
+That frees the memory that only the old state holds.
+"""
 
 Origin: TypeAlias = tuple[Basis, int]
-"""The term, the version and the rules, and the number of restores of this node. A state is valid only while all stay the same."""
+"""The term, the version and the rules, and the number of restores of this node.
+
+A state is valid only while all stay the same.
+"""
 
 
 class NoState(Struct):
-    """This node does not lead, has had nothing to execute, or has just dropped its state."""
+    """The stage without a state: this node does not lead, has had nothing to execute, or has just dropped its state."""
 
     origin: ClassVar[None] = None
     group: ClassVar[tuple[()]] = ()
 
 
 class CatchingUp(Struct):
-    """Calls wait until the log is applied up to `last_index`, because they must see the effects of all earlier ones."""
+    """The stage in which calls wait until the log is applied up to `last_index`, so that they see all earlier
+    effects.
+    """
 
     group: ClassVar[tuple[()]] = ()
     origin: Origin
@@ -46,7 +54,7 @@ class CatchingUp(Struct):
 
 
 class Ready(Struct):
-    """All effects in the state of the recorder are in the log, or with the `Appender`.
+    """The stage between groups: all effects in the leader's state are in the log, or with the `Appender`.
 
     call_count: the number of calls that were chosen for this state.
     """
@@ -63,15 +71,15 @@ class Ready(Struct):
         return Executing(self.origin, self.recorder, call_count, group)
 
     def is_too_large(self, limit_bytes: int) -> bool:
-        """See `RENEW_CALLS`."""
+        """Whether the state has had so many calls or effects that it should be replaced to free memory."""
         return self.call_count >= RENEW_CALLS or self.recorder.state.size_bytes >= limit_bytes
 
 
 class Executing(Struct):
-    """One `Job` after the other executes the calls of a group.
+    """The stage in which one `Job` after the other executes the calls of a group.
 
-    group: the chosen proposals, client by client. Each leaves it when all its calls have gone to the `Appender`, or when the turn
-        of its client is over. It is never empty.
+    group: the chosen proposals, client by client. Each leaves it when all its calls have gone to the `Appender`, or
+        when the turn of its client is over. It is never empty.
     is_short: the latest job ran on the event loop.
     """
 

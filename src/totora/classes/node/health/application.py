@@ -30,7 +30,8 @@ _BOUNDS_NS: Final = tuple(round(bound_s * 1e9) for bound_s in BOUNDS_S)
 class _Calls:
     """The executions of one command or query on this node.
 
-    run: the function without the measurement. counts: as in `Histogram`.
+    run: the function without the measurement.
+    counts: as in `Histogram`.
     """
 
     __slots__ = ("counts", "errors", "labels", "run", "sum_ns")
@@ -53,8 +54,9 @@ class _Calls:
 class QueueState(NamedTuple):
     """A queue at one moment.
 
-    waiting_s, taken_s: the age of its oldest job that waits, and of the oldest one that is taken; 0: there is none.
-    dead_letters: None: the queue delivers its jobs without a limit.
+    waiting_s, taken_s: the age of its oldest job that waits, and of the oldest one that is taken, or 0 if there is
+        none.
+    dead_letters: their number, or None if the queue delivers its jobs without a limit.
     """
 
     name: str
@@ -65,7 +67,10 @@ class QueueState(NamedTuple):
 
 
 class Application(Observer):
-    """Measures each call where it is executed, so it need not know in which thread, for whom, or on how many nodes."""
+    """Collects the metrics of the user's calls, queues, tables and failed timers.
+
+    It measures each call where it is executed, so it need not know in which thread, for whom, or on how many nodes.
+    """
 
     def __init__(self, objects: Objects, progress: Progress, clock: Clock) -> None:
         self._objects, self._progress, self._clock = objects, progress, clock
@@ -84,7 +89,8 @@ class Application(Observer):
         progress, is_command = self._progress, kind.method.changes
 
         def measured(*values: Any) -> Any:
-            if is_command and progress.is_in_replay:  # Each start would report old errors again.
+            # A replay is not measured, or each start would report old errors again.
+            if is_command and progress.is_in_replay:
                 return run(*values)
             began_ns = awake_ns()
             try:
@@ -101,24 +107,24 @@ class Application(Observer):
 
     @property
     def has_work(self) -> bool:
-        """Any command may add a job, if the program has a queue."""
+        """Whether the program has a queue, to which any applied command may add a job."""
         return bool(self._waiting)
 
     def applied(self, _: LogIndex) -> None:
-        """More entries are executed, so jobs may have begun to wait."""
+        """Record the arrival time of the jobs that the applied entries have added or returned."""
         for queue, ready, returned in self._waiting.values():
             ready.note(queue.fifos[0], self._clock)
             returned.note(queue.fifos[1], self._clock)
 
     def note_taken_jobs(self) -> None:
-        """Call this regularly. The age of a job counts from the first call that finds it taken."""
+        """Sample which jobs are taken. Call this regularly: a job's age counts from the first call that finds it."""
         if self._progress.is_restoring:
             return
         for name, (queue, *_) in self._waiting.items():
             self._taken[name].note(queue.taken, self._clock.now_ns())
 
     def queues(self) -> Iterator[QueueState]:
-        """All queues. There are none while another thread restores them."""
+        """Yield the state of each queue, or nothing while another thread restores them."""
         if self._progress.is_restoring:
             return
         now_ns = self._clock.now_ns()
@@ -136,7 +142,7 @@ class Application(Observer):
             )
 
     def stop(self) -> None:
-        """The node stops. Another one may get its objects."""
+        """Remove the measurement from the objects, because another node may get them after this one has stopped."""
         self._objects.wrap_calls(lambda kind: self._calls[kind].run)
 
     def metrics(self) -> Iterator[Metric]:

@@ -1,4 +1,4 @@
-"""`TakenTimes`: since when this node has seen that workers have their jobs. Jobs store no time."""
+"""`TakenTimes`: measures for how long workers have had their jobs, because jobs store no time."""
 
 from __future__ import annotations
 
@@ -7,22 +7,22 @@ from itertools import islice
 from typing import Final
 
 TRACKED_MAX: Final = 256
-"""Only the oldest deliveries of a queue have a time. A later one gets its time when it becomes one of them."""
+"""How many of a queue's oldest taken jobs are timed. A later one gets its time when it becomes one of them."""
 
 
 class TakenTimes:
-    """The deliveries of one queue. They are sampled, so that taking a job costs nothing here."""
+    """Measures for how long the jobs of one queue have been taken. It samples, so taking a job costs nothing here."""
 
     def __init__(self) -> None:
         self._since_ns: dict[int, int] = {}
-        """By lease, in the order of the deliveries."""
+        """When each taken job was first seen, by its lease, in the order of the deliveries."""
 
     def note(self, taken: Mapping[int, int], now_ns: int) -> None:
-        """taken: the job of each lease, in the order of the deliveries."""
+        """Record which jobs are taken now. `taken` has the job of each lease, in the order of the deliveries."""
         known = self._since_ns
         self._since_ns = {lease: known.get(lease, now_ns) for lease in islice(taken, TRACKED_MAX)}
 
     def longest_ns(self, taken: Mapping[int, int], now_ns: int) -> int:
-        """The age of the oldest delivery; 0: there is none. This changes nothing, so any thread may call it."""
+        """The age of the oldest delivery, or 0 if there is none. This changes nothing, so any thread may call it."""
         ages_ns = (now_ns - since_ns for lease, since_ns in self._since_ns.items() if lease in taken)
         return next(ages_ns, 0)

@@ -1,4 +1,4 @@
-"""`WaitingTimes`: since when this node has seen the items of a `Backlog`. Jobs store no time, and need not for this."""
+"""`WaitingTimes`: measures for how long the jobs of a queue have waited, because jobs store no time."""
 
 from __future__ import annotations
 
@@ -11,11 +11,14 @@ from ...store.containers.backlog import Backlog
 
 MARKS_MAX: Final = 1_024
 SPACING_NS: Final = 1_000_000_000
-"""Items that arrive within this time after a mark share it."""
+"""Items that arrive within this time after a recorded arrival share its time."""
 
 
 class WaitingTimes:
-    """Keeps a time for each run of items. A result is too long by at most a second plus about 1 % of the longest wait so far."""
+    """Estimates for how long the items of a `Backlog` have waited, from one arrival time for each run of items.
+
+    A result is too long by at most a second plus about 1 % of the longest wait so far.
+    """
 
     def __init__(self) -> None:
         self._fifo: Backlog[int, None] | None = None
@@ -24,7 +27,7 @@ class WaitingTimes:
         """The position of the first item of each run among all that were ever appended, and when it was seen."""
 
     def note(self, fifo: Backlog[int, None], clock: Clock) -> None:
-        """Items may have been appended. A restored state has another `Backlog`, whose items all count as new."""
+        """Record the arrival of new items. A restored state has another `Backlog`, whose items all count as new."""
         if fifo is not self._fifo:
             self._fifo, self._end, self._marks = fifo, 0, []
         start, self._end = self._end, fifo.popped + len(fifo)
@@ -39,7 +42,10 @@ class WaitingTimes:
                 self._marks = _thinned(self._marks[_run_of(self._marks, fifo.popped) :])
 
     def longest_ns(self, fifo: Backlog[int, None], now_ns: int) -> int:
-        """How long the first item has waited; 0: there is none. This changes nothing, so any thread may call it."""
+        """How long the first item has waited, or 0 if there is none.
+
+        This changes nothing, so any thread may call it.
+        """
         marks = self._marks
         if fifo is not self._fifo or fifo.popped >= self._end or not marks:
             return 0
@@ -51,7 +57,7 @@ def _run_of(marks: list[tuple[int, int]], position: int) -> int:
 
 
 def _thinned(marks: list[tuple[int, int]]) -> list[tuple[int, int]]:
-    """About half of `MARKS_MAX` at most, with the first one."""
+    """Thin out the arrival times to at most about half of `MARKS_MAX`, keeping the first one."""
     spacing_ns, kept = (marks[-1][1] - marks[0][1]) // (MARKS_MAX // 2), marks[:1]
     for mark in marks[1:]:
         if mark[1] - kept[-1][1] >= spacing_ns:

@@ -8,7 +8,10 @@ from ....types import LogIndex
 
 
 class Confirmation:
-    """Members report only differences by themselves. So their silence proves nothing, and they are asked."""
+    """Asks the members to confirm that they have the leader's state.
+
+    Members report only differences by themselves, so their silence proves nothing.
+    """
 
     def __init__(self, replica: Replica) -> None:
         self._context, self._auditor, self._checkpoints = (
@@ -22,7 +25,7 @@ class Confirmation:
         self._is_given = False
 
     def restart(self) -> None:
-        """Only a comparison after the present end of the log counts from now on."""
+        """Start over, so that only a comparison after the present end of the log counts."""
         self._index, self._until_ns, self._is_given = self._context.raft.log.last_index, 0, False
 
     @property
@@ -31,14 +34,16 @@ class Confirmation:
         return (self._is_given or not self._context.raft.link_peers) and not self._auditor.may_differ
 
     def ask(self) -> None:
-        """Take the next step. Call this from time to time until `is_given`."""
+        """Take the next step of the comparison with the members. Call this regularly until `is_given`."""
         auditor, now = self._auditor, self._context.clock.now_ns()
         if auditor.may_differ:
             self.restart()
         elif auditor.majority.agrees_with_majority(self._index):
             self._is_given = True
         elif now >= self._until_ns:
-            if self._until_ns:  # In an idle cluster, the last entry may be the point that was skipped.
+            # The last attempt has timed out. In an idle cluster, the last entry may be a comparison point that was
+            # skipped.
+            if self._until_ns:
                 self._writer.request_new_point()
             self._until_ns = now + ATTEMPT_INTERVALS * self._checkpoints.interval_ns
             auditor.compare_after(self._context.raft.log.last_index)

@@ -20,18 +20,21 @@ from ...declaring.replicated import is_plain
 from ...transactions.running import CurrentCall
 
 SLICE_NS: Final = 50_000_000
-"""After this time and the current step, the worker does its other jobs."""
+"""How long migrations run at a time. After the current step, the worker for snapshots then does its other jobs."""
 
 STUCK_NS: Final = 5_000_000_000
 """A node stops if an abandoned migration goes on for this time, and could still change plain objects."""
 
 
 class MigrationRun:
-    """The worker for snapshots waits for each slice, so that it never restores a state that a migration still changes.
+    """Runs migrations on the node's real state, in a thread and in time slices.
+
+    The worker for snapshots waits for each slice, so that it never restores a state that a migration still changes.
 
     A node that stops closes its threads, which frees the worker whether or not the migration ends.
 
-    is_wanted: if this turns false, the migrations are abandoned. timed_out: the same happens at the time limit.
+    is_wanted: if this turns false, the migrations are abandoned.
+    timed_out: the same happens at the time limit.
     ended: the state is free again. It gets False if the migrations were abandoned, and otherwise their error, if any.
     """
 

@@ -1,12 +1,13 @@
-"""`TentativeMigration`: the leader runs the migrations of a version before the log has that version, and can take them back.
+"""`TentativeMigration`: the leader runs the migrations of a version before the log has that version, and can take them
+back.
 
     checkpoint in memory -> migrations -> the entry is committed: keep the state | otherwise: restore the checkpoint
 
 The applier lends its state machine for all that time. So no caller and no file gets a state that is not the result of
 a prefix of the log, and a crash leaves nothing behind.
 
-The migrations run in a thread (`migration_run`). On the event loop, a long one would cost the leadership, and so would the
-attempt of each next leader.
+The migrations run in a thread (`migration_run`). On the event loop, a long one would cost the leadership, and so would
+the attempt of each next leader.
 """
 
 from __future__ import annotations
@@ -29,11 +30,14 @@ from .migration_run import MigrationRun
 
 
 class TentativeMigration:
-    """One attempt. Call `start` between two batches, when the state includes all entries before `batch`.
+    """An attempt of the leader to run migrations on its real state, with a checkpoint to return to.
+
+    Call `start` between two batches, when the state includes all entries before `batch`.
 
     batch: the entry that would raise the version.
-    decide: appends the outcome, and returns whether it has appended `batch`. It gets the error; None: nothing speaks against
-        the version. The second argument says why there is no exact checkpoint, if the migrations have not run.
+    decide: appends the outcome, and returns whether it has appended `batch`. It gets the error, or None if nothing
+        speaks against the version. The second argument says why there is no exact checkpoint, if the migrations have
+        not run.
     is_wanted: whether the leader still waits for the outcome.
     is_over: the applier has the state machine again.
     """
@@ -88,7 +92,7 @@ class TentativeMigration:
         return not self.is_over and self._is_wanted()
 
     def _timed_out(self, failure: MigrationFailed) -> None:
-        """The other members can go on at once, even if the migration does not end here."""
+        """Append the failure at once, so that the other members can continue even if the migration never ends here."""
         self._decide(failure, None)
 
     def _migrated(self, checkpoint: Snapshot, is_complete: bool, failure: MigrationFailed | None) -> None:
@@ -98,7 +102,9 @@ class TentativeMigration:
             self._restore(checkpoint)
 
     def review(self) -> None:
-        """Keep the migrated state if its entry is committed, and take it back if another leader may replace that entry."""
+        """Keep the migrated state if its entry is committed, and take it back if another leader may replace that
+        entry.
+        """
         raft, batch, checkpoint = self._context.raft, self._batch, self._appended_after
         if checkpoint is None or self.is_over:
             return
@@ -131,5 +137,8 @@ class TentativeMigration:
         self._applier.take_back()
 
     def _replaced(self) -> None:
-        """The state of another member replaces this one. The worker restores it after a checkpoint that it has got before."""
+        """End the attempt, because the state of another member replaces this node's.
+
+        If the worker already has the job of restoring the checkpoint, it does that first.
+        """
         self.is_over = True

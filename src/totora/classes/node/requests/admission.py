@@ -1,9 +1,10 @@
 """`Admission`: converts or refuses the commands and queries of other releases (docs/design/schemas.md).
 
-The node that computes the result decides. That is the leader for commands that run once, and otherwise the client's node.
+The node that computes the result decides. That is the leader for commands that run once, and otherwise the client's
+node.
 
-A command that every node executes is therefore passed on like a query. A session has no gaps, so an entry with the error
-takes the place of a refused command.
+A command that every node executes is therefore passed on like a query. A session has no gaps, so an entry with the
+error takes the place of a refused command.
 """
 
 from __future__ import annotations
@@ -42,7 +43,9 @@ from .puts import Puts
 
 
 class Admission:
-    """Calls from this node's release are admitted without being read.
+    """Converts calls of other releases to the types of this node's release, or refuses them.
+
+    Calls from this node's release need no conversion, but `Puts` may check the values that they store.
 
     own: the interface of this node's release.
     """
@@ -60,7 +63,10 @@ class Admission:
         self._match = lru_cache(MATCHES_MAX)(CallMatch)
 
     def interface_of(self, hello: Hello, described: bytes) -> Interface | None:
-        """That of a client; None: it has this release, perhaps without some objects. Raises ProtocolError."""
+        """Return the interface of a client, from its handshake. Raises ProtocolError.
+
+        Returns None if the client has this release, perhaps without some objects.
+        """
         if not hello.interface:
             return self._assumed(max(hello.commands.versions, default=1) if hello.commands else 1)
         return self._converter.interface_of(described)
@@ -68,14 +74,20 @@ class Admission:
     # -- commands
 
     def from_other_release(self, message: Propose, caller: Interface) -> Propose:
-        """Like `for_leader`, for a client of another release. Raises Unavailable if it should use another node."""
+        """Prepare the proposal of a client with another release for the leader.
+
+        Raises Unavailable if the client should use another node.
+        """
         if not self._runs_once:  # This node computes the result, so it must understand the calls.
             body, _ = self._converted(message, caller, leave_to_client)
             message = replace(message, body=body)
         return self.for_leader(message, caller)
 
     def for_leader(self, message: Propose, caller: Interface | None = None) -> Propose:
-        """Add the types of the calls, if the leader checks them and has other ones. caller: None: it has this release."""
+        """Add the types of its calls to a proposal, if the leader checks calls and has other types.
+
+        caller: the interface of the client, or None if it has this release.
+        """
         caller = caller or self.own
         leader_id = self._raft.role.leader_id
         if leader_id is None:
@@ -90,7 +102,10 @@ class Admission:
         return replace(message, caller=self._only(caller, names).encoded) if names else message
 
     def admit(self, message: Propose, proposal: Proposed) -> bool:
-        """Prepare a proposal at the leader. False: its sender must try again, because another node is about to lead."""
+        """Prepare a proposal at the leader.
+
+        Returns False if its sender must try again, because another node is about to lead.
+        """
         if not (message.caller or self.own.values):
             return True  # The caller has this release, which has no `Dict`, `Set` or `Queue`.
         self.puts.begin_proposal()
@@ -122,7 +137,7 @@ class Admission:
             call = inner_call(whole)  # without its idempotency key
             name = name_of(call)
             if name not in caller.calls:
-                continue  # Its execution reports that.
+                continue  # The execution reports an unknown command.
             try:
                 converted, matches[name] = self._converter.understood(
                     name, call, caller, route, message.remaining_ns
@@ -142,7 +157,10 @@ class Admission:
     def query(
         self, query: bytes, caller: Interface, remaining_ns: int, respond: Callable[[object], None]
     ) -> tuple[bytes, Callable[[object], None]]:
-        """The query in the form of this release, and the callback for its answer. Raises Unavailable, InvalidRequest."""
+        """The query in the form of this release, and the callback for its answer.
+
+        Raises Unavailable, InvalidRequest.
+        """
         if not (name := name_of(query)):
             return query, respond
         understood = partial(self._converter.understood, name, query, caller, leave_to_client, remaining_ns)
@@ -162,10 +180,10 @@ class Admission:
 
         return query, answered
 
-    # -- both
+    # -- commands and queries
 
     def _match_in_force(self, name: str, caller: Interface, node: Interface) -> CallMatch:
-        """Raises Mismatch."""
+        """Match the caller's types of a call with a node's, at the version in force. Raises Mismatch."""
         version = program_of(self._raft.log.summary.machine_version) or 1
         match = self._match(name, caller, node, self._program.database.in_force(version))
         if node.calls[name].is_command and not self._runs_once:
@@ -173,7 +191,10 @@ class Admission:
         return match
 
     def _require_certain(self, match: CallMatch) -> None:
-        """The other nodes execute this command too, and know nothing of its caller. So the types alone must decide."""
+        """Check that the types alone prove a command safe, whatever its values are. Raises Mismatch if they do not.
+
+        The other nodes execute this command too, and know nothing of its caller.
+        """
         if match.result is not None and (match.result.risks or match.result.moves):
             raise Mismatch(next(iter(match.result.risks), "each release encodes the result in another way"))
         for label, field in sorted(match.lacked):

@@ -1,6 +1,8 @@
-"""`Puts`: the leader's checks of the values that callers encode for a `Dict`, `Set` or `Queue` (docs/design/schemas.md).
+"""`Puts`: the leader's checks of the values that callers encode for a `Dict`, `Set` or `Queue`
+(docs/design/schemas.md).
 
-With a catalog, each gets only values of its agreed type, like a table. A later release could give any other field a new meaning.
+With a catalog, each gets only values of its agreed type, like a table. A later release could give any other field a new
+meaning.
 """
 
 from __future__ import annotations
@@ -39,7 +41,7 @@ from ...values.parts import Parts
 from ..user_code.passive import is_passive
 
 COMPARISONS_MAX: Final = 256
-"""The size of each cache."""
+"""The size of each cache of comparisons between two types."""
 
 
 class _Add(Struct, array_like=True):
@@ -76,7 +78,7 @@ class _CatalogTypes(Struct):
     """What the catalog in the log says about the values of each `Dict`, `Set` and `Queue`, by the name of that object.
 
     source: the `Database.agreed` that this was worked out for.
-    logged: all types of each object's values, the latest last. Empty: there is no catalog.
+    logged: all types of each object's values, the latest last. It is empty if there is no catalog.
     agreed: the type that a new value must have, for the objects of this release.
     differs: this release has a type that is not the agreed one, or that is not logged.
     will_declare: a leader with this release will add its types to the catalog.
@@ -90,9 +92,12 @@ class _CatalogTypes(Struct):
 
 
 class Puts:
-    """In this class, the owner of a value is the name of its object, and `known` is the type that the caller has for it.
+    """Checks the values that callers put into a `Dict`, `Set` or `Queue`, and converts them to the agreed type.
 
-    met: for each `Dict` of records, the types of all releases that this node has met. They count only without a catalog.
+    In this class, the owner of a value is the name of its object, and `known` is the type that the caller has for it.
+
+    met: for each `Dict` of records, the types of all releases that this node has met. They count only without a
+        catalog.
     """
 
     def __init__(self, context: Context, program: Program, releases: Releases, peers: Peers) -> None:
@@ -118,19 +123,22 @@ class Puts:
             if each.kind not in ("any", "bytes", "int", "str")
             and isinstance(program.objects[name], Dictionary)
         ]
-        """The calls whose expected value may be stored with other bytes."""
+        """The names of the `swap` calls whose expected value may be stored with other bytes."""
         self._admitted: Final[dict[tuple[str, str], list[_Put | _Swap]]] = {}
         """By owner and key, the writes of the current proposal that `_predicted` does not include yet."""
         self._predicted: Final[dict[tuple[str, str], tuple[bytes | None, int | None]]] = {}
-        """The value and the revision after the earlier writes. No caller knows the revision of a pending one."""
+        """By owner and key, the value and the revision after the earlier writes.
+
+        The revision of a pending value is None, because no caller can know it.
+        """
         self._prefixes: Final = [f"{name}.".encode() for name in self._own]
-        """The name of each call of these objects begins with one of them."""
+        """The prefixes with which the names of all calls of a `Dict`, `Set` or `Queue` begin."""
         self._catalog = _CatalogTypes()
         self._lacks_fields = False
         """Whether a type in `met` has a field that this release lacks."""
 
     def add_types(self, values: Mapping[str, Schema]) -> None:
-        """Values may have been stored with these types."""
+        """Record the types of another release in `met`, because values may have been stored with them."""
         for name, types in self.met.items():
             if name in values and values[name] not in types:
                 with suppress(*_INVALID):
@@ -138,9 +146,10 @@ class Puts:
                     types.append(values[name])
 
     def add_former_types(self, stored: Catalog) -> None:
-        """The previous release may return until a removal is in force, even if no member runs it now.
+        """Record the previous release's types, if they have fields whose removal is not in force yet.
 
-        A new host has never seen that release, so it has only the marks of its own.
+        That release may return until then, even if no member runs it now. A new host has never seen it, and
+        reconstructs its types from the declared removals.
         """
         for name in self.met.keys() & stored.objects.keys():
             former = (each.schema for each in reversed(stored.objects[name].values))
@@ -151,7 +160,7 @@ class Puts:
                     break
 
     def begin_proposal(self) -> None:
-        """Call it at the leader before `must_check` and `checked`."""
+        """Forget the writes of the previous proposal. Call this at the leader before `must_check` and `checked`."""
         self._admitted.clear()
         self._predicted.clear()
         if self._program.database.agreed is not self._catalog.source:
@@ -176,14 +185,17 @@ class Puts:
         )
 
     def must_check(self, body: bytes) -> bool:
-        """Whether calls of this node's release may need `checked`. It only searches for names, so it may say so too often."""
+        """Whether calls of this node's release may need `checked`.
+
+        It only searches for names, so it may say so too often.
+        """
         differs = self._catalog.differs if self._catalog.logged else self._lacks_fields
         names = self._prefixes if differs or self._is_behind else self._swaps
         return any(map(body.__contains__, names))
 
     @property
     def _is_behind(self) -> bool:
-        """Whether the entries of earlier leaders may have other agreed types."""
+        """Whether this leader has yet to apply entries of earlier leaders, which may change the agreed types."""
         context = self._context
         is_behind = context.progress.is_restoring or context.local.time.term < self._raft.state.current_term
         return is_behind and context.engine.executor is not None and context.engine.executor.is_active
@@ -193,7 +205,7 @@ class Puts:
         return program_of(self._raft.log.summary.machine_version) or 1
 
     def checked(self, name: str, call: bytes, caller: Interface, left_ns: int) -> bytes:
-        """A call as it is to be appended. Raises Unavailable, InvalidRequest."""
+        """Check the value that a call stores, and return the call to append. Raises Unavailable or InvalidRequest."""
         owner = owner_of(name)
         method = name.rpartition(".")[2]
         known = caller.values.get(owner)
@@ -235,7 +247,10 @@ class Puts:
     # -- the agreed type
 
     def _await_additions(self, owner: str, known: Schema, left_ns: int) -> None:
-        """A member with further fields must lead and record them first. Raises Unavailable."""
+        """Make the caller retry, with Unavailable, if its type has new fields that may soon be in the log.
+
+        A member with these fields must lead and record them first.
+        """
         logged = self._catalog.logged.get(owner)
         catalog = self._program.database.catalog
         if not (logged and catalog) or known in logged:
@@ -282,11 +297,17 @@ class Puts:
         )
 
     def _reads(self, owner: str, value: bytes) -> bool:
-        """Whether this release decodes all of a value. A client may describe it in another way, such as `dict` for a record."""
+        """Whether this release decodes all of a value.
+
+        A client may describe it in another way, such as `dict` for a record.
+        """
         return self._has_own_type(owner, value) and reads(own := msgpack.encode(self._own[owner]), own, value)
 
     def _has_own_type(self, owner: str, value: bytes) -> bool:
-        """This is the event loop, so the schema decides if a decoder may run code of the user."""
+        """Whether a value has the type that this release declares.
+
+        This runs on the event loop. So if decoding could run code of the user, only the schema is checked.
+        """
         hint = value_types_of(self._program.objects[owner]).hint
         schema = self._own[owner]
         try:
@@ -303,7 +324,7 @@ class Puts:
     # -- fields that a caller lacks
 
     def _require_kept(self, owner: str, key: str, known: Schema) -> None:
-        """Raises InvalidRequest if a call would replace a value of which its caller knows only a part."""
+        """Refuse with InvalidRequest a call that would replace a value of which its caller knows only a part."""
         agreed = self._catalog.agreed.get(owner)
         for stored in self.met[owner] if agreed is None else (agreed,):
             lacked = self._lacked(known, stored, self._version)
@@ -318,7 +339,8 @@ class Puts:
                     raise InvalidRequest(reset_text(used[0], f"{owner}[{key[:100]!r}]"))
 
     def _expected(self, owner: str, key: str, old: bytes, known: Schema, agreed: Schema) -> bytes:
-        """The bytes that a swap must compare, because another release may have stored the value that its caller has read.
+        """The bytes that a swap must compare, because another release may have stored the value that its caller has
+        read.
 
         Call `_require_kept` first. Raises Unavailable, InvalidRequest.
         """
@@ -348,7 +370,10 @@ class Puts:
         return found
 
     def _predict(self, owner: str, key: str) -> bytes | None:
-        """The value after the admitted writes. If it is wrong, as after a repeated idempotency key, a swap only fails."""
+        """Predict the value of a key after all admitted writes.
+
+        If the prediction is wrong, as after a repeated idempotency key, a swap merely fails.
+        """
         item = owner, key
         writes: list[_Put | _Swap] = []
         if item in self._predicted:
@@ -393,7 +418,10 @@ class Puts:
 
 
 def _is_expected(known: Schema, old: bytes, value: bytes | None) -> bool:
-    """Whether a caller reads this value as `old`. That may have further fields, because a client of 0.5.0 sends no type."""
+    """Whether a caller with the type `known` reads the stored value as `old`.
+
+    `old` itself may have fields beyond `known`, because a client of 0.5.0 sends no type. Only equal bytes match then.
+    """
     if value is None or value == old:
         return value == old
     try:

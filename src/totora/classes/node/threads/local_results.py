@@ -51,7 +51,7 @@ class _Group:
                 self.decoded[position] = self.decode_at(position)
 
     def results(self) -> list[object]:
-        """One for each command. It runs no code of the user, and does not wait for the thread."""
+        """Return one result for each command, without running code of the user or waiting for the thread."""
         of_thread = {position: self._result_of_thread(position) for position in self.needs_thread}
         positions = range(len(self.outcomes))
         return [of_thread[each] if each in of_thread else self.decode_at(each) for each in positions]
@@ -68,7 +68,9 @@ class _Group:
 
 
 class LocalResults:
-    """`api.backend.ResultQueue`. Groups are delivered in their order, but none later than its deadline.
+    """Decodes the results of local callers, in a thread if that may run code of the user.
+
+    It implements `ResultQueue`. Groups of results are delivered in their order, but none later than its deadline.
 
     result_of: returns the result type of a command.
     """
@@ -148,7 +150,7 @@ class LocalResults:
         self._advance()
 
     def _end_and_advance(self, group: _Group) -> None:
-        """Its thread has ended, or its deadline has passed."""
+        """Deliver a group whose thread has ended or whose deadline has passed, and continue with the next one."""
         if self._running is not None and self._running[0] is group:
             self._running[1].abandon()
             self._running = None
@@ -156,7 +158,7 @@ class LocalResults:
         self._advance()
 
     def _end(self, group: _Group) -> None:
-        if group not in self.waiting:  # Its thread has ended after the deadline.
+        if group not in self.waiting:  # The group was delivered at its deadline, before its thread ended.
             return
         del self.waiting[group]
         if group.timer is not None:
@@ -169,7 +171,10 @@ class LocalResults:
 
 
 def _is_passive_error(raised: Raised) -> bool:
-    """Arguments with types may name any class. An error of an unknown class becomes a `RemoteError`."""
+    """Whether decoding this error is proven to run no code of the user.
+
+    Arguments with types may name any class. An error of an unknown class becomes a `RemoteError`, which is safe.
+    """
     if raised.typed is not None:
         return False
     kind = class_on_node(raised)

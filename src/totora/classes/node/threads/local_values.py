@@ -1,9 +1,9 @@
 """`LocalValues`: decodes stored values for callers in the node's process (docs/design/execution.md#slow-calls).
 
-While an object has `THREADS_MAX` threads, its further values wait. A job that is taken does not, because giving it back may
-count as a delivery. Instead, the process takes no job of a queue with that many abandoned threads. A delivery waits up to a
-TTL for a thread of its job, and its decoding may take another TTL, even beyond the timeout of `take`. If it exceeds either
-limit, it counts as a delivery.
+While an object has `THREADS_MAX` threads, its further values wait. A job that is taken does not, because giving it back
+may count as a delivery. Instead, the process takes no job of a queue with that many abandoned threads. A delivery waits
+up to a TTL for a thread of its job, and its decoding may take another TTL, even beyond the timeout of `take`. If it
+exceeds either limit, it counts as a delivery.
 """
 
 from __future__ import annotations
@@ -26,23 +26,28 @@ from ....types import FAR_NS, LogIndex
 R = TypeVar("R")
 
 THREADS_MAX: Final = 16
-"""For each object, because a limit for all would let one stop the others.
+"""The maximum number of decoding threads for each object. A shared limit would let one object stop the others.
 
 Abandoned threads count until they end. Those of one job count as one.
 """
 
 JOB_THREADS_MAX: Final = 3
-"""More than one, because a decoding may hang only once. Few, because one that always hangs is delivered again and again."""
+"""The maximum number of threads that decode the same job.
+
+It is above one, because a decoding may hang only once. It is small, because a job that always hangs is delivered again
+and again.
+"""
 
 
 @dataclass(slots=True, eq=False)
 class _Decoding:
-    """owner: the name of the object.
+    """The decoding of one stored value in a thread.
 
-    limit_ns: counts from its beginning.
-    job: its ID; None: the value is no job. A job begins also if its object has `THREADS_MAX` threads.
-    ended: done when its thread has left it, or the node has stopped.
-    outcome: the value in a tuple, because a value may be an error too. The thread writes it.
+    owner: the name of the object.
+    limit_ns: the time limit, counted from the start of the decoding.
+    job: the ID of the job, or None for any other value. A job begins even if its object has `THREADS_MAX` threads.
+    ended: is done when the thread has finished, or the node has stopped.
+    outcome: the error, or the value in a tuple, because a value may be an error too. The thread writes it.
     """
 
     owner: str
@@ -77,14 +82,15 @@ class _Decoding:
 
 
 def _count_threads(decodings: Iterable[_Decoding]) -> int:
-    """For `THREADS_MAX`."""
+    """Count the threads of these decodings for `THREADS_MAX`, where all threads of one job count as one."""
     return len({each if each.job is None else each.job for each in decodings})
 
 
 class LocalValues:
-    """`binding.ValueThread`. Values need no order, so each decoding is a call of its own.
+    """Decodes stored values in threads, as a `ValueThread`. Values need no order, so each is a call of its own.
 
-    backend: gives the deadlines of calls. applied_index: for messages.
+    backend: gives the deadlines of calls.
+    applied_index: gives the index for messages.
     """
 
     def __init__(
@@ -98,7 +104,7 @@ class LocalValues:
         self._backend: Final = backend
         self._applied_index: Final = applied_index
         self._waiting: Final = defaultdict[str, OrderedDict[_Decoding, None]](OrderedDict)
-        """By object. The objects take turns in this order."""
+        """The decodings that wait for a thread, by object. The objects take turns in this order."""
         self._running: Final = defaultdict[str, dict[_Decoding, SupervisedCall]](dict)
         self._is_pausing = False
         self._has_stopped = False
@@ -122,7 +128,10 @@ class LocalValues:
             )
 
     async def run_job(self, owner: str, id: int, decode: Callable[[], R], limit_ns: int) -> R:
-        """If earlier deliveries of the job use all its threads, this first waits up to `limit_ns` for one of them."""
+        """Decode a job in a thread, within `limit_ns`.
+
+        If earlier deliveries of the job use all its threads, this first waits up to `limit_ns` for one of them.
+        """
         decoding = _Decoding(owner, decode, limit_ns, id)
         ends = [each.ended for each in self._running[owner] if each.job == id]
         if len(ends) >= JOB_THREADS_MAX:
@@ -142,13 +151,13 @@ class LocalValues:
             decoding.future.add_done_callback(lambda _: self._give_up(decoding))
 
     def _give_up(self, decoding: _Decoding) -> None:
-        """Its caller has an answer, or was cancelled."""
+        """Drop or abandon a decoding whose caller has an answer, or was cancelled."""
         self._waiting[decoding.owner].pop(decoding, None)
         if (call := self._running[decoding.owner].get(decoding)) is not None:
             call.abandon()
 
     def _advance(self) -> None:
-        """The event loop waits a moment for each decoding, so it begins only one in each iteration."""
+        """Begin the next decoding. The event loop waits a moment for each, so only one begins in each iteration."""
         if self._is_pausing or (decoding := self._take_next()) is None:
             return
         self._is_pausing = True
@@ -182,7 +191,7 @@ class LocalValues:
         call.watch(Terms(lambda: activity, decoding.limit_ns, lambda _: decoding.answer(), ended))
 
     def _end(self, decoding: _Decoding) -> None:
-        """Its thread has left it."""
+        """Answer the caller of a decoding whose thread has finished, and begin the next one."""
         del self._running[decoding.owner][decoding]
         decoding.answer()
         decoding.ended.set_result(None)

@@ -19,7 +19,9 @@ class TaskRunner:
         self._supervisor: Final = supervisor
 
     def run(self, task: Task, index: LogIndex, on_end: Callable[[], None], limit_ns: int = FAR_NS) -> bool:
-        """Returns whether the task has ended. Otherwise it is named while it runs, and `on_end` follows once.
+        """Start a task, and return whether it has ended already.
+
+        If not, it is supervised, and `on_end` follows once.
 
         index: the last applied entry, for messages.
         limit_ns: after this time `on_end` is called although the task has not ended. Its result must not be read then.

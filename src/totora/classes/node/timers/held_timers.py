@@ -17,29 +17,35 @@ from ...declaring.timers import Timers
 from ...effects.timer_pauses import Key, TimerPauses
 
 STEP_MAX: Final = 4_096
-"""So many timers are hidden or shown in one iteration of the event loop."""
+"""The maximum number of timers that are hidden or shown in one iteration of the event loop."""
 
 
 class HeldTimers:
-    """They keep their times, and so their order. The log and the other nodes know nothing of this."""
+    """Hides due timers from the leader while they have to wait.
+
+    They keep their times, and so their order. The log and the other nodes know nothing of this.
+    """
 
     def __init__(self, timers: Timers, pauses: TimerPauses) -> None:
         self._timers: Final = timers
         self._pauses: Final = pauses
         self._reasons: Final[set[Key]] = set()
-        """Those for which timers may be hidden."""
+        """The commands and the IDs of repeating timers for which timers may be hidden at present."""
 
     @property
     def has_hidden(self) -> bool:
         return bool(self._reasons)
 
     def first_end_ns(self) -> int | None:
-        """When the first pause of hidden timers ends; None: no pause hides any."""
+        """When the first pause of hidden timers ends, or None if no pause hides any."""
         records = map(self._pauses.records.get, self._reasons)
         return min((each.until_ns for each in records if each is not None), default=None)
 
     def review(self, now_ns: int, stuck_commands: Iterable[str]) -> bool:
-        """Decide what the next round leaves out, and show all other timers. False: call it again before that round."""
+        """Decide what the next round leaves out, and show all other timers.
+
+        Returns False if it must be called again before that round.
+        """
         held = frozenset((*self._pauses.ends_ns(now_ns), *stuck_commands))
         self._pauses.held = held
         room = STEP_MAX
@@ -54,7 +60,10 @@ class HeldTimers:
         return True
 
     def due(self, now_ns: int, count_max: int) -> list[tuple[int, str]]:
-        """Like `Timers.due`, without those that are held. Empty: further ones may follow those that this has hidden."""
+        """Return the first due timers that are not held, and hide the held ones among them.
+
+        Even after an empty result, further due timers may follow those that were just hidden.
+        """
         if not self._pauses.held:
             return self._timers.due(now_ns, count_max)
         due: list[tuple[int, str]] = []

@@ -29,7 +29,7 @@ Due: TypeAlias = list[tuple[int, str]]
 
 
 class _Timer(NamedTuple):
-    """call: in the form of this release."""
+    """A due timer whose arguments are to be checked. Its `call` has the form of this release."""
 
     id: int
     due_ns: int
@@ -38,10 +38,12 @@ class _Timer(NamedTuple):
 
 
 class _Check:
-    """One task. Its thread writes the attributes, and the event loop may read them at any time.
+    """A task that checks the arguments of several timers.
+
+    Its thread writes the attributes, and the event loop may read them at any time.
 
     begin_ns: it begins further timers only for this time, so that each has the whole time limit.
-    verdicts: for each timer that it has checked, why that must be set aside; None: it may run.
+    verdicts: for each timer that it has checked, why that must be set aside, or None if it may run.
     """
 
     def __init__(self, timers: list[_Timer], clock: Clock, begin_ns: int) -> None:
@@ -66,17 +68,20 @@ class _Check:
             self.verdicts[timer] = problem
 
     def stuck_at(self, duration_ns: int) -> _Timer | None:
-        """The timer that it is checking, if that alone has taken this time."""
+        """The timer that is being checked, if its check alone has taken `duration_ns`. Otherwise None."""
         timer, began_ns = self._current
         is_stuck = timer not in self.verdicts and self._clock.awake_ns() - began_ns >= duration_ns
         return timer if is_stuck else None
 
 
 class TimerArguments:
-    """Each timer's check has the time limit of a command. One that reaches it fails without an execution, and counts in `pauses`.
+    """Decodes the arguments of due timers before they fire, to find those that the user's code rejects or changes.
 
-    on_end: a check has ended after `checked` had returned.
-    problems: of the timers that `checked` has returned last, by ID.
+    Each timer's check has the time limit of a command. A timer that reaches it fails without an execution, and counts
+    in `pauses`.
+
+    on_end: is called when a check ends after `checked` has returned.
+    problems: what is wrong with the timers that `checked` has returned last, by ID.
     """
 
     def __init__(
@@ -94,7 +99,7 @@ class TimerArguments:
         self._stuck_ns: Final = min(STUCK_NS_MAX, self._limit_ns // 4)
         self._running: Final[list[_Check]] = []
         self._verdicts: dict[_Timer, str | None] = {}
-        """Those of the checks that took long, until they are used."""
+        """The verdicts of checks that ended after `checked` had returned. Its next call uses them."""
         self.problems: dict[int, str] = {}
 
     @property
@@ -103,12 +108,12 @@ class TimerArguments:
         return any(check.stuck_at(self._stuck_ns) is None for check in self._running)
 
     def stuck_commands(self) -> set[str]:
-        """Their timers wait for a check that makes no progress. Those of other commands pass them."""
+        """The commands whose timers wait for a check that makes no progress. Timers of other commands pass them."""
         stuck = (check.stuck_at(self._stuck_ns) for check in self._running)
         return {timer.command for timer in stuck if timer is not None}
 
     def checked(self, due: Due) -> Due:
-        """The first of these timers, as far as they are checked. Empty: call this again after `on_end`."""
+        """Check these timers, and return the leading ones that are done. If none is, call this again after `on_end`."""
         timers = self._to_check(due)
         verdicts = self._verdicts
         self._verdicts = {}
@@ -136,19 +141,22 @@ class TimerArguments:
         for id, command in due:
             if command not in commands or id in pauses.timed_out:
                 continue
-            with suppress(Mismatch):  # Its types set it aside.
+            with suppress(Mismatch):  # A timer whose types do not match is set aside anyway.
                 call, _ = program.timer_types.read(id, program.timers.calls[id], program.interface)
                 timers.append(_Timer(id, dues[id], command, call))
         return timers
 
     def _covered_by(self, verdicts: dict[_Timer, str | None], timers: list[_Timer], due: Due) -> Due:
-        """A repeating timer may have got other arguments meanwhile, so the calls are compared too."""
+        """Return the due timers before the first one that lacks its verdict, and update `problems`.
+
+        A verdict counts only for the same call, because a repeating timer may have got other arguments meanwhile.
+        """
         missing = {timer.id for timer in timers if timer not in verdicts}
         self.problems = {timer.id: problem for timer in timers if (problem := verdicts.get(timer))}
         return list(takewhile(lambda each: each[0] not in missing, due))
 
     def _run(self, check: _Check, command: str) -> bool:
-        """Returns whether the check has ended."""
+        """Start a check, and return whether it has ended already."""
         message = self._program.stored.commands[command].message
         run = partial(check.run, self._values.problem_in_timer)
         task = Task(f"the check of the timers of {command}", message, run)

@@ -33,13 +33,16 @@ from .held_timers import HeldTimers
 from .timer_arguments import TimerArguments
 
 ENTRIES_MAX: Final = 512
-"""So many entries are appended at once. The next ones follow when these are executed, so other commands go in between."""
+"""How many timers get their entries in one round.
+
+The next round follows when these are executed, so that other commands run in between.
+"""
 
 LOADED_ENTRIES_MAX: Final = 16_384
-"""The same limit while timers must keep up with a load."""
+"""The size to which a round of timers may grow while they must keep up with other entries."""
 
 ENTRIES_MIN: Final = 16
-"""The smallest limit while timers are too slow for their turn."""
+"""The size to which a round may shrink while timers are too slow to run within their time slice."""
 
 WAIT_MIN_NS: Final = 1_000_000
 WAIT_MAX_NS: Final = 1_000_000_000
@@ -48,7 +51,7 @@ WAIT_MAX_NS: Final = 1_000_000_000
 RETRY_NS: Final = 100_000_000
 
 REFUSED_PAUSE_NS: Final = 60_000_000_000
-"""Refused repeating timers are tried again after this time."""
+"""Repeating timers that could lose a field that this release lacks are tried again after this time."""
 
 PAUSES_SHOWN_MAX: Final = 20
 
@@ -56,7 +59,8 @@ PAUSES_SHOWN_MAX: Final = 20
 class _Round(NamedTuple):
     """Entries that were appended together, while further timers were due.
 
-    last_index: the end of the log after them. pending: the number of timers without them.
+    last_index: the end of the log after them.
+    pending: the number of timers without them.
     """
 
     last_index: LogIndex
@@ -64,7 +68,7 @@ class _Round(NamedTuple):
 
 
 class TimerRunner(Observer):
-    """The timers of one node."""
+    """Waits for the next timer while this node leads, and proposes an entry for each one that is due."""
 
     def __init__(
         self,
@@ -82,10 +86,13 @@ class TimerRunner(Observer):
         self._refused: Final[set[int]] = set()
         """The timers that were set aside because they could lose a field that this release lacks."""
         self._repeating: Final[set[int]] = set()
-        """Those of them that repeat."""
+        """The timers in `_refused` that repeat."""
         self._pause_ends_ns = 0
         self._rejected: Final[set[int]] = set()
-        """Those whose arguments a validator has rejected. Interfaces do not show whether another release accepts them."""
+        """The timers whose arguments a validator has rejected.
+
+        Interfaces do not show if another release accepts them.
+        """
         self._arguments: Final = TimerArguments(context, program, pauses, self.check)
         self.held: Final = HeldTimers(program.timers, pauses)
         self._is_stopped = False
@@ -98,7 +105,7 @@ class TimerRunner(Observer):
         self._last_round: dict[int, int] = {}
         """The times of the timers whose entries were sent last, by their IDs."""
         self._turn_entries = LOADED_ENTRIES_MAX
-        """So many entries are likely to be of use within one turn of the timers."""
+        """An estimate of how many entries of timers can be executed within one time slice."""
         program.group.on_timer = self.register
 
     @property
@@ -106,14 +113,17 @@ class TimerRunner(Observer):
         return bool(self.timers.dues)
 
     def applied(self, _: LogIndex) -> None:
-        """More entries are executed. A new leader gets here as soon as its first entry is."""
+        """Check the timers again if the earliest one has changed.
+
+        A new leader gets here with its first applied entry.
+        """
         # A leader with hidden timers always has a wake-up, because `earliest` leaves them out. A follower has none.
         lacks_wake_up = self.held.has_hidden and self._wake_up is None
         if self.timers.dues and (lacks_wake_up or self.timers.earliest() != self._awaited_ns):
             self.context.guard(self.check)
 
     def stop(self) -> None:
-        """The node stops."""
+        """Stop firing timers, because the node stops."""
         self._is_stopped = True
         self._program.group.on_timer = ignore  # The objects may outlive the node.
         self._stop_waiting()
@@ -124,7 +134,7 @@ class TimerRunner(Observer):
         self._wake_up = self._awaited_ns = None
 
     def now_ns(self) -> int | None:
-        """The time that a command would get now; None: this node does not lead."""
+        """The time that a command would get now, or None if this node does not lead."""
         raft, now = self.context.raft, self.context.clock.now_ns()
         age_ns = self.context.engine.log_age_ns(now)
         if age_ns is None or not isinstance(raft.role, Leader):
@@ -132,7 +142,7 @@ class TimerRunner(Observer):
         return self.timers.time_at(raft.role.utc_ns(now), age_ns, raft.log.summary.rules)
 
     def delay_ns(self) -> int:
-        """For how long the earliest timer has been due; 0: none is, or this node does not lead."""
+        """For how long the earliest timer has been due, or 0 if none is, or this node does not lead."""
         if self.context.progress.is_restoring or (due_ns := self.timers.earliest()) is None:
             return 0
         now_ns = self.now_ns()
@@ -147,7 +157,7 @@ class TimerRunner(Observer):
         return max(utc_ns, self.timers.now_ns)
 
     def describe_pauses(self, pauses: TimerPauses) -> tuple[str, ...]:
-        """Sentences for the status, those about commands first. Any thread may call this."""
+        """Describe the paused timers for the status, beginning with whole commands. Any thread may call this."""
         now_ns = self.query_time_ns()
         of_commands: list[str] = []
         of_timers: list[str] = []
@@ -204,12 +214,18 @@ class TimerRunner(Observer):
         self._wake_up = clock.call_at(clock.now_ns() + duration_ns, partial(self.context.guard, self.check))
 
     def _wait_for_check(self) -> None:
-        """Its end leads to `check` at once. But it may get stuck, and other timers may become due."""
+        """Poll while the arguments of timers are checked in a thread.
+
+        The end of that check calls `check` at once. But it may get stuck, and other timers may become due.
+        """
         self._wait(RETRY_NS)
         self._awaited_ns = self.timers.earliest()
 
     def _count_max(self) -> int:
-        """The size of the next round. Rounds wait behind all other commands, so they must grow with the number of those."""
+        """The size of the next round.
+
+        Rounds wait behind all other commands, so they must grow with the number of those.
+        """
         count, last = self.context.settings.threshold(ENTRIES_MAX), self._full_round
         if last is None:
             return count
@@ -220,7 +236,10 @@ class TimerRunner(Observer):
         return max(count, min(others + max(0, added), LOADED_ENTRIES_MAX))
 
     def _review_last_round(self) -> None:
-        """The entries after the end of a turn do nothing but fill the log. So send about as many as have fired."""
+        """Adapt the size of a round to the number of timers that the last one has fired.
+
+        Entries after the end of the timers' time slice do nothing but fill the log.
+        """
         sent = self._last_round
         self._last_round = {}
         fired = sum(self.timers.dues.get(id) != due_ns for id, due_ns in sent.items())
@@ -257,7 +276,10 @@ class TimerRunner(Observer):
             self._sent(error)
 
     def _sets_aside(self, due: list[tuple[int, str]]) -> bool:
-        """Set aside the timers that this release does not understand, or would not keep. Returns whether there are any."""
+        """Set aside the timers that this release does not understand, or would not keep.
+
+        Returns whether there are any.
+        """
         executor, types, own = (
             self.context.engine.executor,
             self._program.timer_types,
@@ -283,7 +305,10 @@ class TimerRunner(Observer):
         return bool(found)
 
     def retry_repeating(self) -> None:
-        """A command may have deleted the row for which a repeating timer was refused, and its release may never return."""
+        """Try the refused repeating timers again, every `REFUSED_PAUSE_NS`.
+
+        A command may have deleted the row for which one was refused, and the release with its field may never return.
+        """
         now = self.context.clock.now_ns()
         if not self._repeating:
             self._pause_ends_ns = now + REFUSED_PAUSE_NS
@@ -303,7 +328,7 @@ class TimerRunner(Observer):
             return
         for id in (*islice(ids, 1), *(each for each in self._examples.values() if each in ids)):
             if id in self._rejected and releases.yields:
-                continue  # The other release has had its turn.
+                continue  # The other release has already had its chance.
             call, others = self.timers.calls[id], releases.others
             if id in self._refused:  # An earlier release lacks the field too, and would hand the timer back.
                 others = {

@@ -42,7 +42,10 @@ from ...values.attributes import Declaration, state_of
 
 WATCHED_MAX: Final = 100_000
 COMPARED_MAX: Final = 5_000
-"""The limits for values outside the state, and for the mutable ones, which each checkpoint compares in one step."""
+"""The maximum number of mutable values outside the state, which each checkpoint compares in one step.
+
+`WATCHED_MAX` limits all such values. Beyond either limit, a snapshot does not count as complete.
+"""
 
 _CONSTANTS: Final = (NoneType, int, float, str, bytes, Enum, Decimal, Fraction, UUID, range, re.Pattern)
 _TIMES: Final = (date, time, timedelta, tzinfo)
@@ -58,7 +61,7 @@ _INDIRECT: Final = frozenset(("setattr", "__setattr__", "__dict__", "vars", "glo
 class Completeness:
     """Watches the data of a program outside its state. Create it before any command runs.
 
-    classes: those of the user's code.
+    classes: the classes of the user's code.
     """
 
     def __init__(self, objects: Mapping[str, Replicated], classes: Sequence[type]) -> None:
@@ -108,7 +111,7 @@ class Completeness:
         ]
 
     def _watch(self, values: list[Any]) -> bool:
-        """Record what these values contain, at every depth. False: a change could go unnoticed."""
+        """Record what these values contain, at every depth. Returns False if a change could go unnoticed."""
         for value in values:
             if len(values) > WATCHED_MAX:
                 return False
@@ -180,7 +183,8 @@ def _unsaved(kind: type, members: Mapping[str, object]) -> Iterator[object]:
     """The members of a class or its instance that are not part of the state."""
     saved = {"_abc_impl", "_field_defaults", "model_config", *getattr(kind, "_fields", ())}
     saved.update(state_of(kind).attributes if issubclass(kind, Replicated) else ())
-    saved.update(("model_fields", "model_computed_fields") if is_model(kind) else ())  # Before pydantic 2.10.
+    # These are class attributes before pydantic 2.10.
+    saved.update(("model_fields", "model_computed_fields") if is_model(kind) else ())
     return (value for name, value in members.items() if name not in saved and not is_reserved(name))
 
 
@@ -203,7 +207,10 @@ def _has_no_data(value: Any) -> bool:
 
 
 def _may_store(code: CodeType, saved: set[str], outer: Sequence[str]) -> bool:
-    """Whether code may assign anything but local variables, items and saved attributes. outer: its closure."""
+    """Whether code may assign anything but local variables, items and saved attributes.
+
+    outer: its closure.
+    """
     before = ""
     for step in instructions(code):
         is_setting = code.co_name == "__init__" and before == "self"

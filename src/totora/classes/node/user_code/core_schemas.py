@@ -17,7 +17,7 @@ from ....state.fingerprint.references import module_of
 
 @encoded_as("totora.aio.host.user_code.core_schemas:Unproven")
 class Unproven(Exception):
-    """It is not known what this code or value does, so it may loop or wait."""
+    """The analysis cannot tell what some code or value does, so that may loop or wait."""
 
 
 _LIMITS: Final = "le ge lt gt multiple_of"
@@ -90,7 +90,7 @@ _CONFIG_KEYS: Final = frozenset(
 )
 
 _ONLY_IF_EMPTY: Final = ("custom_init", "post_init", "computed_fields")
-"""pydantic sets these keys for every class. A true value names code of the user."""
+"""The keys of a core schema that pydantic sets for every class. A true value there names code of the user."""
 
 _ONE_NODE: Final = ("schema", "keys_schema", "values_schema", "serialization")
 _NODES: Final = ("items_schema", "choices", "fields", "definitions")
@@ -120,20 +120,21 @@ def values_in_schema(node: Any) -> Iterator[object]:
 
 
 def _nodes_under(kind: str, key: str, value: Any) -> list[object] | None:
-    """None: this key of this type of node has a value, and no nodes."""
+    """The schema nodes under a key of a node of this kind, or None if that key holds a plain value."""
     if key in _ONE_NODE or key == "function":
         return [value]
     if key not in _NODES or (kind, key) == ("dataclass", "fields"):  # A dataclass has only the names there.
         return None
     if key == "items_schema" and kind != "tuple":
         return [value]
-    if isinstance(value, Mapping):  # By the name of a field, or by a tag.
+    if isinstance(value, Mapping):  # The keys are names of fields, or tags.
         return list(value.values())
     return [each[0] if type(each) is tuple else each for each in value]  # A choice may have a label.
 
 
 def _only_takes_value(function: Any) -> bool:
-    """Whether this is the function of pydantic that returns the value of an enum. Earlier releases have a lambda."""
+    """Whether this is the function of pydantic that returns the value of an enum. Earlier releases of pydantic have a
+    lambda."""
     if type(function) is attrgetter:
         return bool(function.__reduce__() == (attrgetter, ("value",)))
     if type(function) is not FunctionType or module_of(function) != "pydantic._internal._generate_schema":

@@ -39,10 +39,12 @@ _USED_VALUES_MAX: Final = 10_000
 
 
 class DecodingCode:
-    """That code for one annotation. Models are decoded without theirs.
+    """The code of the user that runs when values of one annotation are decoded.
+
+    The validators of pydantic models are not included.
 
     classes: the classes that have such code.
-    checksum: the same for the same source, in every process and version of Python; 0: there is no code. It leaves
+    checksum: the same for the same source, in every process and version of Python, or 0 if there is no code. It leaves
         out constants, because it must equal that of earlier releases.
     """
 
@@ -56,7 +58,7 @@ class DecodingCode:
 
     @cached_property
     def fingerprint(self) -> int:
-        """Like the checksum, with the constants and helpers that the code uses; 0: there is no code.
+        """A checksum of the code and of the constants and helpers that it uses, or 0 if there is no code.
 
         If it uses anything else of the program, the fingerprint of the whole modules counts too.
         """
@@ -68,7 +70,9 @@ class DecodingCode:
 
     @cached_property
     def settings(self) -> list[str | None]:
-        """Also describes amounts, times and the used attributes of objects. The environment can change those without any source.
+        """Describe the values that the code uses, including decimals, times and the attributes of settings objects.
+
+        The environment can change those three without any edit of the source.
 
         `fingerprint` leaves them out, because it must equal that of earlier releases.
         """
@@ -76,7 +80,10 @@ class DecodingCode:
         return list(_facts_about(self.classes, self._kinds, names))
 
     def rejection_in(self, error: BaseException | None) -> tuple[type, BaseException] | None:
-        """The class whose code has caused an error of a decoder, and its own error; None: the type is wrong."""
+        """Find the class whose code has caused an error of a decoder, and return it with the error that it raised.
+
+        Returns None if no such code is the cause, so that the value has a wrong type.
+        """
         for _ in range(10):  # The error is wrapped by msgspec, and by each model around the class.
             if error is None:
                 break
@@ -104,9 +111,10 @@ def _functions_of(kind: type) -> list[FunctionType]:
 
 
 def _facts_about(classes: list[type], kinds: list[type], names: Sequence[str] = ()) -> Iterator[str | None]:
-    """A text for each value that the hooks and validators of the classes use; None: no text describes it.
+    """A text for each value that the hooks and validators of the classes use, or None if no text describes it.
 
-    kinds: the classes whose methods and constants they can reach through fields. names: see `DecodingCode.settings`.
+    kinds: the classes whose methods and constants they can reach through fields.
+    names: see `DecodingCode.settings`.
     """
     packages, seen = {kind.__module__.partition(".")[0] for kind in kinds}, dict[int, object]()
     waiting: list[Any] = [getattr(kind, name, None) for kind in classes for name in HOOKS]
@@ -156,7 +164,7 @@ def _may_be_settings(value: Any, packages: set[str]) -> bool:
 
 
 def _attribute(owner: object, name: str) -> object:
-    """Read it without running code of the user; None: there is none."""
+    """Read an attribute without running code of the user. Returns None if it does not exist."""
     found = inspect.getattr_static(owner, name, None)
     with suppress(AttributeError, TypeError):
         return found.__get__(owner) if type(found) is MemberDescriptorType else found
@@ -195,7 +203,10 @@ def _functions_named(caller: FunctionType, names: set[str]) -> Iterator[Function
 
 @lru_cache(maxsize=1_024)
 def _text_of(function: FunctionType) -> str:
-    """The source without indentation and comment lines. Without one, the bytecode, which depends on Python."""
+    """The source of a function without indentation and comment lines.
+
+    If there is no source, this describes the bytecode, which depends on the version of Python.
+    """
     if not function.__code__.co_filename.startswith("<"):
         with suppress(OSError, SyntaxError, TokenError):
             lines = map(str.strip, inspect.getsourcelines(function.__code__)[0])

@@ -1,8 +1,8 @@
 """Finds mistakes in calls while they run, for `Service.testing` and `totora run --dev`. Other nodes do not load this.
 
 A command that every node executes must not read a real clock or draw random numbers. The other mistakes are those that
-transactional objects cannot undo or prevent: changes of plain objects by a query or by a command that fails, and data in
-attributes that are not stored.
+transactional objects cannot undo or prevent: changes of plain objects by a query or by a command that fails, and data
+in attributes that are not stored.
 """
 
 from __future__ import annotations
@@ -53,15 +53,18 @@ SHARE: Final = 0.1
 """The checks may use `BUDGET_S` of processor time, and then this share of the time. Other calls are not checked."""
 
 FIRST_CALLS: Final = 3
-"""This many calls of each command are checked even so, because others may have used up the time."""
+"""This many first calls of each method are checked even if others have used up the processor time for checks."""
 
 ERRORS_MAX: Final = 100
-"""The end of a block reports this many warnings that a filter has made errors."""
+"""The maximum number of warnings that `warning_of_mistakes` raises at its end, if a filter has made them errors."""
 
 LOGGING: Final = frozenset(
     ("logging", "warnings", "loguru", "structlog", "sentry_sdk", "opentelemetry", "prometheus_client")
 )
-"""These packages do not return the times and IDs that they use. Neither do the handlers and filters that they call."""
+"""The packages that may read clocks and draw IDs within a command, because they do not return them.
+
+The same holds for the handlers and filters that they call.
+"""
 
 _INSTALLED: Final = frozenset(("site-packages", "dist-packages"))
 
@@ -123,7 +126,10 @@ def checked_objects(node: NodeId, replicas: Iterable[Listed], execute_on: str | 
 
 
 class _Checks:
-    """report: called after the command, in its thread, once for each line. It must not raise an exception."""
+    """Wraps commands and queries with the checks for mistakes, within a budget of processor time.
+
+    report: is called after the call, in its thread, once for each faulty line. It must not raise an exception.
+    """
 
     def __init__(self, objects: Objects, report: Callable[[_Mistake], None], execute_on: str | None) -> None:
         self._replicas: Final = [each for each in objects.objects.values() if not is_ready_made(type(each))]
@@ -152,7 +158,7 @@ class _Checks:
                 return check(kind, run, values)
             finally:
                 self._budget_s -= time.thread_time() - began_s
-                with suppress(IndexError):  # A slow query runs in another thread.
+                with suppress(IndexError):  # The thread of a slow query may empty the list at the same time.
                     while self._found:
                         self._report(self._found.pop(0))
 
@@ -188,7 +194,11 @@ class _Checks:
                     self._note(_mistake_in(kind, _unstored_change(kind.message.__name__, attribute)))
 
     def _run_on_every_node(self, kind: CallType, run: Callable[..., Any], values: tuple[Any, ...]) -> Any:
-        """The functions are replaced only during the command, because tools such as freezegun replace them too."""
+        """Run a command that every node executes. Report clocks, random numbers, and changes before an error.
+
+        Clocks and random functions are replaced only during the command, because tools such as freezegun replace them
+        too.
+        """
         from ....state.determinism.interception import intercepted
 
         name, thread, outer = kind.message.__name__, threading.get_ident(), sys._getframe().f_code
@@ -236,7 +246,7 @@ def _mistake_at(line: _Line, cause: str) -> _Mistake:
 
 
 def _mistake_in(kind: CallType, cause: str) -> _Mistake:
-    """The same for a mistake whose line is not known, at the first line of the method."""
+    """Build a mistake whose exact line is not known, at the first line of its method."""
     function = unwrap(kind.method.function)
     return _Mistake(
         cause, function.__code__.co_filename, function.__code__.co_firstlineno, function.__module__
@@ -244,7 +254,10 @@ def _mistake_in(kind: CallType, cause: str) -> _Mistake:
 
 
 def _unstored(replica: Replicated) -> dict[str, list[object]]:
-    """The content of the attributes of a transactional object that are not annotated. Nodes check plain objects themselves."""
+    """The content of the attributes of a transactional object that are not annotated.
+
+    Nodes check plain objects themselves.
+    """
     if not replica.__totora_transactional__:
         return {}
     kind = type(replica)
@@ -257,7 +270,7 @@ def _unstored(replica: Replicated) -> dict[str, list[object]]:
 
 
 def _encoded(attribute: Attribute, value: Any) -> bytes:
-    """A value with a cycle is encoded as in a snapshot."""
+    """Encode a value for a comparison. A value with a cycle is encoded as a tree, as in a snapshot."""
     if attribute.layout.is_recursive and finish(has_cycle([value], attribute.layout)):
         tree = SpanningTree(attribute)
         return encode((finish(tree.build(value, ("", attribute.stored))), tree.links))
@@ -265,7 +278,10 @@ def _encoded(attribute: Attribute, value: Any) -> bytes:
 
 
 def _differ(attribute: Attribute, before: bytes | None, after: bytes) -> bool:
-    """A command that undoes its changes may leave a dictionary or a set in another order."""
+    """Whether two encodings of an attribute have different values.
+
+    Bytes do not suffice, because a command that undoes its changes may leave a dictionary or a set in another order.
+    """
     if before is None or before == after:
         return False
     with suppress(Exception):  # The value does not fit its annotation, or the user's `__eq__` fails.
@@ -275,12 +291,18 @@ def _differ(attribute: Attribute, before: bytes | None, after: bytes) -> bool:
 
 
 def _is_exempt(line: _Line) -> bool:
-    """Whether everything that this frame calls is exempt. A module is imported once, whatever the state is."""
+    """Whether everything that this frame calls may use clocks and random numbers.
+
+    That holds for logging, and for the import of a module, which happens once whatever the state is.
+    """
     return package_of(line[0]) in LOGGING or line[0].f_code.co_name == "<module>"
 
 
 def _users_line(stack: Iterable[_Line]) -> _Line | None:
-    """The innermost line of the user's own code, or else of an installed package. None: there are only libraries."""
+    """The innermost line of the user's own code, or else of an installed package.
+
+    Returns None if there are only libraries.
+    """
     lines = [
         (frame, number)
         for frame, number in stack

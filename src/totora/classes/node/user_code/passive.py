@@ -1,4 +1,5 @@
-"""Proves that types and values are *passive*: using them runs no code of the user (docs/design/execution.md#slow-calls).
+"""Proves that types and values are *passive*: using them runs no code of the user
+(docs/design/execution.md#slow-calls).
 
 To use a value is to create, decode, encode, copy, compare, hash or print it. Every test here lists what it accepts, so
 anything unknown fails the proof. Nothing is executed.
@@ -51,7 +52,7 @@ from ....state.fingerprint.references import each_once, module_of, wrapped_by
 from .core_schemas import Unproven, values_in_schema
 
 VALUES_MAX: Final = 10_000
-"""A proof that needs to look at more values and classes fails."""
+"""The maximum number of values and classes that a proof examines. With more, it fails."""
 
 CONSTANTS: Final = (NoneType, bool, int, float, str, bytes, Decimal, date, timedelta)
 _SCALARS: Final = (*CONSTANTS, bytearray, UUID, timezone, msgspec.UnsetType)
@@ -87,8 +88,11 @@ _KNOWN_MODULES: Final = (
     *("msgspec", "msgspec._core", "pydantic.main", "pydantic.root_model"),
     *("pydantic._internal._model_construction", "pydantic._internal._dataclasses", "pydantic.dataclasses"),
 )
-"""Their base classes and generated methods call only what this proof checks: special methods, overridden members,
-defaults, and what the core schema of pydantic lists."""
+"""The modules whose base classes and generated methods are trusted.
+
+They call only what this proof checks: special methods, overridden members, defaults, and what the core schema of
+pydantic lists.
+"""
 
 _MEMBERS_OF_MODELS: Final = (
     "model_copy",
@@ -97,10 +101,13 @@ _MEMBERS_OF_MODELS: Final = (
     "model_fields_set",
     "model_validate",
 )
-"""The other members of `BaseModel` may build schemas or read files."""
+"""The members of pydantic's `BaseModel` that code may use. The others may build schemas or read files."""
 
 _NEVER_CALLED: Final = ("__signature__", "__annotate__", "__annotate_func__", "__doc__")
-"""Only tools that inspect a class use these. Since Python 3.15, the `__doc__` of a dataclass may be a descriptor."""
+"""The special members that the proof skips, because only tools that inspect a class use them.
+
+Since Python 3.15, the `__doc__` of a dataclass may be a descriptor.
+"""
 
 _WRAPPERS: Final = (property, classmethod, staticmethod, enum.property)
 _BUILT_IN_MEMBERS: Final = (
@@ -129,7 +136,10 @@ def is_passive_value(value: object) -> bool:
 
 
 def passive_error(error: Exception) -> Exception:
-    """An error that the event loop may log: this one, or one with its text and traceback. It runs code of the user."""
+    """Return an error that the event loop can log safely: this one, or a stand-in with its text and traceback.
+
+    This function itself may run code of the user.
+    """
     if is_passive_value(error):
         return error
     replacement = RemoteError(describe_error(error)).with_traceback(error.__traceback__)
@@ -145,9 +155,11 @@ def require(holds: object) -> None:
 
 
 class Proof:
-    """Collects what some code uses, and then checks all of it.
+    """Collects the types and values that some code uses, and then checks that using them runs no code of the user.
 
-    hints: annotations. values: constants and classes. members: attributes of classes that Python calls implicitly.
+    hints: annotations.
+    values: constants and classes.
+    members: attributes of classes that Python calls implicitly.
     names: the attributes that the code looks up in values. Members with other names do not matter, unless they are
         called implicitly. Each must exist already, because a class may get any value for it later.
     """
@@ -205,7 +217,7 @@ class Proof:
             # This also finds its cause, and the attributes of built-in errors, such as the name of a file.
             self.values.extend((kind, *gc.get_referents(value)))
         else:
-            self._check_class(kind)  # First, because reading a field could run its code.
+            self._check_class(kind)  # The class is checked first, because reading a field could run its code.
             require(fields_of(kind))
             self.values.extend(getattr(value, name) for name in fields_of(kind))
 
@@ -230,7 +242,11 @@ class Proof:
             self._check_type(kind)
 
     def _check_members(self, known_bases: list[type], other_bases: list[type]) -> None:
-        """Python calls special methods and the descriptors of fields. A known base may call whatever overrides its members."""
+        """Check the members of a class that the code names, or that may be called implicitly.
+
+        Python calls special methods and the descriptors of fields. A known base may call whatever overrides its
+        members.
+        """
         implicit = {name for base in other_bases for name in inspect.get_annotations(base)}
         for base in known_bases:
             implicit.update(vars(base))
@@ -243,7 +259,7 @@ class Proof:
                     self._check_member(member)
 
     def _check_class_variables(self, kind: type, other_bases: list[type]) -> None:
-        """The result of a proof is kept, so a variable of a class must not be waiting for its value.
+        """Check that each class variable that the code uses has its final value, because the proof's result is cached.
 
         Fields do not count, because each record has its own value for them.
         """
@@ -258,7 +274,7 @@ class Proof:
         if kind is FunctionType:
             require(_is_known_function(member))
         elif kind is BuiltinFunctionType:
-            require(member.__name__ == "__new__")  # Enums keep that of their values.
+            require(member.__name__ == "__new__")  # Enums keep the `__new__` of their values.
         elif _is_among(kind, _WRAPPERS):
             for inner in wrapped_by(member):
                 self._check_member(inner)
@@ -267,12 +283,15 @@ class Proof:
 
 
 def _is_among(kind: object, kinds: tuple[type, ...]) -> bool:
-    """`in` would call the `__eq__` of a metaclass."""
+    """Whether a class is one of these, by identity. `in` would call the `__eq__` of a metaclass."""
     return any(kind is each for each in kinds)
 
 
 def _is_settled(value: object) -> bool:
-    """Whether a variable with this value is taken for a constant. None or a container may get a client or a function later."""
+    """Whether a variable with this value is taken for a constant.
+
+    None or a container may get a client or a function later.
+    """
     kind: type = type(value)
     if kind is tuple:  # It cannot change, but an empty one stands for a later value, like None.
         return bool(value)
@@ -288,7 +307,10 @@ def _is_known_module(module: str) -> bool:
 
 
 def _is_known_class(kind: type) -> bool:
-    """A class that `exec` or a library has created for the user may only name a known module."""
+    """Whether a class really belongs to a trusted module.
+
+    Its `__module__` does not suffice: a class that `exec` or a library has created for the user may name such a module.
+    """
     module = kind.__module__
     if not _is_known_module(module):
         return False
@@ -296,7 +318,10 @@ def _is_known_class(kind: type) -> bool:
 
 
 def _is_known_function(function: FunctionType) -> bool:
-    """A decorator of a known module may wrap code of the user."""
+    """Whether a function is from a trusted module, or was generated for a dataclass or named tuple.
+
+    What it wraps is checked too, because a decorator of a trusted module may wrap code of the user.
+    """
     wrapped = vars(function).get("__wrapped__")
     if wrapped is not None and not (type(wrapped) is FunctionType and _is_known_function(wrapped)):
         return False

@@ -1,4 +1,6 @@
-"""Reads the code of a query, to find out whether it may use an object without rows (docs/design/execution.md#slow-calls)."""
+"""Reads the code of a query, to find out whether it may use an object without rows
+(docs/design/execution.md#slow-calls).
+"""
 
 from __future__ import annotations
 
@@ -28,13 +30,15 @@ VALUES_MAX: Final = 20_000
 """A query that refers to more values is assumed to use plain objects."""
 
 ITEMS_MAX: Final = 256
-"""The items of a container that are searched for objects."""
+"""How many items of each container are searched for replicated objects."""
 
 _GLOBAL_LOADS: Final = frozenset(("LOAD_GLOBAL", "LOAD_NAME", "LOAD_FROM_DICT_OR_GLOBALS", "IMPORT_FROM"))
 
 
 def may_use_plain_objects(kind: CallType) -> bool:
-    """Whether the query refers to a plain or ready-made object, through any of the names in the code that it refers to."""
+    """Whether the query refers to a plain or ready-made object, through any of the names in the code that it refers
+    to.
+    """
     try:
         return _refers_to_plain_object(kind)
     except Exception:  # A look at an unusual object may raise anything.
@@ -62,7 +66,7 @@ def _refers_to_plain_object(kind: CallType) -> bool:
 
 
 def _is_plain(value: Any) -> bool:
-    """`isinstance` would make a lazy proxy load its target."""
+    """Whether a value is a plain or ready-made object. This avoids `isinstance`, which would load a lazy proxy."""
     kind: type = type(value)
     if issubclass(kind, Replicated):
         return not kind.__totora_transactional__

@@ -1,4 +1,7 @@
-"""Reads the code of a call, to find out whether it may run on the event loop (docs/design/execution.md). Nothing is executed."""
+"""Reads the code of a call, to find out whether it may run on the event loop (docs/design/execution.md).
+
+Nothing is executed.
+"""
 
 from __future__ import annotations
 
@@ -36,7 +39,10 @@ _FUNCTIONS: Final = (
     *(round, set, sorted, str, sum, tuple, Decimal, NotYet),
 )
 _INDIRECT: Final = ("format", "format_map", "encode", "decode", "strptime")
-"""These methods look up attributes that only a text names, or run codecs and parsers that are written in Python."""
+"""The methods that short code must not use.
+
+They look up attributes that only a text names, or run codecs and parsers that are written in Python.
+"""
 _COMMAND_METHODS: Final = (
     *(
         "lower",
@@ -51,7 +57,10 @@ _COMMAND_METHODS: Final = (
     ),
     *("date", "isoformat", "timestamp", "total_seconds", "quantize", "_replace"),
 )
-"""The only methods of values that a command may call. It has no time limit on the event loop, so doubt must mean a thread."""
+"""The only methods of values that a short command may call.
+
+A command has no time limit on the event loop, so any doubtful one must get a thread.
+"""
 _ACCESS_HOOKS: Final = ("__getattribute__", "__setattr__", "__delattr__")
 _FIXED_TYPES: Final = (*SCALAR_TYPES, mi.UnionType, mi.TupleType, mi.Metadata)
 _STATEMENTS: Final = (
@@ -74,9 +83,12 @@ _EXPRESSIONS: Final = (
 
 
 def is_short(kind: CallType) -> bool:
-    """Whether the call only uses single rows or attributes, and runs no code that could loop or wait. False if in doubt.
+    """Whether the call only uses single rows or attributes, and runs no code that could loop or wait.
 
-    It may still spend time in built-in functions on those rows. They hold the interpreter's lock, so a thread would not help.
+    False if in doubt.
+
+    It may still spend time in built-in functions on those rows. They hold the interpreter's lock, so a thread would not
+    help.
     """
     code = _ShortCode(kind.replica, writes=kind.method.changes)
     try:
@@ -162,7 +174,8 @@ class _ShortCode:
                     require(arguments and isinstance(arguments[0], ast.Name) and arguments[0].id == own)
                     return (*arguments[1:], *keywords)
                 require(any(called is each for each in _FUNCTIONS) or self._is_class(called))
-                require(called is not str or len(arguments) + len(keywords) < 2)  # The second is a codec.
+                # A second argument of `str` names a codec.
+                require(called is not str or len(arguments) + len(keywords) < 2)
                 return (*arguments, *keywords)
             case ast.Call(called) if not isinstance(called, ast.Attribute):
                 raise Unproven
@@ -173,7 +186,7 @@ class _ShortCode:
                 require(name != own and (is_local or self._is_settled(_global(function, name))))
             case ast.Pow() | ast.LShift():  # A small operand can make them take hours.
                 raise Unproven
-            case ast.keyword(None):  # It may hide any arguments.
+            case ast.keyword(None):  # `**` may hide any arguments.
                 raise Unproven
             case ast.List() | ast.Set() | ast.Dict() if self._writes:
                 raise Unproven
@@ -224,7 +237,7 @@ class _ShortCode:
             require(self._is_settled(inspect.getattr_static(self._replica, name, self)))
 
     def _is_settled(self, value: object) -> bool:
-        """Like `_is_data`, for a variable. One that is None may get a client or a function later."""
+        """Whether a variable holds plain data for good. One that is None may get a client or a function later."""
         return value is not None and self._is_data(value)
 
     def _is_data(self, value: object) -> bool:
