@@ -26,16 +26,18 @@ Words:
 * A *replica* is one replicated object in this process. "totora's own objects" are the ready-made ones, such as queues
   and timers.
 * A *place* is an attribute of a transactional object, under the name with which it is stored.
-* The *owner* of a change is the name of an object. That of a transaction is what totora knows of the called object.
+* The *owner* of a change is the name of an object. The owner of a transaction is the `Metadata` of the called object.
 * Code is *short* if it is proven to take little time. A type or value is *passive* if its use runs no code of the user.
-* `program` explains the words for releases and their types.
+* The *rules* of an entry are its feature level (`totora.rules`). `program` explains the words for releases and their
+  types, such as *catalog*, *agreed* and *lacked*.
 
 Invariants:
 
 * Code of a transactional class or its records runs on the event loop only if it is short, apart from the exceptions in
   docs/design/execution.md.
 * A call is understood completely, or not executed (`schema.matching`).
-* A result that is used without `await` and a lost change are reported (`raft.api.pending`, `transactions.lost_changes`).
+* A result that is used without `await` and a lost change are reported (`raft.api.pending`,
+  `transactions.lost_changes`).
 * Code for execution at the leader does not import `plain`, and its transaction tests no rule. pyproject.toml has the
   contracts.
 """

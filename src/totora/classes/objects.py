@@ -35,10 +35,12 @@ from .transactions.draft import Draft, Encoded
 
 
 class Objects:
-    """The state machine of a group of replicated objects. `Node(..., objects=[...])` creates it, and simulations use it too.
+    """The state machine of a group of replicated objects.
 
-    It supports snapshots and time (`ports.SnapshotMachine`, `ports.TimedMachine`). Raises ConfigurationError if two objects have
-    the same name.
+    `Node(..., objects=[...])` creates it, and simulations use it too.
+
+    It supports snapshots and time (`ports.SnapshotMachine`, `ports.TimedMachine`). Raises ConfigurationError if two
+    objects have the same name.
 
     The work is done by its parts `program`, `versions` and `saving`. `Program` describes the other attributes.
     """
@@ -85,10 +87,10 @@ class Objects:
             begin(replica)
 
     def bind(self, caller: Caller, in_use: Callable[[], bool] = lambda: True) -> None:
-        """Send the calls of the objects through this node or client. Raises ConfigurationError if another one that is running
-        uses them.
+        """Send the calls of the objects through this node or client.
 
-        in_use: whether this node or client is running. Afterwards another one may use the objects.
+        in_use: tells whether this node or client is running. Once it has stopped, another one may use the objects.
+        Raises ConfigurationError if another running node or client uses the objects.
         """
         for replica in self.objects.values():
             if binding_of(replica).caller is not caller:
@@ -96,7 +98,10 @@ class Objects:
         self.attach(caller, in_use, None)
 
     def attach(self, caller: Caller, in_use: Callable[[], bool], portal: Callable[[], Relay] | None) -> None:
-        """Like `bind`, even if a node executes the objects. portal: see `Binding`."""
+        """Send the calls of the objects through `caller`, without the check of `bind` that nobody else uses them.
+
+        `in_use` and `portal` are stored in the `Binding` of each object, which describes them.
+        """
         self.program.adopt()
         kinds = [*self.program.commands.values(), *self.program.queries.values()]
         for replica in self.objects.values():
@@ -136,15 +141,17 @@ class Objects:
         return is_ready_made(type(self.program.queries[message].replica))
 
     def require_present(self, replica: Replicated) -> None:
-        """Raises InvalidRequest if the version in force has removed this object."""
+        """Check that the version in force has not removed this object. Raises InvalidRequest if it has."""
         require_present(replica, self.group.version)
 
     def use_version(self, version: int) -> None:
-        """See `Versions.use_version`."""
+        """Execute the next commands with this version (`Versions.use_version`)."""
         self.versions.use_version(version)
 
     def migrate(self, before: int, now: int) -> bool:
-        """The version in force has risen. For each version in between, run its migrations and reset the objects that it removes.
+        """Bring the state from the version `before` to the version `now`.
+
+        For each version in between, this runs its migrations and resets the objects that it removes.
 
         Returns whether a migration has run. Raises ConfigurationError if one fails. The state must not be used then.
         """
@@ -153,11 +160,11 @@ class Objects:
     def migrate_in_steps(
         self, before: int, now: int, *, is_trial: bool = False, recorded: Steps[None] | None = None
     ) -> Steps[bool]:
-        """See `Versions.migrate`."""
+        """Do the work of `migrate` in short steps. `Versions.migrate` describes the arguments."""
         return self.versions.migrate(before, now, recorded, is_tentative=is_trial)
 
     def migrations_between(self, before: int, now: int) -> Iterator[tuple[int, list[tuple[Replicated, str]]]]:
-        """See `Program.migrations_between`."""
+        """Yield the versions of an upgrade, each with its migrations (`Program.migrations_between`)."""
         return self.program.migrations_between(before, now)
 
     def pass_time(self, age_ns: int) -> None:
@@ -184,11 +191,14 @@ class Objects:
             raise failed
 
     def skip_numbers(self, next_number: int) -> None:
-        """See `Versions.skip_numbers`."""
+        """Tell the objects after a restore from a backup that numbers below `next_number` may have been issued."""
         self.versions.skip_numbers(next_number)
 
     def begin_term(self) -> None:
-        """Tell the objects of totora that there was an election. In users' classes, this name may mean something else."""
+        """Tell totora's own objects that there was an election.
+
+        Objects of users are left out, because their method `begin_term` may mean something else.
+        """
         for replica in self.objects.values():
             begin_term = getattr(replica, "begin_term", None) if is_ready_made(type(replica)) else None
             if begin_term is not None:
@@ -200,42 +210,42 @@ class Objects:
         return self.program.commands.values()
 
     def can_run_once(self, version: int) -> bool:
-        """See `Program.can_run_once`."""
+        """Whether the leader alone can execute the commands at this version (`Program.can_run_once`)."""
         return self.program.can_run_once(version)
 
     def depend_on(self, rules: int) -> None:
-        """See `Group.depend_on`."""
+        """Record that the state depends on this feature level, so that the log must require it."""
         self.group.depend_on(rules)
 
     def fit(self, encoded: list[tuple[Draft, Encoded]], changes: list[Change]) -> None:
-        """See `Group.restrict`."""
+        """Refuse rows and changes that use an addition whose version is not in force (`Group.restrict`)."""
         if self.group.restrict is not None:
             self.group.restrict(encoded, changes)
 
     def why_not_back(self, version: int, rules: int, *, runs_once: bool) -> str | None:
-        """See `Versions.why_not_back`."""
+        """Explain why the previous release may be unable to read the state, or return None if it can."""
         return self.versions.why_not_back(version, rules, runs_once=runs_once)
 
     def needed_version(self) -> int:
-        """See `Versions.needed_version`."""
+        """The version that a node needs for the current state (`Versions.needed_version`)."""
         return self.versions.needed_version()
 
     def next_deadline(self) -> int | None:
-        """The earliest deadline of all objects; None: there is none."""
+        """The earliest deadline of all objects, or None if no object has one."""
         deadlines: list[int | None] = [
             call_hook(replica, "next_deadline") for replica in self.listed.values()
         ]
         return min((deadline for deadline in deadlines if deadline is not None), default=None)
 
     def agree(self, change: TypeAgreed) -> Steps[None]:
-        """See `agreed_values.agree`."""
+        """Apply a change of the type that the log records for an attribute (`agreed_values.agree`)."""
         return agree(self.group, change)
 
     def end_agreement(self) -> Steps[None]:
-        """See `views.end_catalog`."""
+        """Stop using the catalog and the types that the log has recorded (`views.end_catalog`)."""
         return end_catalog(self.program)
 
-    # -- snapshots: see `contents`
+    # -- snapshots
 
     def capture(self, *, sort_sets: bool = False) -> Capture:
         """Begin a snapshot in steps. Unused objects of a later version are left out, because members with an
@@ -246,7 +256,10 @@ class Objects:
         return self.saving.capture(self.group.version, self.database.equal_rows.extents, sort_sets=sort_sets)
 
     def capture_for_trial(self) -> Capture:
-        """Begin a snapshot that only this program restores. So it need not wait until a removed attribute is gone everywhere."""
+        """Begin a snapshot that only this program restores.
+
+        Unlike `capture`, it may leave out a removed attribute that other members still have.
+        """
         version = joined(self.group.version, self.signature.version)
         return self.saving.capture(version, self.database.equal_rows.extents, sort_sets=False)
 
@@ -271,11 +284,14 @@ class Objects:
         self.saving.assumed = catalog
 
     def may_refuse(self, parts: Iterator[bytes], assumed: Catalog | None) -> bool:
-        """Whether `restore` may refuse a snapshot. This changes nothing. assumed: as in `assume`."""
+        """Whether `restore` may refuse a snapshot. This changes nothing.
+
+        assumed: the catalog of the data directory, for a snapshot that has none.
+        """
         return may_refuse(parts, self.program.catalog(), assumed or Catalog())
 
     def restore(self, parts: Iterator[bytes]) -> None:
-        """Replace the states of all objects with those in a snapshot. Objects that it does not contain are reset. Raises
-        ConfigurationError if the snapshot does not match the objects.
+        """Replace the states of all objects with those in a snapshot. Objects that it does not contain are reset.
+        Raises ConfigurationError if the snapshot does not match the objects.
         """
         self.saving.restore(parts)

@@ -27,12 +27,13 @@ POLL_S: Final = 0.001
 
 
 class Execution(Run):
-    """The execution of a state machine in the thread that creates this object.
+    """Marks that a state machine is executing something in the thread that creates this object.
 
-    rules: see `raft.core.versions`. warn: logs an event.
-    latest_version: returns the version at the end of the log; None: this executes no log.
-    read_time: returns the time for a query; None: it executes no queries.
-    query_ns: the time that the current query has read; None: it has not.
+    rules: the feature level of the execution (`totora.rules`).
+    warn: logs an event.
+    latest_version: returns the version at the end of the log. It is None if no log is executed.
+    read_time: returns the time for a query. It is None if no queries are executed.
+    query_ns: the time that the current query has read, or None.
     """
 
     __slots__ = (
@@ -128,8 +129,8 @@ class Execution(Run):
 class HelperThreads:
     """The threads that may work for a call of one object of a `Service`, while a node of this process executes it.
 
-    Python does not tell for whom the thread of a pool works. So all threads count, except for the main thread, the event
-    loop of the node, and totora's own ones. timeout_s: the default for requests.
+    Python does not tell for whom the thread of a pool works. So all threads count, except for the main thread, the
+    event loop of the node, and totora's own ones. `timeout_s` is the default timeout of requests.
     """
 
     def __init__(self, replica: object, timeout_s: float, now_ns: Callable[[], int]) -> None:
@@ -148,7 +149,8 @@ class HelperThreads:
     def before_query(self, name: str, timeout_s: float | None) -> None:
         """Wait for the running command, whose changes the query would miss. Raises Unavailable if that does not end.
 
-        It waits for half of the timeout, so that the error still reaches the caller of a command that waits for this thread.
+        It waits for half of the timeout, so that the error still reaches the caller of a command that waits for this
+        thread.
         """
         until_s = self._now_ns() / 1e9 + (timeout_s or self._timeout_s) / 2
         for call in _calls() if self.is_here() else ():
@@ -173,7 +175,10 @@ _INHERITED: Final[list[object]] = []
 
 
 def _leave_calls() -> None:
-    """A forked child has a copy of the state that soon is outdated, and its changes would be lost."""
+    """Detach a forked child process from the transactions that were running in its parent.
+
+    The child's copy of the state is soon outdated, and its changes would be lost.
+    """
     groups = [call.transaction.group for call in _calls() if call.transaction is not None]
     if groups and not any(each.allows_helpers for each in RUNNING):
         _INHERITED.extend(groups)
@@ -186,7 +191,7 @@ if hasattr(os, "register_at_fork"):
 
 
 def marked(rules: int = RULES, moment: Moment | None = None) -> Execution:
-    """Within `with marked():`, the thread executes something of a state machine that is not an entry of the log."""
+    """Return a context that marks this thread as running code of a state machine, outside of applying the log."""
     run = Execution()
     run.rules, run.moment = rules, moment
     return run

@@ -25,7 +25,7 @@ from ..store.parts import head_of
 from ..store.pieces import first_key
 
 KeyIn: TypeAlias = Callable[[str, RowAttribute], Any]
-"""Gives the wanted key for a table of the object with this name; None: no row of it is wanted."""
+"""Gives the wanted key for a table of the object with this name, or None if no row of it is wanted."""
 
 _Part: TypeAlias = list[UnreadPart]
 """The pieces of one part of the state."""
@@ -66,9 +66,10 @@ class Selection:
         return next((name for name in self._tables.found if beginning.startswith(head_of(*name), 1)), None)
 
     def _select(self, name: Name, parts: list[_Part]) -> None:
-        """Read the last part that begins at or before the key.
+        """Read the only part of a table that can have the key: the last one that begins at or before it.
 
-        Beginnings are not verified. So the parts that decide are: the one after it, and both ends of the table.
+        The search uses the unverified beginnings of parts. So the parts on which its result depends are verified too:
+        the following one, and both ends of the table.
         """
         attribute, deciding = self._tables.found[name], {0, len(parts) - 1}
         if (key := self._key_in(name[0], attribute)) is not None:

@@ -42,17 +42,17 @@ def state_at(
         inventory.left.direct("pear")
 
     source: the data directory of a stopped node, a backup, or the `.replaced` file of a repair. It is not changed.
-    objects: new objects, in all as many as the nodes of the cluster have, or their `Service`.
-    index: the last entry to execute; None: the last one in the log.
+    objects: a new instance of each object that the nodes have, or their `Service`.
+    index: the last entry to execute, or None for the last one in the log.
 
-    Returns the index. Raises Compacted if the source does not have this state any more, OutOfRange if it ends before, and
-    ConfigurationError, StorageError.
+    Returns the index. Raises Compacted if the source does not have this state any more, OutOfRange if it ends before,
+    and ConfigurationError, StorageError.
     """
     return execute(source, Objects(objects.objects if isinstance(objects, Service) else objects), index)
 
 
 def execute(source: str | PathLike[str], whole: Objects, index: LogIndex | None) -> LogIndex:
-    """The same as `state_at`, for objects that are combined already."""
+    """Do the work of `state_at` for objects that are already combined into a state machine."""
     with open_past(Path(fspath(source))) as past:
         begin, last = _range_in(past, index)
         _execute(past, whole, past.snapshots[begin]() if begin else None, begin, last)
@@ -61,7 +61,7 @@ def execute(source: str | PathLike[str], whole: Objects, index: LogIndex | None)
 
 @contextmanager
 def open_replay(source: Path, whole: Objects, first: LogIndex) -> Generator[Replay]:
-    """Like `execute` for the entry `first`, but the replay can continue to later ones."""
+    """Bring the objects into their state after the entry `first`, and yield a `Replay` that can continue from there."""
     with marked():
         whole.begin()  # The objects may have the state of an earlier replay, and no snapshot may replace it.
     with open_past(source) as past:
@@ -73,7 +73,10 @@ def open_replay(source: Path, whole: Objects, first: LogIndex) -> Generator[Repl
 
 
 def execute_for_key(source: Path, whole: Objects, index: LogIndex | None, key_in: KeyIn) -> LogIndex:
-    """Like `execute`, but afterwards a table may lack all rows except the wanted one."""
+    """Bring the objects into their state after an entry, but read only what one key needs, if possible.
+
+    Afterwards a table may lack all rows except the wanted one. Returns the index of the entry.
+    """
     with open_past(source, checks_parts=False) as past:
         begin, last = _range_in(past, index)
         selection = None
@@ -96,11 +99,14 @@ def execute_for_key(source: Path, whole: Objects, index: LogIndex | None, key_in
 
 
 class _RowsMissing(BaseException):
-    """Ends code of the user that reads an incomplete table. It passes `except Exception`."""
+    """Stops code of the user that reads an incomplete table. `except Exception` does not catch it."""
 
 
 def _executes_with(selection: Selection, past: Past, whole: Objects, begin: LogIndex, last: LogIndex) -> bool:
-    """Effects in the log need no other rows. False: code of the user may have, so the state is useless."""
+    """Replay the log on the selected parts of a snapshot, and return whether the resulting state is valid.
+
+    Effects in the log need no other rows. The state is useless if code of the user may have needed them.
+    """
     is_missed, end_count = False, whole.database.equal_rows.end_count
 
     def miss() -> None:
@@ -143,7 +149,10 @@ def _execute(
 
 
 class Replay:
-    """Gives the objects the state after the entry `begin`, from these pieces. It reads no entry after `last`."""
+    """Replays a stored log on objects, without a node.
+
+    It starts from `pieces`, the snapshot at the entry `begin`, and reads no entry after `last`.
+    """
 
     def __init__(
         self, past: Past, whole: Objects, pieces: Iterator[bytes] | None, begin: LogIndex, last: LogIndex
@@ -165,7 +174,7 @@ class Replay:
 
     @property
     def time_ns(self) -> int:
-        """That of the present state, since 1970; 0: unknown."""
+        """The time of the present state, in nanoseconds since 1970, or 0 if it is unknown."""
         return self._reader.time_ns or self._begin_ns
 
     def outcome_of(self, index: LogIndex) -> object:
@@ -184,7 +193,10 @@ class Replay:
 
 
 class _Reader:
-    """Gives the applier the batches of a stopped node up to `last_index`. It keeps the rest of a batch for a later limit."""
+    """Gives the applier the batches of a stopped node up to `last_index`.
+
+    It keeps the rest of a batch for a later limit.
+    """
 
     def __init__(self, batches: Iterator[Batch]) -> None:
         self._batches = batches
@@ -192,7 +204,7 @@ class _Reader:
         self.last_index: LogIndex = 0
         self.time_ns = 0
         self.log = self
-        """The log in memory, from which a running node reads first."""
+        """Stands in for the log in memory, from which the applier of a running node reads first."""
 
     def batches_from(self, start: LogIndex, size_bytes: int) -> Sequence[Batch]:
         batch = self._pending or next(self._batches, None)
@@ -205,7 +217,7 @@ class _Reader:
 
 
 class _Turns:
-    """A clock that stands still, and runs callbacks at once."""
+    """A clock that stands still. It queues callbacks until `run` is called."""
 
     def __init__(self) -> None:
         self._callbacks: deque[Callable[[], None]] = deque()

@@ -96,7 +96,7 @@ def has_fixed_offset(value: datetime | time) -> bool:
 
 
 def conversion(path: Path, value: Any, layout: Layout) -> Converted | None:
-    """The correction for a value that decoding would change; None: there is none."""
+    """The correction for a value that decoding would change, or None if there is none."""
     kind = type(value)
     name = kind.__name__
     if _SCALARS.get(name) is kind:
@@ -172,7 +172,10 @@ def correct(
 
 
 def _first_of_class(firsts: dict[type, Any], value: Any, _: Layout) -> Any:
-    """Copies with different annotations may have different classes. Neither can replace the other."""
+    """Return the first value of this class that was passed, so that copies become one object again.
+
+    Copies with different annotations may have different classes, and then neither can replace the other.
+    """
     return firsts.setdefault(type(value), value)
 
 
@@ -185,7 +188,7 @@ class _Editor:
         self._objects, self._first_parts, self._unfilled = objects, first_parts, unfilled
         self._positions: dict[Path, dict[str, int]] = {}
         self._keys: dict[int, tuple[object, list[Any]]] = {}
-        """Dictionaries with their keys, by their IDs."""
+        """A cache of each dictionary with the list of its keys, by its `id`."""
 
     def link(self, link: Link) -> None:
         attribute = state_of(type(self._objects[link.path[0]])).stored.get(link.path[1])
@@ -209,7 +212,7 @@ class _Editor:
         return found.popitem()[1]
 
     def edit(self, path: Path, change: Callable[[Any, Layout], Any]) -> bool:
-        """Replace the value at a path. False: this program has no such path."""
+        """Replace the value at a path. Returns False if this program has no such path."""
         # TypeError: the members of a set were decoded as lists. The writer has reported that as a loss.
         with suppress(LookupError, TypeError):
             replica = self._objects[path[0]]
@@ -221,7 +224,7 @@ class _Editor:
         return False
 
     def _adapted(self, value: Any, layout: Layout, root: Path, steps: Path) -> Path:
-        """The steps into an attribute, which may have changed from dict to Buckets or back."""
+        """Adapt the steps of a path to an attribute that may have changed from dict to Buckets, or back."""
         if not steps:
             return steps
         if type(value) is Buckets and isinstance(steps[0], int):
@@ -280,7 +283,10 @@ def replaced(value: Any, key: Any, new: Any) -> Any:
 
 
 def applies(objects: Mapping[str, Replicated], correction: Correction) -> bool:
-    """Whether a correction concerns only plain attributes. Raises ConfigurationError if rows would lose what it restores."""
+    """Whether a correction concerns only plain attributes.
+
+    Raises ConfigurationError if rows would lose what it restores.
+    """
     for path in (correction.path, correction.first) if isinstance(correction, Shared) else (correction.path,):
         attribute = state_of(type(objects[path[0]])).stored.get(path[1]) if path[0] in objects else None
         if not isinstance(attribute, RowAttribute):

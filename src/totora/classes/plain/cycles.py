@@ -29,7 +29,7 @@ STEP_VALUES_MAX: Final = 1_024
 
 
 def has_cycle(values: Sequence[Any], layout: Layout) -> Generator[None, None, bool]:
-    """Search these values in short steps.
+    """Find out in short steps whether these values contain a cycle.
 
     An attempt to encode them would show a cycle too, but only after it has made hundreds of copies.
     """
@@ -97,7 +97,10 @@ class SpanningTree:
         self.links: Final[list[Link]] = []
         self.originals: Final[dict[int, object]] = {}
         self._copies: dict[int, tuple[Path, object]] = {}
-        """By the ID of the original. This second reference makes the scan look up each copy."""
+        """The path and the copy of each object, by the `id` of the original.
+
+        This second reference raises the reference count, which makes the scan look up each copy.
+        """
         self._waiting = deque[tuple[Any, Variant, Path]]()
 
     def build(self, value: Any, root: Path) -> Generator[None, None, Any]:
@@ -119,7 +122,7 @@ class SpanningTree:
         return tree
 
     def _visit(self, value: Any, layout: Layout, path: Path) -> Any:
-        """What the tree has at this path."""
+        """Return what the tree has for a value at this path: the value itself, a copy, or a placeholder."""
         variant = _recursive_variant(value, layout)
         if variant is None:
             return value

@@ -15,17 +15,20 @@ from .scan import Scan, are_unshared
 
 
 class PlainValues:
-    """The `Inspector` of one snapshot."""
+    """Scans the live values of one snapshot for what encoding would lose, as its `Inspector`."""
 
     are_unshared, has_cycle = staticmethod(are_unshared), staticmethod(has_cycle)
 
     def __init__(self, found: Findings) -> None:
         self._found, self._scan = found, Scan(found)
         self._tree: SpanningTree | None = None
-        """It must live until its copy is scanned, because the scan relies on its references."""
+        """The latest spanning tree.
+
+        It must live until its copy is scanned, because the scan relies on its references.
+        """
 
     def reached(self, attribute: Attribute, path: Path, buckets: object) -> None:
-        """Another attribute may have the same `Buckets`."""
+        """Record that a `Buckets` is at this path, because another attribute may have the same one."""
         self._scan.reached(buckets, attribute.label, path)
 
     def tree(self, attribute: Attribute, path: Path, value: Any) -> Generator[None, None, Any]:
@@ -40,7 +43,7 @@ class PlainValues:
     def scan(
         self, replica: object, attribute: Attribute, path: Path, value: Any, unshared: Any
     ) -> Iterator[None]:
-        """unshared: see `Scan`."""
+        """Scan the value of an attribute in short steps. `Scan` describes `unshared`."""
         is_prepared = type(value) is defaultdict and attribute.name in saved_of(replica).derived
         if is_prepared and value.default_factory not in FACTORIES.values():
             self._scan.check_defaults([value], path)

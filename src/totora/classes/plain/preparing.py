@@ -3,8 +3,8 @@
 Replicas that have not restarted do not call it. So whatever it changes in annotated attributes would differ between
 replicas, and is undone (docs/design/plain-snapshots.md#changes-by-prepare).
 
-A changed order stays if an attribute without an annotation may hold positions. As for changed values, an unchanged program
-then warns, and an edited one is refused.
+A changed order stays if an attribute without an annotation may hold positions. As for changed values, an unchanged
+program then warns, and an edited one is refused.
 
 A copy in place of a value that two replicated objects share goes unnoticed until a command makes the replicas differ.
 
@@ -33,7 +33,7 @@ def prepare_restored(name: str, replica: Replicated, stored: Set[str], uncompare
     """Call `prepare()` of an object that has just got its state.
 
     stored: the stored names of the attributes that the snapshot contains.
-    uncompared: as in the snapshot; None: it has no such part.
+    uncompared: the attributes that the snapshot lists as differing between replicas, or None if it has no such list.
     """
     own, kind, original = saved_of(replica), type(replica), Undo(replica)
     prepare(replica)
@@ -64,7 +64,8 @@ def prepare_restored(name: str, replica: Replicated, stored: Set[str], uncompare
         own.changed_by_prepare = sorted(changed or touched)
         own.uncompared |= changed
     else:
-        # Equal values go back too, because attributes may share objects. Those with a loss need what `prepare()` did.
+        # Equal values are put back too, because attributes may share objects. Attributes that a snapshot cannot restore
+        # exactly need what `prepare()` did.
         exact = stored - {each for _, each in capture.lost}
         names = [each.name for each in attributes if each.stored in exact]
         original.apply(names)
@@ -73,7 +74,9 @@ def prepare_restored(name: str, replica: Replicated, stored: Set[str], uncompare
 
 
 def _may_hold_positions(replica: Replicated) -> bool:
-    """Whether `prepare()` sets an attribute without an annotation that is more than a number, a text, a logger or the like."""
+    """Whether `prepare()` sets an attribute without an annotation that is more than a number, a text, a logger or the
+    like.
+    """
     names = saved_of(replica).derived.difference(state_of(type(replica)).attributes)
     return any(
         callable(value)

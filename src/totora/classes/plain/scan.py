@@ -3,8 +3,8 @@
 Most of them get a correction (`corrections`). A node reports the others: losses, which prevent
 checkpoints, and small changes, which do not.
 
-These count only as a change, not as a loss: the zone of a `time`, `fold`, the name of an offset, a slot that is no field,
-and an outdated `cached_property`.
+These count only as a change, not as a loss: the zone of a `time`, `fold`, the name of an offset, a slot that is no
+field, and an outdated `cached_property`.
 """
 
 from __future__ import annotations
@@ -56,7 +56,7 @@ def are_unshared(items: list[Any]) -> bool:
 
 @dataclass
 class _Chunk:
-    """Values of one class that one branch reaches in the values of another chunk.
+    """A batch of values of one class that the scan checks together, such as one field of the previous chunk's records.
 
     label: their path for messages, without the user's keys.
     root: the path of the value with which the scan began.
@@ -116,7 +116,8 @@ class Scan:
     """The scan of the states in one snapshot.
 
     originals: for the ID of each copy in the value that is being scanned, the object that it stands for.
-    unshared: a copy, within that value, of a list for which `are_unshared` was true. The copy raises the counts of its items.
+    unshared: a copy, within that value, of a list for which `are_unshared` was true. The copy raises the counts of its
+        items.
     """
 
     def __init__(self, found: Findings) -> None:
@@ -126,9 +127,11 @@ class Scan:
         self.unshared: list[Any] | None = None
         self._seen: dict[int, tuple[Path | None, str]] = {}
         self._alive: list[object] = []
-        """The objects in `_seen`, whose IDs must not be used again."""
+        """Keeps the objects in `_seen` alive, so that their IDs are not reused."""
         self._indexed: dict[tuple[str, str], set[int]] = {}
-        """By the label of records and an attribute that they compute, the IDs of the objects in it."""
+        """The IDs of the objects in each computed attribute of records, by the records' label and the attribute's
+        name.
+        """
 
     def steps(self, value: Any, layout: Layout, label: str, path: Path) -> Iterator[None]:
         """Scan a value in short steps. It must not contain itself, or change before the end."""
@@ -142,7 +145,7 @@ class Scan:
                 yield
 
     def reached(self, value: object, label: str, path: Path | None) -> None:
-        """Record that a mutable object is at this path; None: it is within a key or a member of a set."""
+        """Record that a mutable object is at this path. The path is None within a key or a member of a set."""
         value = self.originals.get(id(value), value)
         if id(value) not in self._seen:
             self._seen[id(value)] = path, label
@@ -167,7 +170,10 @@ class Scan:
             )
 
     def check_defaults(self, values: Iterable[defaultdict[Any, Any]], path: Path) -> None:
-        """A query that reads a missing key adds it on one node only. Do not compare what may have such a key."""
+        """Exclude an attribute from the comparison of replicas if its defaultdicts may have keys that a read has added.
+
+        A query that reads a missing key adds it on one node only.
+        """
         if not all(each.default_factory in FACTORIES.values() and all(each.values()) for each in values):
             self._found.with_defaults.add(path[:2])
 
@@ -183,7 +189,7 @@ class Scan:
             for detail in dict.fromkeys(filter(None, map(_dropped_detail, chunk.values))):
                 self._report_change(chunk, detail)
         variant = variant_for(chunk.layout, kind)
-        if kind is Members:  # Their order decides the shape of the tree.
+        if kind is Members:  # The order of a set's members decides the shape of the tree.
             self._found.incomparable.add(chunk.root[:2])
         elif kind not in chunk.layout:
             self._convert(chunk, range(len(chunk.values)))
@@ -235,7 +241,7 @@ class Scan:
         return next((name for name in sorted(names | others) if _differs(name, records, copies)), None)
 
     def _decoded(self, records: Sequence[Any], variant: Variant) -> list[Any] | None:
-        """What a restore makes of records. None: it fails, which the verification of the snapshot reports."""
+        """What a restore makes of records. Returns None if it fails, which the verification of the snapshot reports."""
         with suppress(Exception):  # `__post_init__` may raise anything.
             return list(decoder_of(list[variant.record])(encode(records)))  # type: ignore[name-defined]
         with suppress(Exception):

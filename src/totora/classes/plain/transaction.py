@@ -42,7 +42,10 @@ def _may_be_plain(replica: Replicated, rules: int) -> bool:
 
 
 class EveryNodeTransaction(LocalTransaction):
-    """Every node executes the call on its applied state, and again at each replay. rules: those of the entry."""
+    """The transaction of a call that every node executes on its applied state, and again at each replay.
+
+    rules: the rules of the entry.
+    """
 
     __slots__ = (
         "checks",
@@ -68,7 +71,9 @@ class EveryNodeTransaction(LocalTransaction):
 
 
 class _PlainCommand(EveryNodeTransaction):
-    """A command that keeps its changes if it fails, as it does on members with the plain class (docs/design/transactions.md)."""
+    """A command that keeps its changes if it fails, as it does on members with the plain class
+    (docs/design/transactions.md).
+    """
 
     __slots__ = ("_refusal",)
 
@@ -96,7 +101,10 @@ class _PlainCommand(EveryNodeTransaction):
         self._refusal = error
 
     def call(self, name: str, replica: Replicated, function: Callable[[], R]) -> R:
-        """A command of an object that is not being converted succeeds or fails by itself, and sees the changes so far."""
+        """Execute a nested command that was called with `.direct`.
+
+        If its object is not being converted, it succeeds or fails by itself, and sees the changes so far.
+        """
         if _may_be_plain(replica, self.rules):
             return function()
         self.commit(self._checked())
@@ -131,7 +139,10 @@ class _PlainCommand(EveryNodeTransaction):
             raise
 
     def _checked(self) -> list[tuple[Draft, Encoded]]:
-        """An object in two places becomes two copies here, but later commands of a plain class change both places."""
+        """Encode the written rows, and check that no mutable object is in two places.
+
+        Such an object becomes two copies here, but later commands of a plain class would change both places.
+        """
         encoded = self.encoded()
         seen: set[int] = set()
         for store, draft in self.drafts.items():
@@ -148,7 +159,7 @@ class _PlainCommand(EveryNodeTransaction):
         return encoded
 
     def _stop_if_members_differ(self, refusal: Exception) -> None:
-        """Raises LocalFailure if a member with the plain class may acknowledge what rows have refused.
+        """Stop the node with LocalFailure if a member with the plain class may acknowledge what rows have refused.
 
         Any outcome would be wrong then, and a majority of converted members would make that member discard the write.
         """

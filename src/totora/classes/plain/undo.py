@@ -23,7 +23,7 @@ from .corrections import variant_for
 
 
 class _Field(NamedTuple):
-    """One field of some records, with its former values."""
+    """The former values of one field in several records."""
 
     records: list[Any]
     name: str
@@ -79,7 +79,7 @@ class Undo:
         return is_assigned or not all(each.is_unchanged() for each in chain(*self._saved.values()))
 
     def apply(self, names: Iterable[str] | None = None) -> None:
-        """Give these attributes their former values. None: all."""
+        """Give the named attributes their former values, or all attributes if `names` is None."""
         names = list(self._values if names is None else names)
         changed = [each for name in names for each in self._saved[name] if not each.is_unchanged()]
         # Fields are first, because the hashes of keys depend on them.
@@ -95,7 +95,10 @@ class Undo:
                 each.apply()
 
     def take_over(self, names: Iterable[str], later: Undo) -> None:
-        """After `apply`: let collections take the class, such as `defaultdict`, and the aliases of their replacements."""
+        """After `apply`, give each restored collection the class and the aliases of its replacement in `later`.
+
+        For example, a `dict` that `prepare()` has replaced with a `defaultdict` stays a `defaultdict`.
+        """
         for name in names:
             value, new = self._values[name], later._values[name]
             if new is value or not any(
@@ -141,7 +144,7 @@ def _save(root: object, layout: Layout) -> Iterator[_Field | _Items]:
 
 
 def _contents(collections: list[Any]) -> list[Any]:
-    """The same collections, with dictionaries in place of `Buckets`."""
+    """Return these collections, with dictionaries in place of `Buckets`."""
     if not isinstance(collections[0], Buckets):
         return collections
     return [dict(chain.from_iterable(map(dict.items, each.frozen()))) for each in collections]

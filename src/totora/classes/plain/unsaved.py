@@ -1,8 +1,8 @@
 """Detects attributes that commands change although no snapshot contains them. Their content would be lost at a restart.
 
-The state consists of the annotated attributes of a class. An object may have other attributes, for example a logger, or data that
-`prepare()` computes from the state. These are safe as long as no command changes them. So the first calls of each command are
-checked after a start and after each snapshot.
+The state consists of the annotated attributes of a class. An object may have other attributes, for example a logger, or
+data that `prepare()` computes from the state. These are safe as long as no command changes them. So the first calls of
+each command are checked after a start and after each snapshot.
 
 That misses later calls, attributes of the class, and objects of other packages. So each snapshot also compares the
 data that commands refer to with its first value. Other code may have changed it, so a difference is only a loss: it
@@ -86,7 +86,10 @@ def _code_of(member: object) -> CodeType | None:
 
 
 def _checksum(value: object) -> int | None:
-    """The checksum of data. None: it contains something else, such as a function, a logger or a connection."""
+    """The checksum of data.
+
+    Returns None if it contains something else, such as a function, a logger or a connection.
+    """
     try:
         return crc32(msgspec.msgpack.encode(value, enc_hook=partial(_as_data, set())))
     except Exception:  # The encoder may raise anything for an object of the user.
@@ -110,7 +113,7 @@ def _as_data(seen: set[int], value: Any) -> object:
 
 
 def require_saved(replica: Replicated) -> None:
-    """Raises SnapshotFailed if commands have changed attributes of this object that no snapshot contains."""
+    """Check that no command has changed an attribute that snapshots lack. Raises SnapshotFailed if one has."""
     for name in saved_of(replica).unsaved:
         raise SnapshotFailed(
             f"{type(replica).__name__}.{name} is changed by a command, and no snapshot contains it: annotate it in the class, "
@@ -119,7 +122,10 @@ def require_saved(replica: Replicated) -> None:
 
 
 class Watched:
-    """Checks the calls of one object. The classes of totora itself are not checked, because tests cover them."""
+    """Watches the commands of one object for changes of attributes that no snapshot contains.
+
+    The classes of totora itself are not checked, because tests cover them.
+    """
 
     def __init__(self, replica: Replicated) -> None:
         self._replica = replica
@@ -154,8 +160,8 @@ class Watched:
         }
 
     def watch(self, table: dict[K, Callable[..., Any]], key: K, run: Callable[..., Any]) -> None:
-        """Set `table[key]` to a function that calls `run` and checks the attributes. After the last checked call, `run` itself
-        replaces it.
+        """Set `table[key]` to a function that calls `run` and checks the attributes. After the last checked call, `run`
+        itself replaces it.
         """
         left = CALLS
 
@@ -177,8 +183,8 @@ class Watched:
         table[key] = watched
 
     def _observe(self) -> dict[str, list[object]]:
-        """The content of all attributes that no snapshot contains. Other replicated objects are left out, because they are
-        checked separately.
+        """The content of all attributes that no snapshot contains. Other replicated objects are left out, because they
+        are checked separately.
         """
         known, derived = self._known, saved_of(self._replica).derived
         return {

@@ -43,7 +43,8 @@ def _differ_in_sets(objects: Mapping[str, Replicated], one: bytes, other: bytes,
         raise
     except Exception:  # A default factory or a hash function may raise anything.
         return False
-    # Decoding runs the code of the user, which could hide a difference. Another order leaves the same bytes.
+    # Decoding runs code of the user, which could hide a difference. So the bytes are counted too: another order of a
+    # set leaves their counts equal.
     is_compared = bool(first.all_checksums)
     return (
         is_compared

@@ -30,13 +30,16 @@ from ..values.layout import layout_of
 from ..values.stored_fields import is_changed
 
 _PREFIX: Final = "="
-"""The footer is stored like `corrections`, so that earlier releases ignore it."""
+"""The prefix of the attribute name that holds the footer. As with corrections, earlier releases ignore that part."""
 
 _DECODE: Final = msgspec.json.Decoder(tuple[int, dict[str, int]]).decode
 
 
 def footer_of(capture: Capture, program: int) -> list[bytes]:
-    """The footer after all parts were verified, if there are objects of the user. program: its fingerprint."""
+    """Build the footer of a snapshot whose parts are all verified. There is none without objects of the user.
+
+    program: the fingerprint of the program.
+    """
     owners = [name for name, each in capture.objects.items() if not is_ready_made(type(each))]
     return [_encoded(owner, program, capture.saved_checksums) for owner in owners[:1]]
 
@@ -53,7 +56,7 @@ def read_footer(last_part: bytes) -> tuple[int, dict[str, int]]:
 
 
 def without_checksums(last_part: bytes, labels: Iterable[str]) -> bytes:
-    """The same last part, without the checksums of these attributes."""
+    """Return the last part of a snapshot without the checksums of these attributes."""
     program, saved = read_footer(last_part)
     if not saved:
         return last_part
@@ -153,7 +156,10 @@ def _with_hashed_records(
 
 
 def _with_merged_keys(objects: Mapping[str, Replicated]) -> Iterator[str]:
-    """The attributes with equal rows in which decoding merges keys or members of sets. Their checksums cannot show that."""
+    """Yield the attributes in which decoding merges keys or members of sets, among those with checksums of bytes.
+
+    Such checksums cannot show that change.
+    """
     extents = extents_of(objects)
     for name, replica in objects.items():
         for each in row_attributes(state_of(type(replica)).attributes):

@@ -1,4 +1,7 @@
-"""The parts of a snapshot that belong to a database with a catalog. They are restored as bytes, whatever the release knows."""
+"""The parts of a snapshot that belong to a database with a catalog.
+
+They are restored as bytes, whatever the release knows.
+"""
 
 from __future__ import annotations
 
@@ -24,10 +27,10 @@ from ..store.database import Database
 from ..values.attributes import read_part
 
 _PREFIX: Final = "^"
-"""That of the second part. It says that the first one has the catalog of the log, and not that of the writer."""
+"""The prefix of a snapshot's second part, if the first has the catalog of the log and not that of the writer."""
 
 _TYPE_PARTS: Final = 3
-"""The catalog and the agreed types are among so many first parts."""
+"""The number of parts at the start of a snapshot among which its catalog and agreed types are."""
 
 
 def marker_part(owner: str, database: Database) -> bytes:
@@ -35,7 +38,10 @@ def marker_part(owner: str, database: Database) -> bytes:
 
 
 def read_catalog(database: Database, parts: Iterator[bytes]) -> Iterator[bytes]:
-    """Reset a database, and give it the catalog and the types in a snapshot, if those are from the log. Returns all parts."""
+    """Reset a database, and give it the catalog and the types in a snapshot, if those are from the log.
+
+    Returns all parts.
+    """
     first = list(islice(parts, _TYPE_PARTS))
     database.reset()
     marker = read_part(first[1])[1] if len(first) > 1 else ""
@@ -52,7 +58,7 @@ def read_catalog(database: Database, parts: Iterator[bytes]) -> Iterator[bytes]:
 
 
 def usability_in(release: Release, parts: Iterator[bytes], batches: Iterable[Batch]) -> Usability:
-    """For the types at the end of a log, without restoring the values of its snapshot."""
+    """Find out whether a release can use the types at the end of a log, without restoring the snapshot's values."""
     database = Database({})
     parts = read_catalog(database, parts)
     for name in database.agreed:

@@ -31,10 +31,10 @@ from ..values.unset_fields import set_added_fields
 
 
 def restore(objects: Mapping[str, Replicated], parts: Iterator[bytes], newest: int, edits: Edits) -> None:
-    """Replace the states of the objects with those in the snapshot. Attributes without data in the snapshot get their initial
-    values.
+    """Replace the states of the objects with those in the snapshot. Attributes without data in the snapshot get their
+    initial values.
 
-    edits: it is read after all parts.
+    edits: how the program differs from the snapshot's writer. It is complete only after all parts are read.
 
     Raises ConfigurationError if the snapshot contains data that this program does not know.
     """
@@ -56,7 +56,10 @@ def restore(objects: Mapping[str, Replicated], parts: Iterator[bytes], newest: i
 def _read_parts(
     objects: Mapping[str, Replicated], parts: Iterator[bytes], newest: int, edits: Edits
 ) -> Collection[Path]:
-    """Give each part to its attribute. Returns the attributes that had one. newest: the version of this program."""
+    """Give each part to its attribute. Returns the attributes that had one.
+
+    newest: the version of this program.
+    """
     writer = 0
     corrections: list[Correction] = []
     first_parts: dict[Path, Any] = {}
@@ -120,7 +123,7 @@ def _prepare(name: str, replica: Replicated, restored: Collection[Path], edits: 
 
 
 def _restore_events(replica: Replicated, stored: str, value: msgspec.Raw) -> bool:
-    """Keep events as bytes, because commands run once. False: the attribute has no such events."""
+    """Restore a stream of events as bytes, without decoding them. Returns False if the attribute is no such stream."""
     if (log := event_log_at(replica, stored)) is None or not log.may_keep_encoded:
         return False
     try:

@@ -1,5 +1,5 @@
-"""Reuse of replicated objects. After its node or client has stopped or failed to start, an object can be passed to another one.
-Then it is reset.
+"""Reuse of replicated objects. After its node or client has stopped or failed to start, an object can be passed to
+another one. Then it is reset.
 """
 
 from __future__ import annotations
@@ -19,8 +19,8 @@ from .restoring import restore
 
 
 def begin(replica: Replicated) -> None:
-    """Prepare an object for the start of a node or client. Resets it if it was used before, and raises ConfigurationError if that
-    is not possible.
+    """Prepare an object for the start of a node or client. Resets it if it was used before, and raises
+    ConfigurationError if that is not possible.
     """
     own = saved_of(replica)
     name = object_name(replica)
@@ -52,7 +52,10 @@ def begin(replica: Replicated) -> None:
 
 
 def require_former_set_up(replicas: Iterable[Replicated]) -> None:
-    """A log begins under earlier rules. Raises ConfigurationError if its entries would get another first state."""
+    """Check that the objects have the first state that a log of a release before `Rule.OWN_VIEWS` expects.
+
+    Raises ConfigurationError if a value was changed in place before the start, which had no effect in that release.
+    """
     for replica in replicas:
         for store in stores_of(replica).values():
             store.end_set_up()

@@ -33,9 +33,10 @@ from .restoring import restore
 
 
 class Saving:
-    """assumed: the catalog of the data directory, for snapshots of earlier releases, which have none.
+    """Captures and restores the snapshots of all objects of a program.
 
-    unmarked_conversions: see `Edits`. Those of the last restore.
+    assumed: the catalog of the data directory, for snapshots of earlier releases, which have none.
+    unmarked_conversions: `Edits.unmarked_conversions` of the last restore.
     """
 
     def __init__(self, program: Program, versions: Versions) -> None:
@@ -56,11 +57,14 @@ class Saving:
 
     @cached_property
     def verifier(self) -> Capture:
-        """One for all calls, because the part before a state with cycles says how to decode it."""
+        """The `Capture` that verifies parts. All calls share it, because a part may say how to decode the next one."""
         return Capture(self._objects)
 
     def capture(self, version: int, equal: Extents, *, sort_sets: bool = False) -> Capture:
-        """Begin a snapshot for members with this version. equal, sort_sets: see `Capture`. Raises SnapshotFailed."""
+        """Begin a snapshot for members with this version.
+
+        equal, sort_sets: see `Capture`. Raises SnapshotFailed.
+        """
         self.watch()
         versions = self._versions
         present = {name: each for name, each in self._objects.items() if not versions.is_removed(each)}
@@ -80,7 +84,10 @@ class Saving:
         *,
         sort_sets: bool,
     ) -> Capture:
-        """Without a catalog from the log, it has the types of this release. known: the objects of the version in force."""
+        """Begin a snapshot with the types of this release, because the log has no catalog.
+
+        known: the names of the objects of the version in force.
+        """
         program = self._program
         gone_since = max(removals(objects), default=0)
         if gone_since > in_force:
@@ -110,7 +117,10 @@ class Saving:
     def _capture_logged(
         self, objects: dict[str, Replicated], owner: str, catalog: Catalog, *, sort_sets: bool
     ) -> Capture:
-        """It has nothing that depends on this release, so every member can restore it."""
+        """Begin a snapshot with the log's catalog.
+
+        Nothing in it depends on this release, so any member can restore it.
+        """
         database = self._program.database
         versions = self._versions
         if undeclared := self._program.kept.undeclared:
@@ -129,7 +139,10 @@ class Saving:
         return taken
 
     def restore(self, parts: Iterator[bytes]) -> None:
-        """See `Objects.restore`."""
+        """Replace the states of all objects with those in a snapshot.
+
+        Raises ConfigurationError if it does not match.
+        """
         program = self._program
         edits = Edits()
         headers = edits.headers
@@ -148,7 +161,10 @@ class Saving:
         self._require_commands_of_timers()
 
     def _restore_logged(self, parts: Iterator[bytes], edits: Edits) -> None:
-        """The database takes the rows and events as bytes. Only the ready-made objects decode their parts."""
+        """Restore a snapshot with the log's catalog.
+
+        Rows and events stay bytes; only ready-made objects are decoded.
+        """
         program = self._program
         others = {name: each for name, each in self._objects.items() if not each.__totora_transactional__}
         _, edits.version = catalog_of(next(parts)) or (None, None)
@@ -171,7 +187,7 @@ class Saving:
             )
 
     def _restore_into_objects(self, parts: Iterator[bytes], edits: Edits) -> None:
-        """Without a catalog from the log, the values are checked against the classes, and adapted to them."""
+        """Restore a snapshot without a catalog from the log: check its values against the classes, and adapt them."""
         program = self._program
         objects = self._objects
         headers = edits.headers
@@ -185,7 +201,10 @@ class Saving:
         program.database.agreed = headers.agreed
 
     def _watched_parts(self, parts: Iterator[bytes], edits: Edits, last: list[bytes]) -> Iterator[bytes]:
-        """last: gets the last part."""
+        """Yield the parts, while checking whether the previous release could read them.
+
+        `last` receives the last one.
+        """
         for part in parts:
             last[:] = [part]
             self._versions.previous.watch(part, edits.version or self._versions.previous.latest)
@@ -193,7 +212,9 @@ class Saving:
 
 
 def _skip_again(objects: Iterable[Replicated], next_number: int, version: int) -> None:
-    """Give the number to the objects of totora that a snapshot of this version of the program leaves out."""
+    """Call `skip_numbers` of totora's objects that are newer than this version, because its snapshot leaves them
+    out.
+    """
     for replica in objects:
         if program_of(lifetime_of(replica).since) > version and hasattr(type(replica), "__totora_number__"):
             replica.skip_numbers(next_number)

@@ -24,7 +24,8 @@ FieldName: TypeAlias = tuple[Record, str]
 class _Default(NamedTuple):
     """The constant default that one type has for a field of another.
 
-    value: its stored form. fits: the other type reads this value.
+    value: its stored form.
+    fits: the other type reads this value.
     """
 
     value: bytes
@@ -32,7 +33,10 @@ class _Default(NamedTuple):
 
 
 def _stored_defaults(schema: Schema) -> Callable[[Field], bytes | None]:
-    """Gives the constant default of a field in its stored form, with the defaults that structs in it omit; None: it has none."""
+    """Return a function that gives the constant default of a field in its stored form, or None if it has none.
+
+    The result includes the defaults that structs inside it omit.
+    """
     to_stored, complete = ToStored(schema).rewrite, Fitting(schema, schema).convert
     return lambda field: (
         complete(field.kind, field.kind, to_stored(field.kind, field.default)) if field.default else None
@@ -63,7 +67,9 @@ def absent_values(own: Schema, agreed: Schema, common: Schema | None) -> dict[Fi
 
 
 def lost_first_default(own: Schema, agreed: Schema, common: Schema | None) -> str | None:
-    """A field that only `common` has recorded, and whose first default `own` cannot express; None: there is none."""
+    """A field that only `common` has recorded, and whose first default `own` cannot express, or None if there is
+    none.
+    """
     if common is None:
         return None
     agreed_fields = {(record, new) for record, _, new in paired_fields(agreed, own)}
@@ -92,7 +98,7 @@ def with_first_defaults(own: Schema, agreed: Schema, common: Schema | None) -> S
 
 
 class _Completion(Rewriter):
-    """Adds the fields that a record lacks. Raises Unfit for one of `values` that has None there."""
+    """Adds the fields that a record lacks, from `values`. Raises Unfit if a missing field has None there."""
 
     def __init__(self, own: Schema, schema: Schema, values: Mapping[FieldName, bytes | None]) -> None:
         default_of = _stored_defaults(own)
@@ -127,14 +133,16 @@ class _Completion(Rewriter):
 
 
 class Reading(_Completion):
-    """Prepares stored values for the decoder of one program. Both forms are stored forms.
+    """Prepares stored values for the decoder of one program. Its input and output are both in the stored encoding.
 
-    It adds the fields that a record lacks if this program has other defaults for them. It never changes a field that is there.
+    It adds the fields that a record lacks if this program has other defaults for them. It never changes a field that is
+    there.
 
-    own: the type of the attribute in this program. values: the part of it that describes one row or event.
+    own: the type of the attribute in this program.
+    values: the part of it that describes one row or event.
     agreed, common: see `classes.store.changes.Agreed`.
-    written: completes a new value with the defaults of this program, so that reading adds nothing to it. Raises Unfit if
-        such a field is left out and has no default.
+    written: completes a new value with the defaults of this program, so that reading adds nothing to it. Raises Unfit
+        if such a field is left out and has no default.
     """
 
     def __init__(self, own: Schema, values: Schema, agreed: Schema, common: Schema | None) -> None:
@@ -149,11 +157,13 @@ class Reading(_Completion):
         self.written: Final[Callable[[bytes], bytes]] = _Completion(own, values, defaults)
 
     def is_like(self, other: Reading) -> bool:
-        """Whether another one for the same type has the same results."""
+        """Whether another `Reading` for the same type gives the same results."""
         return self._edits == other._edits
 
     def effect_on(self, attributes: Collection[str]) -> list[object]:
-        """What this does to some fields of the outermost record. Empty: nothing. Equal results mean equal effects.
+        """Describe what this reading does to these fields of the outermost record.
+
+        The list is empty if it does nothing to them, and equal lists mean equal effects.
 
         In a positional record, each edit may move the other fields.
         """
