@@ -8,7 +8,7 @@ from typing import Final
 from .buffers import Account
 
 PART_BYTES: Final = 64
-"""The memory for a part, without its data."""
+"""The memory that each part of a `Backlog` needs beyond its data."""
 
 
 class Backlog:

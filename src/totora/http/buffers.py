@@ -12,16 +12,16 @@ from operator import attrgetter
 from typing import Final, Protocol
 
 BUFFER_BYTES: Final = 32 << 20
-"""The default size of large requests, and of unread responses, from which further ones wait."""
+"""The default memory for large requests, and also for unread responses. When it is used up, further ones wait."""
 
 SMALL_BYTES: Final = 32 << 10
 """Requests and responses up to this size never wait for other clients."""
 
 LARGE_BYTES: Final = 4 << 20
-"""Larger responses cannot use the reserve of a full buffer."""
+"""The size of the largest response that may use the reserve when the buffer for responses is full."""
 
 UNREAD_BYTES: Final = 256 << 10
-"""A client with less unread data keeps up with its responses."""
+"""The amount of unread data below which a client counts as keeping up with its responses."""
 
 UPLOAD_BYTES: Final = 2 << 20
 """The assumed size of a large request."""
@@ -30,15 +30,19 @@ STALL_CHECK_S: Final = 0.5
 STALL_CHECKS_MAX: Final = 5
 SENT_BYTES_MIN: Final = 64 << 10
 READ_BYTES_MIN: Final = 1 << 20
-"""While others wait, a client must send this much for each large request, or read this much, within this many checks.
-Checks are counted instead of time, so that a pause of this process is not blamed on clients.
+"""How much a client must read within `STALL_CHECKS_MAX` checks while others wait, or be disconnected.
+
+In the same way, it must send `SENT_BYTES_MIN` for each of its large requests.
 """
 
 UPLOAD_CHECKS_MAX: Final = 120
-"""The same for a large request while no other client waits."""
+"""The number of checks within which a large request must advance by `SENT_BYTES_MIN` while no other client waits."""
 
 ANSWER_CHECKS_MAX: Final = 20
-"""A complete large request makes others wait only for so long. It may never end, for example if it waits for a lock."""
+"""The number of checks for which a completely received large request keeps others waiting.
+
+Its answer may never come, for example if it waits for a lock.
+"""
 
 
 class Upload(Protocol):
@@ -66,9 +70,9 @@ class _Progress:
 
 
 class Buffers:
-    """The memory of one server.
+    """Counts and limits the memory for the requests and responses of all connections of one server.
 
-    size_bytes: see BUFFER_BYTES.
+    size_bytes: the memory for large requests, and also for unread responses, beyond which further ones wait.
     request_bytes, response_bytes: the sums of all accounts.
     reserve_end_bytes: the size of the buffer for responses with its reserve, see `Account.has_room`.
     max_bytes: beyond this size of requests, or of responses, a connection is closed.
@@ -82,7 +86,7 @@ class Buffers:
         self.request_bytes = self.response_bytes = 0
         self.accounts: Final[set[Account]] = set()
         self._uploads: dict[Upload, int] = {}
-        """The number of checks since each request was complete."""
+        """The large requests that have memory, each with the number of checks since it was completely received."""
         self._senders: dict[Account, _Progress] = {}
         self._queued: OrderedDict[Upload, None] = OrderedDict()
         self.waiting: Final[dict[Account, None]] = {}
@@ -95,10 +99,11 @@ class Buffers:
         self._resume_uploads()
 
     def end_upload(self, upload: Upload) -> None:
-        """The request is answered or cancelled."""
+        """Free the memory of a large request that is answered or cancelled, and resume those that wait."""
         self._queued.pop(upload, None)
         if self._uploads.pop(upload, None) is not None and upload.is_received:
-            self._senders.pop(upload.account, None)  # It may have lacked only a few bytes.
+            # A complete request counts as progress, even if it lacked only a few bytes.
+            self._senders.pop(upload.account, None)
         self._resume_uploads()
 
     def _resume_uploads(self) -> None:
@@ -110,7 +115,10 @@ class Buffers:
     # -- responses
 
     def cost(self, size_bytes: int) -> int:
-        """How much a response counts. One of any size makes others wait, but does not end its connection."""
+        """Return how much a response counts, which is at most the size of the buffer.
+
+        So a single response of any size makes others wait, but does not end its connection.
+        """
         return min(size_bytes, self.size_bytes)
 
     def add_responses(self, size_bytes: int) -> None:
@@ -148,7 +156,7 @@ class Buffers:
 
 
 class Account:
-    """The memory of one connection.
+    """Counts the memory that one connection uses in the `Buffers` of its server.
 
     disconnect: closes the connection soon. Takes the reason.
     read_bytes: how much data the client has read that had to wait for it.
@@ -175,7 +183,7 @@ class Account:
             max(buffers.accounts, key=attrgetter("request_bytes")).evict("it has too many open requests")
 
     def add_responses(self, size_bytes: int) -> None:
-        """See `Buffers.add_responses`."""
+        """Count memory for responses. The size is negative if it is freed."""
         if not self.is_closed:
             if not self.response_bytes:
                 self._reading.checks = 0
@@ -200,7 +208,7 @@ class Account:
         self._waiting[drained] = self.buffers.waiting[self] = None
 
     def cancel(self, drained: Callable[[], None]) -> None:
-        """Undo `wait`."""
+        """Remove a function that was registered with `wait`."""
         if self._waiting:
             self._waiting.pop(drained, None)
             if not self._waiting:
@@ -225,7 +233,7 @@ class Account:
             self._disconnect(reason)
 
     def close(self) -> None:
-        """The connection has ended."""
+        """Free all memory of a connection that has ended."""
         self.add_requests(-self.request_bytes)
         self.add_responses(-self.response_bytes)
         self.is_closed = True

@@ -105,7 +105,10 @@ class Connection:
     # -- requests
 
     def _begin(self, data: bytes) -> HttpConnection | None:
-        """Choose the protocol by the first data. None: more is needed, or it is something else."""
+        """Choose HTTP/1.1 or HTTP/2 by the first data.
+
+        Returns None if more is needed, or if the data is unexpected TLS.
+        """
         self._first += data
         if self._first[0] == _TLS:
             self.failed("it uses TLS, and this port does not")

@@ -73,7 +73,10 @@ class Exchange(ABC):
         self.is_closed = False
         """Whether the response is complete, or the client has gone."""
         self.outcome: int | None = None
-        """The handler can set this for `when_over`, before it ends the response."""
+        """The result that `when_over` reports, such as a status code.
+
+        The handler may set it before it ends the response.
+        """
         self._on_over: Callable[[int | None], None] = _ignore
         self._charged_bytes, self._unwritten_bytes = EXCHANGE_BYTES + request.size_bytes, 0
         account.add_requests(self._charged_bytes)
@@ -131,7 +134,7 @@ class Exchange(ABC):
             self.account.add_requests(size_bytes)
 
     def charge_response(self, size_bytes: int) -> None:
-        """The same for a part of the response that the handler has not written yet."""
+        """Count memory for a part of the response that is not written yet. The size is negative if it is freed."""
         if not self.is_closed:
             cost = self.account.buffers.cost
             before, self._unwritten_bytes = self._unwritten_bytes, self._unwritten_bytes + size_bytes
@@ -155,7 +158,7 @@ class Exchange(ABC):
     # -- for the connection and its buffers
 
     def close(self) -> None:
-        """The exchange is over."""
+        """End the exchange: free its memory in the buffers, and report its outcome."""
         if self._unwritten_bytes:
             self.charge_response(-self._unwritten_bytes)
         self.is_closed, account = True, self.account
@@ -168,7 +171,7 @@ class Exchange(ABC):
 
     @abstractmethod
     def resume(self) -> None:
-        """End `is_paused`."""
+        """Let the client continue to send the body after a pause."""
 
     @abstractmethod
     def report_drained(self) -> None:

@@ -10,7 +10,7 @@ from typing import Final
 from .header_blocks import Fields, encode_fields
 
 PREFACE: Final = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
-"""The first data of a client."""
+"""The bytes with which a client begins a connection with HTTP/2."""
 
 FRAME: Final = Struct(">HBBBI")
 """The first nine bytes of a frame: the length (24 bits), the type, the flags, and the stream."""

@@ -84,7 +84,7 @@ class Http1Connection(HttpConnection):
     """The server's side of a connection with HTTP/1.1 or 1.0."""
 
     def __init__(self, wake: Callable[[], None], peer: str = "", account: Account | None = None) -> None:
-        """peer: see `Request`."""
+        """Start a connection. `peer` is the common name in the client's certificate, or empty."""
         super().__init__(wake, account)
         self._peer = peer
         self._h11 = h11.Connection(h11.SERVER, max_incomplete_event_size=HEADERS_BYTES_MAX)
@@ -124,7 +124,7 @@ class Http1Connection(HttpConnection):
             self.waiting_since_s = None
 
     def _read_event(self) -> bool:
-        """Process one event. False: there is none."""
+        """Process the next event of h11. Returns False if there is none."""
         event = self._h11.next_event()
         if isinstance(event, h11.Request):
             request = _request(event, self._peer)
@@ -205,7 +205,10 @@ class Http1Connection(HttpConnection):
         *,
         is_whole: bool = False,
     ) -> None:
-        """is_whole: the rest of the response follows at once, so the client need not send the rest of the request."""
+        """Send the status and the headers of a response.
+
+        is_whole: the rest of the response follows at once, so the client need not send the rest of the request.
+        """
         if self._is_ending or (is_whole and self._h11.their_state is h11.SEND_BODY):
             headers += (_CLOSE,)
         response = _response(status, headers)
@@ -274,13 +277,17 @@ def _request(event: h11.Request, peer: str) -> Request:
         name, value = raw_name.decode("latin-1"), raw_value.decode("latin-1")
         headers[name] = f"{headers[name]}, {value}" if name in headers else value
     path, _, query = event.target.decode("latin-1").partition("?")
-    if "://" in path and path[0] != "/":  # as to a proxy (RFC 9112, section 3.2.2)
+    # The target is a whole URL, as in a request to a proxy (RFC 9112, section 3.2.2).
+    if "://" in path and path[0] != "/":
         path = "/" + path.partition("://")[2].partition("/")[2]
     return Request(event.method.decode("latin-1"), path, query, headers, peer)
 
 
 def _check_length(request: Request) -> None:
-    """Raises RemoteProtocolError if the length of the body is ambiguous (RFC 9112, section 6.1) or too large."""
+    """Check that the length of a body is neither ambiguous (RFC 9112, section 6.1) nor too large.
+
+    Raises RemoteProtocolError.
+    """
     length = request.headers.get("content-length")
     if length is not None and "transfer-encoding" in request.headers:
         raise h11.RemoteProtocolError("the request has two lengths")

@@ -78,7 +78,7 @@ class Http2Connection(HttpConnection):
     """The server's side of a connection with HTTP/2."""
 
     def __init__(self, wake: Callable[[], None], peer: str = "", account: Account | None = None) -> None:
-        """peer: see `Request`."""
+        """Start a connection. `peer` is the common name in the client's certificate, or empty."""
         super().__init__(wake, account)
         self._reader = HeaderReader(peer)
         self._responses = ResponseWriter(wake, self.account)
@@ -199,7 +199,10 @@ class Http2Connection(HttpConnection):
             self._on_end(stream)
 
     def _on_trailers(self, id: int, flags: int) -> None:
-        """Trailers of requests are ignored. If the stream is closed, the client could not know that yet."""
+        """End a request at its trailers, whose content is ignored.
+
+        Trailers for a closed stream are no error, because the client may not know yet that it is closed.
+        """
         stream = self._streams.get(id)
         if stream is None:
             self._count_idle_frame()

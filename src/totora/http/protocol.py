@@ -18,7 +18,7 @@ HEADERS_BYTES_MAX: Final = 32 << 10
 """Maximum size of the headers of a request."""
 
 FULL_BYTES: Final = 256 << 10
-"""`Exchange.is_full` is true if more data waits for the client."""
+"""The amount of data that may wait for a client before `Exchange.is_full` becomes true."""
 
 OUTPUT_BYTES: Final = 256 << 10
 """About how much data of responses is sent at once, so that large responses do not delay small ones."""
@@ -74,7 +74,11 @@ class HttpConnection(ABC):
     has_late_output = False
 
     def __init__(self, wake: Callable[[], None], account: Account | None) -> None:
-        """wake: called when an exchange has produced output. account: None: it shares no buffers with others."""
+        """Set up the state that both versions of HTTP share.
+
+        wake: called when an exchange has produced output.
+        account: counts the connection's memory. With None, the connection shares no buffers with others.
+        """
         self.account = account or Account(Buffers(), lambda reason: None)
         self.wake = wake
         self._events: list[Event] = []
@@ -132,8 +136,8 @@ class HttpConnection(ABC):
 
     @abstractmethod
     def lose(self) -> None:
-        """The client has gone. Cancel all exchanges."""
+        """Cancel all exchanges, because the connection has ended."""
 
     @abstractmethod
     def discard(self) -> None:
-        """After `lose`: free the output now, because a connection is only freed by the garbage collector."""
+        """Free the unsent output after `lose`, without waiting until the garbage collector frees the connection."""

@@ -215,7 +215,7 @@ class ResponseWriter:
     # -- flow control
 
     def widen(self, stream: Http2Stream, change: int) -> None:
-        """The window of a stream has changed."""
+        """Change the flow-control window of a stream, and queue its waiting data if the window allows some."""
         stream.window += change
         self._enqueue(stream)
 
@@ -229,7 +229,10 @@ class ResponseWriter:
         return bool(self.out or (self._queue and self.window > 0))
 
     def output(self, *, is_blocked: bool) -> bytes:
-        """The next data to send. is_blocked: see `HttpConnection`."""
+        """Return the next data to send.
+
+        While `is_blocked`, the client reads too slowly, so waiting data is held back.
+        """
         if self._queue and not is_blocked:
             self._send_waiting()
         data = b"".join(self.out)

@@ -30,13 +30,15 @@ from .exchange import Handler
 from .streams import Stream, TlsStream
 
 CONNECTIONS_MAX: Final = 16_384
-"""Open connections. Further ones are closed at once."""
+"""The maximum number of open connections. Further ones are closed at once."""
 
 SPARE_DESCRIPTORS: Final = 32
 """The number of file descriptors that clients leave to the rest of the process."""
 
 CONNECTIONS_MIN: Final = 8
-"""So many connections may use the spare file descriptors. So the clients of one port cannot block another port."""
+"""The number of connections that may use the spare file descriptors, so that one port's clients cannot
+block another.
+"""
 
 REPLACE_AFTER_S: Final = 1.0
 """Without spare file descriptors, a new connection replaces one whose client has done nothing for so long."""
@@ -56,8 +58,10 @@ _NO_DESCRIPTORS: Final = "few file descriptors are left: allow more open files (
 class HttpServer:
     """Passes the requests of all clients of one port to a handler.
 
-    handler, buffers, is_closing: see `connection.Owner`.
-    checks_buffers: False: another server has the same buffers, and looks for clients that keep others waiting.
+    handler: called with the `Exchange` of each request when its headers have arrived.
+    buffers: limits the memory for requests and responses. Several servers may share it.
+    checks_buffers: whether this server looks for clients that keep others waiting. Only one of the servers that share
+        their buffers should.
     on_refused: called whenever there is no room for a new connection.
     """
 
@@ -182,7 +186,7 @@ class HttpServer:
         task.add_done_callback(self._opening.discard)
 
     def _free_descriptor(self, sock: socket.socket) -> bool:
-        """Close an idle connection, or wait until one has been idle long enough. False: all are in use.
+        """Close an idle connection, or wait until one has been idle long enough. Returns False if all are in use.
 
         The older half of the connections stays, so that a flood of new ones does not disturb established clients.
         """
@@ -218,11 +222,11 @@ class HttpServer:
     # -- connections
 
     def opened(self, connection: Connection) -> None:
-        """A client is connected."""
+        """Register a new connection."""
         self._connections[connection] = None
 
     def lost(self, connection: Connection) -> None:
-        """A connection is closed."""
+        """Forget a connection that was closed."""
         self._connections.pop(connection, None)
         if self.is_closing and not self._connections:
             self._all_lost.set()

@@ -28,11 +28,11 @@ class Receiver(Protocol):
     def received(self, data: bytes) -> None: ...
 
     def set_blocked(self, is_blocked: bool) -> None:
-        """Whether the client reads more slowly than data is written."""
+        """Note whether the client reads more slowly than data is written."""
         ...
 
     def failed(self, cause: str) -> None:
-        """The stream is closed because of an error of the client."""
+        """Report that the stream is closed because of an error of the client."""
         ...
 
     def lost(self) -> None: ...
@@ -47,7 +47,10 @@ class Stream(asyncio.BufferedProtocol):
     peer = ""
 
     def __init__(self, buffer: memoryview) -> None:
-        """buffer: all streams use it for received data, one after the other, so that idle ones need no memory for it."""
+        """Create a stream that receives into `buffer`.
+
+        All streams share it, so that idle ones need no memory for that.
+        """
         self._buffer = buffer
         self._transport: asyncio.Transport
         self.receiver: Receiver
