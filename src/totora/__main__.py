@@ -1,4 +1,4 @@
-"""`python -m totora`."""
+"""Runs the command line for `python -m totora`."""
 
 from .cli.main import main
 

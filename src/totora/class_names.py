@@ -18,7 +18,10 @@ _CLASSES: Final[dict[str, type]] = {}
 
 
 def encoded_as(name: str, *earlier: str) -> Callable[[C], C]:
-    """Fix the name of a class, but not of its subclasses. earlier: its names in older releases, which are only decoded."""
+    """Return a class decorator that fixes the name under which a class is sent and stored. Subclasses keep their own.
+
+    earlier: the names that the class had in older releases. They are still decoded, but never written.
+    """
 
     def register(kind: C) -> C:
         FIXED_NAMES[_path_of(kind)] = name
@@ -34,7 +37,7 @@ def encoded_name(kind: type) -> str:
 
 
 def class_encoded_as(name: str) -> type | None:
-    """The class with this fixed name, if its module is imported."""
+    """Return the class to which `encoded_as` has given this name, or None if no imported module has such a class."""
     return _CLASSES.get(name)
 
 

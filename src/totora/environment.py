@@ -12,27 +12,35 @@ from .errors import ConfigurationError
 from .types import Address, NodeId
 
 DEV_CLOCK: Final = "TOTORA_DEV_CLOCK"
-"""The file through which the processes of `totora run --dev` stop their time at a breakpoint."""
+"""The variable that names the file through which the processes of `totora run --dev` pause their clocks while one of
+them is at a breakpoint.
+"""
 
 DEV_NODES: Final = "TOTORA_DEV_NODES"
-"""The node of `totora run --dev` or of a test. For a `Service`, it replaces all other configuration."""
+"""The variable with the address of the node of `totora run --dev` or of a test.
+
+If it is set, a `Service` ignores all other configuration of its cluster.
+"""
 
 LOCAL_DATA: Final = "TOTORA_LOCAL_DATA"
-"""The data directory of this host's node, for `read="local"`. Empty: there is none, which needs no warning.
+"""The variable that names the data directory of this host's node, for SQL connections with `read="local"`. An empty
+value says that the host has no node, so no warning is needed.
 
 That node has a socket for local reads only if it gets the variable too. `totora run` sets it for both.
 """
 
 PRINT_VALUES: Final = "TOTORA_PRINT_VALUES"
-"""If it is 1, the lines that the scripts in deploy/ read end with values, such as `[reason=busy]`.
+"""If this variable is 1, the lines of output that the scripts in deploy/ read end with values, such as `[reason=busy]`.
 
 It is not an option, because a script may meet an earlier release, which would refuse an unknown option.
 """
 
 REPLACED_ARGUMENTS: Final = "TOTORA_REPLACED_ARGUMENTS"
-"""The `repr` of the arguments that `totora run` has merged with its options into the other variables.
+"""The variable through which the options of `totora run` override the arguments of a `Service` in child processes.
 
-A `Service` with these arguments uses only the variables. Services of other clusters keep their arguments.
+`totora run` merges those arguments with its options, and passes the result in the other variables. This one has the
+`repr` of the original arguments. A `Service` whose arguments match it uses only the variables, while services of other
+clusters keep their arguments.
 """
 
 _TRUE: Final = ("1", "true", "t", "yes", "y", "on")
@@ -54,7 +62,10 @@ def variable_of(option: str) -> str:
 
 
 class ClusterConfig(msgspec.Struct, frozen=True):
-    """How to reach a cluster. The fields have the names of the command line's options. None: not set."""
+    """The addresses and TLS files with which a process reaches a cluster.
+
+    The fields have the names of the command line's options, and are None if they are not set.
+    """
 
     nodes: dict[NodeId, Address] | None = None
     tls_cert: str | None = None
@@ -77,7 +88,10 @@ class ClusterConfig(msgspec.Struct, frozen=True):
         )
 
     def tls_files(self) -> tuple[str, str, str] | None:
-        """The certificate, key and CA; None: no TLS. Raises ConfigurationError if only some are set."""
+        """Return the paths of the certificate, the key and the CA, or None if TLS is not configured.
+
+        Raises ConfigurationError if only some of them are set.
+        """
         if self.tls_cert and self.tls_key and self.tls_ca:
             return self.tls_cert, self.tls_key, self.tls_ca
         if self.tls_cert or self.tls_key or self.tls_ca:
@@ -96,7 +110,9 @@ def _nodes(environ: Mapping[str, str], name: str) -> dict[NodeId, Address] | Non
 
 
 def holds_upgrades(environ: Mapping[str, str]) -> bool:
-    """Whether the variable of `--hold` is set. Raises ConfigurationError if it is invalid."""
+    """Whether TOTORA_HOLD, the variable for the option `--hold`, is true. Raises ConfigurationError if it
+    is invalid.
+    """
     return _flag(environ, variable_of("--hold"))
 
 

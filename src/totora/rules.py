@@ -1,15 +1,18 @@
-"""`Rule`: each behaviour that depends on the rules of a batch, and the number with which it begins.
+"""`Rule`: each behaviour that depends on the feature level of a batch, and the level with which it begins.
 
-A release cannot simply change the effect of an entry, because replicas with an earlier release would get another state, and so
+A release cannot simply change the effect of an entry, because replicas with an earlier release would get another state,
+and so
 would a replay of an old log. So each batch has a number, its rules, and code chooses by it (docs/design/rules.md):
 
     if running.rules >= Rule.TIMERS:
 
-Several names have the same number, because a release changes several things. Rules 0 are those of release 0.1.0, 1 to 3 came with
+Several names have the same number, because a release changes several things. Rules 0 are those of release 0.1.0, 1 to 3
+came with
 0.2.0, 4 and 5 with 0.3.0, 6 with 0.4.0, 7 with 0.5.0, 8 with 0.6.0, 9 with 0.7.0, 10 with 0.8.0, 11 with
 0.9.0, 12 with 0.10.0, and 13 with 0.11.0. The meaning of a released number never changes.
 
-A correction needs a rule even if it only changes an error, like `FINISHED_CALLS`, because the state keeps the outcomes of
+A correction needs a rule even if it only changes an error, like `FINISHED_CALLS`, because the state keeps the outcomes
+of
 timers and idempotency keys. A change to `restore` needs none, because that is no entry.
 """
 
@@ -20,17 +23,19 @@ from typing import Final
 
 
 class Rule(IntEnum):
-    """The first rules that have a behaviour."""
+    """A behaviour that a release has added or changed. Its value is the feature level from which it applies."""
 
     REFUSE_NESTED_CALLS = 1
     """A command or query fails if it calls a replicated object as a client does."""
     CHECKED_RESULTS = 1
     """A result that does not fit the annotation of its method is an error."""
     OWN_VERSION_ATTRIBUTE = 1
-    """An attribute `_version` starts as its class says, not with the version of the program."""
+    """An attribute `_version` of a user's object starts with the value in its class, not with the version of the
+    program.
+    """
 
     DEAD_LETTERS = 2
-    """Queues have dead letters."""
+    """A `Queue` keeps the jobs that have failed too often as dead letters."""
     SKIPPED_NUMBERS = 2
     """After a restore from a backup, objects skip the numbers that may have been issued."""
     COMPARE_ERROR_TYPES = 2
@@ -42,11 +47,11 @@ class Rule(IntEnum):
     ETCD_LIMITS = 4
     """A request of etcd's API fails if it exceeds a limit."""
     ETCD_ACCESS = 4
-    """Tokens are stored, and renewing a lease needs the right to change its keys."""
+    """The store for etcd's API keeps login tokens, and renewing a lease needs the right to change its keys."""
     TERM_BEGINS = 4
     """The objects of totora learn that a term begins."""
     CLAIMS = 4
-    """Workers claim their jobs."""
+    """A worker that had to wait for a job of a `Queue` must claim the job."""
     PAGES = 4
     """Jobs, holders of locks and sets can be read in pages."""
     LOCAL_FAILURES = 4
@@ -54,7 +59,7 @@ class Rule(IntEnum):
     MODEL_RESULTS = 4
     """Replicas compare results that are pydantic models, and results get all their fields."""
     MARKS = 4
-    """Replicas compare their states at marks, and exchange `StateReport`."""
+    """Replicas compare their states at marked entries of the log, and exchange `StateReport`."""
     HEALTH_REPORTS = 4
     """Members exchange `HealthReport`."""
 
@@ -72,7 +77,9 @@ class Rule(IntEnum):
     BOUNDED_TIME = 6
     """A leader whose monotonic clock is fast does not move the time of commands ahead."""
     TIMERS_IN_ORDER = 6
-    """An entry for a timer executes the earliest one."""
+    """An entry that fires a timer executes the earliest timer, whichever it names, so all replicas choose
+    the same one.
+    """
     ETCD_PEER_URLS = 6
     """The store for etcd's API has records with all peer URLs of a member."""
     DEPTH_LIMIT = 6
@@ -93,8 +100,10 @@ class Rule(IntEnum):
     FAIR_TIMERS = 7
     """A timer that is set for the past takes its place behind those that are due."""
     LIMITED_RETURNS = 7
-    """The endings of a job that count as no delivery are limited, other jobs pass one that keeps returning, and a dead letter
-    records its last error."""
+    """A `Queue` limits how often a job can return without counting as a delivery.
+
+    Other jobs also overtake one that keeps returning, and a dead letter records its last error.
+    """
     STORED_AS_WRITTEN = 7
     """Rows, jobs, events and the arguments of timers are stored unchanged at each depth, or refused."""
     OWN_VIEWS = 7
@@ -104,11 +113,13 @@ class Rule(IntEnum):
     EFFECTS = 7
     """The leader alone executes the commands of transactional classes, and the log has their effects."""
     MARKED_VALUES = 7
-    """A transaction that every node executes cannot store or return an addition before its version is in force."""
+    """A transaction that every node executes cannot store or return a value that a later version of the program has
+    added, until that version is in force.
+    """
     LATER_NUMBERS = 7
     """Snapshots record the numbers that a restore has skipped, for the objects that later versions add."""
     PROGRESS_REPORTS = 7
-    """A node sends `Receiving` and `QueryState` to clients that know these rules."""
+    """A node reports the progress of requests, with `Receiving` and `QueryState`, to clients of this feature level."""
     FULL_COMPARISONS = 7
     """A `StateReport` says how far the node has executed the log, and whether it could compute its checksums."""
 
@@ -125,13 +136,22 @@ class Rule(IntEnum):
     DIVIDED_PROPOSALS = 8
     """The leader may append the calls of one proposal as several batches."""
     LOGGED_CATALOG = 8
-    """Once the log requires these rules, it can hold a catalog. Only the leader's changes alter stored bytes then."""
+    """Once the log requires this feature level, it can hold a catalog of the stored types.
+
+    From then on, only the changes that the leader logs alter stored bytes.
+    """
     PASSING_RENEWALS = 8
-    """Once the log requires these rules, renewals of leases between the pieces of effects do not make those void."""
+    """Once the log requires this feature level, lease renewals may come between the chunks of a command's effects.
+
+    At lower levels, they would invalidate those effects.
+    """
     RETRIES_AFTER_ADDITIONS = 8
-    """An idempotency key keeps a third digest of its call, which leaves out all defaults."""
+    """An idempotency key also keeps a digest of its call without default values.
+
+    So a retry still matches after a release has added a parameter with a default.
+    """
     LARGE_IMPORTS = 8
-    """An import can send records that exceed an entry in pieces."""
+    """An import can send a record in chunks if it is too large for one entry."""
 
     DEMOTION = 9
     """A voter can become a learner, and a leader that does so steps down."""
@@ -140,7 +160,10 @@ class Rule(IntEnum):
     CANCELLED_TIMERS = 9
     """An entry can cancel timers by their ID or their command, for `totora timers`."""
     UNCHANGED_KEYS = 9
-    """Effects name the keys that a command has assigned, deleted or fetched without a change. They count for their size."""
+    """The logged effects of a command also name the keys that it has assigned, deleted or fetched without a change.
+
+    These keys count towards the size of the effects.
+    """
     UNDO = 9
     """An entry can return records to former values, and delete them, for `totora undo`."""
     PAGES_BEFORE = 9
@@ -154,9 +177,12 @@ class Rule(IntEnum):
     SQLITE_COMPILE_ERRORS = 10
     """If a cached statement of a `SqliteMachine` no longer compiles, that error precedes one of its parameters."""
     EMPTY_QUERIES = 10
-    """A node tells the empty query of a client from a request for the version."""
+    """A node distinguishes a query whose encoding is empty from a request for the version, which has no query."""
     STORED_COMPARISONS = 10
-    """The replicas of a stored machine are compared regularly. Earlier releases would let a replay vote there."""
+    """The replicas of a state machine on disk are compared regularly.
+
+    Earlier releases would let a state that was rebuilt by a replay vote in such a comparison.
+    """
 
     KEYED_RESULTS = 11
     """The checksum of a result ties each value to its key or field."""
@@ -172,13 +198,16 @@ class Rule(IntEnum):
     """Nodes know `RunStatement`, and a SQLite record can run without foreign keys."""
 
     CHOSEN_ROWIDS = 12
-    """The record of an INSERT has the rowid that it has chosen, and a node that gets another one halts."""
+    """The log has the rowid that an INSERT has chosen at the leader, and a node that gets another one halts."""
     OWN_OUTCOMES = 12
-    """Nodes know the entry with which a halted majority continues. Release 0.9.0 ignores it, and stays halted."""
+    """If a majority has halted because it cannot repeat the leader's SQL, an entry lets it keep its own outcomes.
+
+    Release 0.9.0 ignores that entry, and stays halted.
+    """
     COMPARED_BACKUPS = 12
     """A node compares the data of its stored machine with that of the members before a backup."""
     LOST_STATEMENTS = 12
-    """A client waits for the read of a connection while it runs, and repeats it once if its node is lost."""
+    """A client waits for a read of a SQL connection as long as it runs, and repeats it once if its node is lost."""
     SQLITE_PARAMETERS = 12
     """The checks of a `SqliteMachine` read a parameter such as `:a(')`, and a text without its end, as SQLite does."""
     SQL_FUNCTIONS = 12
@@ -189,10 +218,10 @@ class Rule(IntEnum):
     """A connection sends a small write in autocommit mode as one command."""
 
     LARGE_RECORDS = 13
-    """The record of a connection's transaction can exceed a batch, and is then appended in pieces."""
+    """The recorded statements of a SQL connection's transaction can exceed a batch, and are then appended in chunks."""
     SQLITE_FALSE_NULLS = 13
     """ADD COLUMN does not fail because SQLite 3.45.1 reports a NULL that no row has."""
 
 
 RULES: Final[int] = max(Rule).value
-"""The latest rules that this release knows."""
+"""The highest feature level that this release knows."""

@@ -55,7 +55,7 @@ class StoredMachine(Protocol[CommandT_contra, ResultT_co, QueryT_contra, AnswerT
     """
 
     def applied_index(self) -> int:
-        """Return the index that is stored with the data; 0: no command is stored."""
+        """Return the index of the last command that is stored with the data, or 0 if there is none."""
         ...
 
     def apply(self, command: CommandT_contra, index: int, /) -> ResultT_co:
@@ -93,7 +93,10 @@ class Closable(Protocol):
     """A stored machine that releases its files when its node stops."""
 
     def close(self) -> None:
-        """Called once, after all other methods, also if the node has failed. Not called if `open` has raised an error."""
+        """Release the files of the machine.
+
+        Called once, after all other methods, also if the node has failed. Not called if `open` has raised an error.
+        """
         ...
 
 
@@ -149,17 +152,20 @@ class RecallsResults(Protocol):
 
 @runtime_checkable
 class KeepsResults(Protocol):
-    """Like `RecallsResults`, but the node encodes the results, including errors. This needs `Transacting`."""
+    """A stored machine that saves the encoded results of its commands, so that a retry gets its result after a restart.
+
+    Unlike with `RecallsResults`, the node encodes the results, including errors. This needs `Transacting`.
+    """
 
     def keep_results(self, index: int, data: bytes, /) -> None:
-        """Store the results of the commands that were just applied. index: that of the first one.
+        """Store the encoded results of the commands that were just applied, under the index of the first of them.
 
         The same index may come again, if all of its commands have failed and no later index was stored.
         """
         ...
 
     def kept_results(self, index: int, /) -> bytes | None:
-        """Return the data that was stored with exactly this index; None: there is none."""
+        """Return the data that `keep_results` has stored with exactly this index, or None if there is none."""
         ...
 
 
@@ -191,7 +197,10 @@ class JudgesErrors(Protocol):
     """
 
     def is_storage_failure(self, error: Exception, /) -> bool:
-        """Whether an error of a command, a query or a snapshot, or one that has led to it, may not happen on the other nodes."""
+        """Whether an error is a failure of this node's storage, which might not happen on the other nodes.
+
+        error: an error of a command, a query or a snapshot, or one that has led to such an error.
+        """
         ...
 
 

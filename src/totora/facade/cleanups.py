@@ -10,7 +10,10 @@ from weakref import WeakSet
 CLEANUP_S: Final = 0.5
 
 NESTING_MAX: Final = 8
-"""A cancellation is followed through this many task groups. Each takes one iteration of the event loop."""
+"""The number of nested task groups through which `finish_cleanups` lets a cancellation propagate.
+
+Each of them takes one iteration of the event loop.
+"""
 
 _NAME: Final = "totora-cleanup"
 
@@ -18,7 +21,7 @@ _holders: Final = WeakSet[asyncio.Task[Any]]()
 
 
 def register_holder() -> None:
-    """The current task uses a lease. If it is cancelled, `finish_cleanups` waits for it."""
+    """Record that the current task uses a lease, so that `finish_cleanups` waits for it if it is cancelled."""
     if (task := asyncio.current_task()) is not None and task not in _holders:
         _holders.add(task)
         task.add_done_callback(
@@ -37,7 +40,9 @@ def start_cleanup(loop: asyncio.AbstractEventLoop, work: Coroutine[Any, Any, Non
 
 
 async def finish_cleanups(*, owns_loop: bool = True) -> None:
-    """Wait up to `CLEANUP_S` for the cleanups and the cancelled holders of the running event loop.
+    """Wait up to `CLEANUP_S` until the tasks of the running event loop have given back their locks and jobs.
+
+    These are the tasks of `start_cleanup`, and the cancelled tasks that have called `register_holder`.
 
     owns_loop: the loop runs nothing but a node or client and its calls. Then also wait for all cancelled tasks.
     """

@@ -47,7 +47,10 @@ _OWN_REQUESTS: Final[dict[object, tuple[bool, set[str]]]] = {
     vars(MachineApi)["apply"]: (True, {"timeout_s", "key"}),
     vars(MachineApi)["query"]: (False, {"timeout_s", "read"}),
 }
-"""The methods whose request a waiting thread can send itself: whether it is a command, and the names of its options."""
+"""The methods whose request a waiting thread can send itself, without the client's event loop.
+
+Each value says whether the method sends a command, and has the names of its keyword arguments.
+"""
 
 
 class Client(MachineApi[T, ResultT_co, QueryT_contra, AnswerT_co]):
@@ -192,7 +195,10 @@ class Client(MachineApi[T, ResultT_co, QueryT_contra, AnswerT_co]):
 
     @property
     def _real_cluster_id(self) -> bytes | None:
-        """For any thread. None: it has reached no node yet, has ended, or has a simulated network or one of the program."""
+        """The ID of the cluster that this client has reached over TCP. Any thread may read it.
+
+        It is None if the client has reached no node yet, has stopped, or uses a simulated network or `dial`.
+        """
         link = self._link
         if link is None or not link.is_open or not isinstance(self._open_ports.network, AsyncioNetwork):
             return None
@@ -234,7 +240,9 @@ class Client(MachineApi[T, ResultT_co, QueryT_contra, AnswerT_co]):
 
     @must_be_awaited()
     async def acknowledge(self, id: NodeId, *, timeout_s: float | None = None) -> tuple[str, ...]:
-        """Make node `id` forget the differences that it has found, and return them. See `NodeStatus.unacknowledged`::
+        """Make node `id` forget the differences between replicas that it has found, and return them.
+
+        Until then, it reports them in `NodeStatus.unacknowledged`::
 
             for difference in await client.acknowledge(3):
                 print(difference)
@@ -267,10 +275,11 @@ class Client(MachineApi[T, ResultT_co, QueryT_contra, AnswerT_co]):
 
     @must_be_awaited()
     async def compare(self, *, timeout_s: float | None = None) -> str | None:
-        """Have all members compare their states after the same entry. Each reads its whole state, while commands continue.
+        """Have all members compare their states after the same entry. Each reads its whole state, while commands
+        continue.
 
-        Returns a sentence about a difference, also about an earlier one that is not acknowledged. None: they agree.
-        Machines in memory are compared by the bytes of their snapshots, which may also differ for equal states.
+        Returns a sentence about a difference, also about an earlier one that is not acknowledged. Returns None if they
+        agree. Machines in memory are compared by the bytes of their snapshots, which may also differ for equal states.
 
         Raises ConfigurationError if a member is down, or the machine lacks snapshots, or a stored one lacks `content`.
         Raises Unavailable, NodeStopped.
@@ -285,11 +294,13 @@ class Client(MachineApi[T, ResultT_co, QueryT_contra, AnswerT_co]):
         return await compare(self._open_ports, self._nodes, link.deadline_ns(timeout_s))
 
     def leading(self) -> NoReturn:
-        """Raises ConfigurationError, because only a `Node` can lead. Use `Locks.election`."""
+        """A client cannot lead, so this always raises ConfigurationError. Use `Locks.election`, or a `Node`."""
         raise no_member("Client")
 
     def leaders(self) -> NoReturn:
-        """Raises ConfigurationError, because only a `Node` is told of each leader. Use `statuses`."""
+        """A client is not notified of each leader, so this always raises ConfigurationError. Use `statuses`, or a
+        `Node`.
+        """
         raise no_member("Client")
 
     def _address_of(self, id: NodeId) -> Address:
@@ -311,22 +322,25 @@ def _warn(message: str) -> None:
 
 
 def _client_ports(tls: ssl.SSLContext | None, nodes: Mapping[NodeId, Address], dial: Dial | None) -> Ports:
-    # A client listens nowhere, so the server's half of the pair is never used.
+    # A client listens nowhere, so the server context in the pair of TLS contexts is never used.
     ports = real_ports(None, None if tls is None else (tls, tls), nodes)
     return ports if dial is None else replace(ports, network=OwnNetwork(dial, is_patient=True))
 
 
 async def check_file_of(client: Client[Any], id: NodeId) -> str | None:
-    """See `one_node.check_file`."""
+    """Have node `id` check its database file. Return a sentence about the problem, or None if the check passes."""
     deadline_ns = client._find_backend().deadline_ns(None)
     return await check_file(client._open_ports, client._address_of(id), deadline_ns)
 
 
 def stay_at_node(client: Client[Any]) -> None:
-    """Send all further requests to the client's own node, for queries that leave a state on the node."""
+    """Keep the client from moving to the leader, for queries that leave a state on the node that answers them."""
     client._find_backend().stay_at_node()
 
 
 def only_this_node(client: Client[Any]) -> AbstractContextManager[None]:
-    """After `stay_at_node`: within the block, requests wait for that node if it fails, because no other has their state."""
+    """Return a context manager within which requests wait for the client's node if it fails, and go to no other.
+
+    Use it after `stay_at_node`, while the requests depend on a state that only this node has.
+    """
     return client._find_backend().only_this_node()

@@ -12,11 +12,14 @@ from ..raft.api.backend import Backend
 
 DELAYED_BYTES_MAX: Final = 64 << 20
 OVERHEAD_BYTES: Final = 1_024
-"""What each command counts in addition to its size."""
+"""The bytes that each queued command counts towards `DELAYED_BYTES_MAX`, in addition to its own size."""
 
 
 class Delayed:
-    """A queue of commands. While `queue` is not empty, every command must be added to it."""
+    """A queue of commands that wait until the cluster has answered a question for one of them.
+
+    While `queue` is not empty, every command must be added to it, or it would overtake earlier ones.
+    """
 
     def __init__(self, backend: Callable[[], Backend]) -> None:
         self._backend: Final = backend
@@ -63,7 +66,8 @@ class Delayed:
             after.add_done_callback(self._send_ready)
 
     def _send_ready(self, _: object = None) -> None:
-        # The command that starts sees an empty queue. If it is delayed again, it stays the first.
+        # Empty the queue while a command is sent, so that it does not queue behind later commands. If it is delayed
+        # again, it stays the first.
         rest, self.queue = self.queue, deque()
         try:
             while rest and not self.queue and ((after := rest[0][0]) is None or after.done()):

@@ -31,14 +31,14 @@ _COPIERS: Final[dict[str, tuple[str, Callable[[Any], Any]]]] = {
 
 
 class Lifecycle(ABC):
-    """What `Node` and `Client` have in common apart from their requests."""
+    """The base class with which `Node` and `Client` start, stop, and accept calls from other threads."""
 
     _loop: asyncio.AbstractEventLoop | None = None
     _portal: Portal | None = None
 
     @abstractmethod
     async def start(self) -> None:
-        """Start. Returns when requests can be made."""
+        """Start the node or client. Returns when requests can be made."""
 
     @abstractmethod
     async def stop(self) -> None:
@@ -46,7 +46,7 @@ class Lifecycle(ABC):
 
     @abstractmethod
     def _has_ended(self) -> bool:
-        """Whether it has stopped, or failed to start."""
+        """Whether the node or client has stopped, or has failed to start."""
 
     def _begin(self) -> None:
         """Bind this node or client to the running event loop."""
@@ -55,11 +55,14 @@ class Lifecycle(ABC):
 
     @property
     def _is_forked(self) -> bool:
-        """Whether this is a forked child of the process that started it."""
+        """Whether this process is a forked child of the one that started the node or client."""
         return self._portal is not None and self._portal.is_forked
 
     def _check_loop(self) -> None:
-        """Raises ConfigurationError on another event loop, and NodeStopped in a forked child."""
+        """Check that the caller runs on the event loop of this node or client.
+
+        Raises ConfigurationError on another event loop, and NodeStopped in a forked child.
+        """
         if self._portal is not None:
             self._portal.require_loop()
 
@@ -120,11 +123,16 @@ class Lifecycle(ABC):
         return self._portal.call(lambda: ask(*args, **kwargs))
 
     def _wait_here(self, ask: object, args: tuple[Any, ...], kwargs: dict[str, Any]) -> Any:
-        """Make a call in the thread of its caller. NOT_SENT: the event loop must make it."""
+        """Try to make a call in the thread of its caller. Return its result, or NOT_SENT if the event loop must make
+        it.
+        """
         return NOT_SENT
 
     def _fixed_arguments(self, ask: Callable[..., object], /, *args: Any, **kwargs: Any) -> Arguments:
-        """Only those of requests are copied, because a function of the user may want to change its arguments."""
+        """Return the arguments for `run`, with copies of the values that the caller could change before they are sent.
+
+        Only the arguments of requests are copied, because a function of the user may want to change its arguments.
+        """
         if issubclass(type(ask), Call):
             return (with_copies(ask, args, kwargs),), {}
         if getattr(ask, "__self__", None) is self and (found := _COPIERS.get(getattr(ask, "__name__", ""))):

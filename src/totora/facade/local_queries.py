@@ -16,7 +16,12 @@ from ..schema.copies import CONSTANT, copied_if_mutable, is_frozen
 
 
 class LocalQueries:
-    """It refuses nothing, because a node also accepts values that cannot be encoded."""
+    """Copies the queries that a node passes to its own state machine, and warns if clients would send them differently.
+
+    No query is refused, because a node also accepts values that cannot be encoded.
+
+    hint: the type annotation of the machine's queries.
+    """
 
     def __init__(self, hint: Any) -> None:
         self._try_encoding: Callable[[Any], bytes] | None = None
@@ -27,7 +32,9 @@ class LocalQueries:
                 self._frozen = set(filter(is_frozen, flat_classes(hint)))
 
     def fixed(self, query: Any) -> Any:
-        """A query that its caller cannot change. Warns if a client would send it as another class."""
+        """Return the query, or a copy if its caller could change it. Warns if a client would send it as
+        another class.
+        """
         if type(query) in CONSTANT:
             return query
         if type(query) in self._frozen and CONSTANT.issuperset(map(type, msgspec.structs.astuple(query))):

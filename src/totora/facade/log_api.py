@@ -66,18 +66,21 @@ class LogApi(Lifecycle, Generic[T]):
         self._waiters: Callers[T] | None = None
         self._readers: Readers[T] | None = None
         self._running: Backend | None = None
-        """Set by `start`."""
+        """The backend that carries out the requests. It is None until `start` sets it."""
         self.members = Members(self._backend)
 
     def _backend(self) -> Backend:
-        """Raises NodeStopped if the node or client was not started, and ConfigurationError on another event loop."""
+        """Return the backend that carries out the requests of this node or client.
+
+        Raises NodeStopped if it was not started, and ConfigurationError on another event loop.
+        """
         if current_loop() is not self._loop:
             self._check_loop()
         return self._running or self._find_backend()
 
     @abstractmethod
     def _find_backend(self) -> Backend:
-        """The backend while `start` is in progress. Raises NodeStopped."""
+        """Return the backend, even if `start` has not set `_running` yet. Raises NodeStopped if there is none."""
 
     # -- requests
 
@@ -91,8 +94,9 @@ class LogApi(Lifecycle, Generic[T]):
     ) -> asyncio.Future[Sequence[Entry[T]]]:
         """Append `entries`, all or none. Returns them with their indexes once they are committed (section 5.3).
 
-        prev_log_index, prev_log_term: only if this is the last entry of a user in the log; (0, 0): there is none yet.
-        timeout_s: default: the setting `request_timeout_s`.
+        prev_log_index, prev_log_term: append only if this is the last entry of a user in the log. Pass 0 for both to
+            append only if there is no such entry yet.
+        timeout_s: how long to wait for the outcome. Default: the setting `request_timeout_s`.
         Raises InvalidRequest, EntryTooLarge, LogMismatch, Overloaded, Unavailable, OutcomeUnknown, NodeStopped.
         """
         return asked(
@@ -136,7 +140,7 @@ class LogApi(Lifecycle, Generic[T]):
         return future
 
     def _propose_encoded(self, value: T, payload: bytes, timeout_s: float | None) -> asyncio.Future[Entry[T]]:
-        """The second half of `propose`, for the entry of a thread."""
+        """Propose an entry that another thread has encoded in `propose`. This runs on the event loop."""
         future: asyncio.Future[Entry[T]] = new_future()
         self._waiters = self._add_to_group(self._waiters, value, payload, timeout_s, future, wake_futures)
         return future
@@ -150,7 +154,11 @@ class LogApi(Lifecycle, Generic[T]):
         receiver: object,
         wake: Wake,
     ) -> Callers[T]:
-        """Append one entry in this group or a new one, and return that. `propose` repeats this, to save a call for each entry."""
+        """Add an entry to the request group of `waiters`, or to a new one if it does not fit. Return the group's
+        callers.
+
+        `propose` has a copy of this code, to save a function call for each entry.
+        """
         need_bytes = len(payload) + LENGTH_BYTES
         if (
             waiters is None
@@ -173,7 +181,11 @@ class LogApi(Lifecycle, Generic[T]):
         committed: Committed[T],
         wake: Wake = wake_futures,
     ) -> Callers[T]:
-        """Begin another group: for the first entry of an iteration, if the last group is full, or for another deadline."""
+        """Begin a new group of entries that are sent as one request, and return the object that tracks their callers.
+
+        A new group is needed for the first entry in an iteration of the event loop, if the last group is full, and for
+        an entry with another deadline.
+        """
         need_bytes = len(payload) + LENGTH_BYTES
         if need_bytes > self._group_bytes:
             self._check_size((payload,))
@@ -186,7 +198,7 @@ class LogApi(Lifecycle, Generic[T]):
         waiters.group = backend.open_group(need_bytes, self._group_bytes, timeout_s, waiters.resolve)
         waiters.deadline_ns = waiters.group.deadline_ns
         if former is not None:
-            # The two refer to each other. Without this, only the garbage collector could free them.
+            # A group and its callers refer to each other. Without this, only the garbage collector could free them.
             del former.group
         return waiters
 
@@ -198,10 +210,11 @@ class LogApi(Lifecycle, Generic[T]):
         read: Stale | Leased | None = None,
         timeout_s: float | None = None,
     ) -> asyncio.Future[Sequence[Entry[T]]]:
-        """The entries from `start_index` to `end_index`, both included. The read is linearizable.
+        """Read the entries from `start_index` to `end_index`, both included. The read is linearizable.
 
-        end_index: None: the last committed entry. The result is empty if `start_index` is beyond that.
-        read: `Stale(max_age_s)`: the result may be this old. `Leased()`: a leader with a lease answers without a round trip.
+        end_index: by default, the last committed entry. The result is empty if `start_index` is beyond that.
+        read: `Stale(max_age_s)`: the result may be this old. `Leased()`: a leader with a lease answers without a round
+            trip.
         Raises OutOfRange, RangeTooLarge (over 8 MiB), Compacted, DecodeFailed, Unavailable, NodeStopped.
         """
         return asked(lambda respond: self._read(IndexRange(start_index, end_index), read, timeout_s, respond))
@@ -211,8 +224,8 @@ class LogApi(Lifecycle, Generic[T]):
     ) -> ThreadSteps[Entry[T]]:
         """Iterate over the entries from `start_index` to the last one that is committed when the iteration starts.
 
-        start_index: None: the first entry that the log still has. Entries are loaded in pages. Raises the same errors as
-            `index_range`. A step that raised or was cancelled can be repeated. In a thread, use `for`.
+        start_index: by default, the first entry that the log still has. Entries are loaded in pages. Raises the same
+            errors as `index_range`. A step that raised or was cancelled can be repeated. In a thread, use `for`.
         """
         return ThreadSteps(Pages(self._backend, self._codec, start_index, timeout_s).read, self.wait)
 
@@ -220,15 +233,15 @@ class LogApi(Lifecycle, Generic[T]):
         """Iterate over the entries from `from_index` on, without end. Each entry comes once, in order, as soon as it is
         committed.
 
-        from_index: to continue after an interruption, pass the index of the last entry that you have seen + 1. None: entries that
-            are committed after the first step; use `await read_index()` + 1 to begin at an earlier moment.
-            "oldest": the first entry that the log still has.
+        from_index: to continue after an interruption, pass the index of the last entry that you have seen + 1. With
+            None, you get the entries that are committed after the first step; use `await read_index()` + 1 to begin at
+            an earlier moment. With "oldest", you begin at the first entry that the log still has.
 
-        At most one page is read ahead. During elections and partitions, the iteration waits. A step that was cancelled, for
-        example by a timeout, loses nothing. There is nothing to close. In a thread, use `for`.
+        At most one page is read ahead. During elections and partitions, the iteration waits. A step that was cancelled,
+        for example by a timeout, loses nothing. There is nothing to close. In a thread, use `for`.
 
-        The iteration ends with Compacted (the log no longer has the next entry, because the reader is too slow or was away),
-        DecodeFailed, Overloaded (there are 4,096 watchers), ConfigurationError, StorageError or NodeStopped.
+        The iteration ends with Compacted (the log no longer has the next entry, because the reader is too slow or was
+        away), DecodeFailed, Overloaded (there are 4,096 watchers), ConfigurationError, StorageError or NodeStopped.
         """
         return ThreadSteps(Watch(self._backend(), self._codec, from_index).read, self.wait)
 
@@ -242,16 +255,17 @@ class LogApi(Lifecycle, Generic[T]):
     def transfer(
         self, target: NodeId | None = None, *, timeout_s: float | None = None
     ) -> asyncio.Future[NodeId]:
-        """Transfer leadership to `target`; None: to the most up-to-date voter. Returns the ID of the new leader.
+        """Transfer leadership to `target`, or by default to the most up-to-date voter. Returns the new leader's ID.
 
-        Requests wait meanwhile, for a few round trips (thesis 3.10). Raises TransferFailed, Unavailable, Overloaded, NodeStopped.
+        Requests wait meanwhile, for a few round trips (thesis 3.10). Raises TransferFailed, Unavailable, Overloaded,
+        NodeStopped.
         """
         try:
             return self._backend().transfer(target, timeout_s)
         except RaftError as error:
             return failed(error)
 
-    # -- the same with callbacks
+    # -- requests with callbacks
 
     def submit(
         self,
@@ -313,7 +327,11 @@ class LogApi(Lifecycle, Generic[T]):
     def _read_to_end(
         self, start: LogIndex, read: Stale | Leased | None, timeout_s: float | None, answer: Deliver
     ) -> None:
-        """A node of any release refuses a range beyond its log with its commit index, which is as recent as `read` requires."""
+        """Read the entries from `start` to the last committed one.
+
+        To learn the commit index, this first asks for a range beyond the log. A node of any release refuses that with
+        its commit index, which is as recent as `read` requires.
+        """
         backend = self._backend()
         deadline_ns = backend.deadline_ns(timeout_s)
 

@@ -54,7 +54,8 @@ from .plugin import CallerObjects, caller_side
 from .value_decoder import StoredDecoder, ValueDecoder
 
 if TYPE_CHECKING:
-    # Of the checkers' own, for defaults, which `typing` has from 3.13 on: `Node[str]` is a node of any machine, or of none.
+    # These type variables have defaults, so that `Node[str]` is a node of any machine, or of none. Only type checkers
+    # see them, because `typing` supports defaults only from Python 3.13 on.
     from typing_extensions import TypeVar
 
     T = TypeVar("T", default=Any)
@@ -72,9 +73,11 @@ else:
 class MachineApi(LogApi[T], Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
     """Sends commands and queries to a state machine, in addition to requests to the log.
 
-    entry_type: None: the type of the commands of the state machine. signature: None: there is no state machine. objects: the
-        replicated objects that it consists of. any_entries: without a type, accept entries of any type, and append none.
-    machine: the state machine. If it has methods, their calls are sent from here.
+    entry_type: the type of the entries. None stands for the type of the commands of the state machine.
+    signature: the types that the state machine declares, or None if there is no state machine.
+    objects: the replicated objects that the state machine consists of.
+    machine: the state machine. If it has `@command` or `@query` methods, their calls are sent from here.
+    any_entries: this is a client. If it is given no type, it reads entries of any type, and appends none.
     """
 
     def __init__(
@@ -103,7 +106,11 @@ class MachineApi(LogApi[T], Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
         self._patient: Final[Container[str]] = (
             signature.builtin if signature is not None and signature.has_methods and not any_entries else ()
         )
-        """The writes of connections at a node. Like a commit, they wait while it repeats a long migration."""
+        """The names of the commands whose deadline is extended by `Settings.migration_timeout_s`.
+
+        These are the writes of SQL connections at a node. Like a commit, they wait while the node repeats a long
+        migration.
+        """
         self._objects: Final[CallerObjects | None] = (
             calls_of(machine) if side is None or objects is None else side.for_caller(objects)
         )
@@ -111,26 +118,32 @@ class MachineApi(LogApi[T], Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
         if self._objects is not None:
             self._bind_objects(self._objects, is_starting=False)
         self._queries: EntryCodec[Any] | None = None
-        """Encodes queries; None: the backend takes them as they are."""
+        """The codec for queries. It is None on a node, whose backend takes them without an encoding."""
         self._check_of: Final[Callable[[type], EntryCodec[Any] | None]] = cache(
             partial(_check_of, warns=signature is not None and signature.has_methods)
         )
         self._decoder: Final = StoredDecoder() if self._has_calls else ValueDecoder()
         self._results: ResultQueue | None = None
-        """None: results are decoded at once, because this is a client, or has no replicated objects."""
+        """The queue in which the results of commands wait to be decoded.
+
+        It is None on a client, and on a node without replicated objects. Those decode results at once.
+        """
         self._calls: Callers[T] | None = None
         self._delayed: Final = Delayed(self._backend)
 
     if not TYPE_CHECKING:
 
         def __class_getitem__(cls, kinds: Any) -> Any:
-            # `Node[str]` at run time, where the variables have no defaults.
+            # Add the omitted arguments of `Node[str]`, because the type variables have no defaults at run time.
             kinds = kinds if isinstance(kinds, tuple) else (kinds,)
             defaults = (object, Never, object) if len(cls.__parameters__) == 4 else ()
             return super().__class_getitem__(kinds + defaults[len(kinds) - 1 :])
 
     def _begin(self) -> None:
-        """Also bind the replicated objects to this node or client. Raises ConfigurationError if another one uses them."""
+        """Bind this node or client to the running event loop, and its replicated objects to it.
+
+        Raises ConfigurationError if another node or client uses those objects.
+        """
         super()._begin()
         if self._objects is not None:
             self._bind_objects(self._objects, is_starting=True)
@@ -169,7 +182,8 @@ class MachineApi(LogApi[T], Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
         """
         if timeout_s is not None and type(command).__name__ == self._renewal:
             return asked(partial(self._renew, command, timeout_s), self._settle)
-        # A group is the short way for many commands. It encodes no key, has one deadline, and would overtake delayed commands.
+        # The fast path below adds the command to a request group. It does not suit these cases, because it encodes no
+        # idempotency key, has one deadline for the group, and would overtake delayed commands.
         if self._delayed.queue or key is not None or type(command).__name__ in self._patient:
             return asked(partial(self._command, command, timeout_s, key=key), self._settle)
         try:
@@ -202,7 +216,10 @@ class MachineApi(LogApi[T], Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
         return future
 
     def _renew(self, command: T, timeout_s: float, respond: Callable[[Any], None]) -> None:
-        """Renew leases, ahead of all other commands. The result None means that it is committed, but not applied yet."""
+        """Send a command that renews leases, ahead of all other commands.
+
+        `respond` gets None if the command is committed, but not applied yet.
+        """
 
         def deliver(outcomes: Sequence[object] | RaftError) -> None:
             respond(None if isinstance(outcomes, RaftError) else outcomes[0])
@@ -220,12 +237,15 @@ class MachineApi(LogApi[T], Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
         backend.renew(payload, timeout_s, resolve)
 
     def _check_depth(self, call: object, encoded: bytes) -> None:
-        """Raises InvalidRequest if this is a call of a replicated object, and is nested too deeply."""
+        """Refuse a method call whose arguments are nested too deeply, with InvalidRequest."""
         if self._has_calls and is_too_deep(encoded, CALL_DEPTH_MAX):
             raise InvalidRequest(f"an argument of {type(call).__name__} {TOO_DEEP}")
 
     def _check_query(self, query: object, encoded: bytes) -> None:
-        """Like `_check_depth`. Raises EntryTooLarge if no frame can contain it, because a node would close the connection."""
+        """Refuse a query that is too large (EntryTooLarge) or nested too deeply (InvalidRequest).
+
+        A node would close the connection if it got a query that does not fit into a frame.
+        """
         if len(encoded) > QUERY_BYTES_MAX:
             raise EntryTooLarge(len(encoded), QUERY_BYTES_MAX, "a query")
         self._check_depth(query, encoded)
@@ -238,7 +258,7 @@ class MachineApi(LogApi[T], Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
                 deliver(outcomes)
                 return
             if (results := self._results) is not None:
-                # Each write passes here, so these tests call no function.
+                # Every write passes here, so these checks avoid calls of Python functions.
                 kinds = set(map(type, outcomes))
                 has_unproven_type = (
                     msgspec.Raw in kinds and set(map(type, commands)) - results.passive_commands
@@ -268,18 +288,21 @@ class MachineApi(LogApi[T], Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
             _unwrapped(outcome) if self._unwraps_errors and isinstance(outcome, RaftError) else outcome,
         )
 
-    # -- the same with callbacks
+    # -- commands and queries with callbacks
 
     def submit_command(
         self, command: T, respond: Callable[[Result[ResultT_co]], None], timeout_s: float | None = None
     ) -> None:
-        """`apply` with a callback. `respond` gets the result once, on the event loop, possibly before this returns."""
+        """Append a command as `apply` does, but pass its result to a callback.
+
+        `respond` gets the result once, on the event loop, possibly before this returns.
+        """
         submitted(partial(self._command, command, timeout_s), respond)
 
     def _command(
         self, command: T, timeout_s: float | None, respond: Callable[[Any], None], key: str | None = None
     ) -> None:
-        """Send a command outside of a group, after all delayed ones."""
+        """Send a command by itself instead of in a request group, after the commands that wait in `_delayed`."""
 
         def decode(command: T, outcome: object, index: int) -> object:
             if key is not None:
@@ -341,7 +364,10 @@ class MachineApi(LogApi[T], Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
         return self._encode(self._signature.with_key(key, command, call))
 
     def _inner_outcome(self, command: object, outcome: object, index: int = 0) -> object:
-        """The outcome of the call inside a call with an idempotency key. index: that of its entry; 0: unknown."""
+        """Return the outcome of a command, given that of the wrapper call that carried its idempotency key.
+
+        index: the index of its entry, or 0 if that is unknown.
+        """
         assert self._signature is not None, "it was asked for with a machine's command"
         if self._signature.has_methods:  # Its record has the outcome itself.
             return outcome
@@ -374,7 +400,8 @@ class MachineApi(LogApi[T], Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
         self._codec.in_force(version)
         if not includes(version, joined(library_version(refused.library), refused.version)):
             why = answer.why
-            # A command of a transactional class needs rules and a version of the program. Name the one that is missing.
+            # A command of a transactional class needs a feature level and a version of the program. Name the one that
+            # is missing.
             missing_rules = refused.library if refused.library > answer.library else 0
             # A node says this if it knows no later release than the other members.
             if missing_rules and Explanation(why, answer.reason).means(Reason.NO_LATER_VERSION):
@@ -389,7 +416,10 @@ class MachineApi(LogApi[T], Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
         timeout_s: float | None = None,
         read: Stale | Leased | None = None,
     ) -> None:
-        """`query` with a callback. `respond` gets the result once, on the event loop, possibly before this returns."""
+        """Query the state machine as `query` does, but pass the answer to a callback.
+
+        `respond` gets the result once, on the event loop, possibly before this returns.
+        """
         submitted(partial(self._ask, query, read, timeout_s), respond)
 
     def _ask(
@@ -414,7 +444,7 @@ class MachineApi(LogApi[T], Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
         elif (codec := self._check_of(type(query))) is not None:
             encoded = codec.encode(query)  # A node does not send it, but refuses the same arguments.
             self._check_depth(query, encoded)
-            # It needs a copy, because it may be executed later, and several times.
+            # The query is copied, because it may be executed later, and several times.
             message = codec.read_back(encoded) if codec.must_read_back else copied(query)
         level = LINEARIZABLE if read is None else level_of(read)
         backend.ask_machine(message, timeout_s, partial(self._answered, query, respond), level)
@@ -427,7 +457,10 @@ class MachineApi(LogApi[T], Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
     # -- for callers that send their requests themselves, in any thread
 
     def _encode_call(self, call: Any, changes: bool, key: str | None) -> bytes:
-        """An encoded command or query. Raises the errors that `apply` and `query` find before they send it."""
+        """Encode a command if `changes` is true, and otherwise a query.
+
+        Raises the errors that `apply` and `query` find before they send a call.
+        """
         assert self._queries is not None, "a client encodes its queries"
         payload = self._encode(call) if changes else self._queries.encode(call)
         if len(payload) > CALL_DEPTH_MAX:
@@ -440,7 +473,7 @@ class MachineApi(LogApi[T], Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
         return payload
 
     def _decode_outcome(self, call: Any, changes: bool, key: str | None, outcome: object) -> object:
-        """The result of such a call, or the error to raise."""
+        """Decode the outcome of a call that `_encode_call` has encoded. Return its result, or the error to raise."""
         if key is not None:
             outcome = self._inner_outcome(call, outcome)
         if type(outcome) is msgspec.Raw:
@@ -450,10 +483,13 @@ class MachineApi(LogApi[T], Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
             outcome = self._decoded(outcome, kind)
         return _unwrapped(outcome) if self._unwraps_errors and isinstance(outcome, RaftError) else outcome
 
-    # -- what comes back
+    # -- decoding of results
 
     def _outcomes_of(self, commands: Sequence[T], outcomes: Sequence[Any], index: int) -> Sequence[object]:
-        """The results of many commands from this index on, decoded. Errors of objects are those that their methods raised."""
+        """Decode the outcomes of consecutive commands, of which the first is at `index`.
+
+        For a replicated object, an error is returned as its method has raised it, without CommandFailed.
+        """
         kinds = set(map(type, outcomes))
         if kinds == {msgspec.Raw}:
             assert self._signature is not None, "they were asked for with a machine's commands"
@@ -467,7 +503,7 @@ class MachineApi(LogApi[T], Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
         return list(map(_unwrapped, decoded) if self._unwraps_errors else decoded)
 
     def _result_of_object(self, command: T, outcome: object, index: int) -> object:
-        """Like `_outcomes_of`, for one command of a replicated object."""
+        """Decode the outcome of one command of a replicated object. An error is returned without CommandFailed."""
         return _unwrapped(self._outcome_of(command, outcome, index))
 
     def _outcome_of(self, command: T, outcome: object, index: int) -> object:
@@ -496,7 +532,9 @@ class MachineApi(LogApi[T], Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
             return self._decoded_otherwise(value, kind, error)
 
     def _decoded_otherwise(self, value: msgspec.Raw, kind: Any, error: Exception) -> object:
-        """A value whose decoding has raised this error, or the error for the caller."""
+        """Try more lenient ways to decode a result that has failed with `error`. Return it, or an error for
+        the caller.
+        """
         with suppress(Exception):  # The leader may run a later release. Otherwise report the first error.
             if (shortened := WithoutLaterFields(schema_of(kind))).is_needed:
                 return self._decoder.decode(msgspec.Raw(shortened(bytes(value))), kind)
@@ -513,14 +551,14 @@ class MachineApi(LogApi[T], Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
 
 _NOT_READY: Final = (msgspec.Raw, TypedResult, RaftError)
 _NAMING_CLASSES: Final = frozenset((RecordedFailure, TypedResult))
-"""These outcomes name the classes that their decoding creates, whatever the annotation of the command is."""
+"""The types of outcomes that name the class which their decoding creates, whatever the command's annotation is."""
 _PLAIN: Final = frozenset((type(None), bool, int, float, str, bytes))
 
 
 def _check_of(query: type, *, warns: bool) -> EntryCodec[Any] | None:
-    """A codec that raises InvalidRequest if an argument has another type than the method declares.
+    """Return a codec that raises InvalidRequest if an argument of this query has another type than its method declares.
 
-    None: the query has no arguments, or some that cannot be encoded, which only a node may use.
+    Returns None if the query has no arguments, or has some that cannot be encoded, which only a node may use.
     """
     if getattr(query, "__struct_fields__", ()):
         with suppress(ConfigurationError):
@@ -529,14 +567,22 @@ def _check_of(query: type, *, warns: bool) -> EntryCodec[Any] | None:
 
 
 def _unwrapped(outcome: object) -> object:
-    """The error that a method raised, without its wrapper. A future cannot raise StopIteration."""
+    """Return the error within a CommandFailed or QueryFailed, and any other outcome unchanged.
+
+    StopIteration stays wrapped, because a future cannot raise it.
+    """
     if isinstance(outcome, CommandFailed | QueryFailed) and not isinstance(outcome.error, StopIteration):
         return outcome.error
     return outcome
 
 
 def codec_of(entry_type: Any, signature: Signature | None, *, is_client: bool = False) -> EntryCodec[Any]:
-    """entry_type: None: the type of the commands of the state machine. Raises ConfigurationError."""
+    """Create the codec for the log entries of a node or client.
+
+    entry_type: the type of the entries. None stands for the type of the commands of the state machine.
+
+    Raises ConfigurationError if the type is missing or cannot be used.
+    """
     if signature is not None and signature.has_calls and entry_type not in (None, signature.command):
         raise ConfigurationError("the objects determine the entry type: leave entry_type= out")
     kind = _commands_of(signature) if entry_type is None else entry_type

@@ -1,6 +1,7 @@
 """`OwnIo`: a call sends its request and reads the answer in its own thread, or on its own event loop.
 
-This saves two changes of thread. It is possible while the client has lent its connection (`lender`).
+This saves the switch to the client's thread and back. It is possible during a *loan*: the time for which an idle client
+lets its callers use its socket (`raft.client.lender`).
 """
 
 from __future__ import annotations
@@ -28,7 +29,10 @@ from ..state.methods.binding import NOT_SENT
 from ..types import FAR_NS
 
 OWN_WAIT_NS: Final = 100_000_000
-"""After this time without an answer, the event loop of the client continues the call. It has the timers and the retries."""
+"""How long a caller waits for its answer on the socket itself.
+
+After that, the event loop of the client takes over the call, because it has the timers and the retries.
+"""
 
 CHECK_ALIVE_S: Final = 1.0
 
@@ -42,9 +46,13 @@ class Codec(Protocol):
 
 
 class OwnIo:
-    """`state.methods.binding.OwnIo` for a client with a thread of its own. It is created on the event loop of that thread.
+    """Lets callers use the socket of an idle client themselves, which saves two switches of thread for each call.
 
-    timeout_ns: the default of calls. is_idle: see `Lender`.
+    It implements `state.methods.binding.OwnIo` for a client with a thread of its own, and is created on the event loop
+    of that thread.
+
+    timeout_ns: the default timeout of calls.
+    is_idle: returns whether no command is waiting to be passed to `link`.
     """
 
     def __init__(
@@ -68,7 +76,9 @@ class OwnIo:
         """When the event loop of the client next looks for a call that takes too long."""
 
     def give_back(self, loan: Loan, request: OwnRequest, rest: tuple[bytes, bytes] | None) -> None:
-        """See `Loan`."""
+        """Hand a borrowed socket and its unfinished request back to the client's event loop. Any thread may
+        call this.
+        """
         if not self._portal().is_forked:
             try:
                 self._loop.call_soon_threadsafe(self._lender.given_back, loan, request, rest)
@@ -81,7 +91,10 @@ class OwnIo:
         return self._link.is_open and not self._portal().is_forked and current_loop() is not self._loop
 
     def _begin_call(self) -> Loan | None:
-        """Count a call for the `Lender`. Returns the loan, if the call may use it."""
+        """Return the loan of the client's socket if a new call may use it, and otherwise None.
+
+        This also counts the calls that overlap with no other, by which the `Lender` decides when to lend the socket.
+        """
         portal = self._portal()
         lender = self._lender
         if portal.has_calls:  # Earlier calls that are still in the portal must start first.
@@ -101,7 +114,10 @@ class OwnIo:
         options: Mapping[str, Any],
         respond: Callable[[object], None],
     ) -> OwnRequest | None:
-        """None: the event loop of the client must send this call, or report what is wrong with it."""
+        """Build the request that a caller sends on the borrowed socket.
+
+        Returns None if the event loop of the client must send this call, or report what is wrong with it.
+        """
         turn = loan.turn
         now = self._now_ns()
         if turn.steps or now >= loan.until_ns:  # Another caller has this turn, or the loan is over.
@@ -127,13 +143,17 @@ class OwnIo:
             return None
         if timeout_ns <= 0:
             return None
-        # The node may have left. After sending, the outcome of a command could only be reported as unknown.
+        # If the socket is readable now, the node may have closed it. After sending, the outcome of a command could only
+        # be reported as unknown.
         if changes and loan.socket.wait(0):
             return None
         return OwnRequest(turn, payload, level, now, timeout_ns, respond)
 
     def _decode(self, call: object, changes: bool, key: str | None, outcome: object) -> object:
-        """The result, or the error to raise. Raises only the exceptions of signal handlers."""
+        """Decode the outcome of a call into its result, or the error to raise.
+
+        The only exceptions that this raises itself are those of signal handlers.
+        """
         result = self._codec._decode_outcome(call, changes, key, outcome)
         if isinstance(result, Exception):
             raise_interrupt(result, self._codec._decode_outcome, call, changes, key, outcome)
@@ -167,11 +187,15 @@ class OwnIo:
 
     def lend_for_statements(self, is_open: Callable[[], bool]) -> None:
         if not uses_gevent():
-            # After the flush that the last answer has scheduled, and before its caller continues.
+            # `call_soon` lends the socket after the flush that the last answer has scheduled, and before the caller
+            # that waits for that answer continues.
             self._loop.call_soon(self._lender.lend, is_open)
 
     def _exchange(self, loan: Loan, request: OwnRequest, later: SimpleQueue[object]) -> object:
-        """The outcome, or NOT_SENT. later: gets the outcome if the loan ends before."""
+        """Send a request on the borrowed socket, and wait for its outcome. Return NOT_SENT if the socket is not free.
+
+        later: gets the outcome from the client's event loop if the loan ends before the answer arrives.
+        """
         outcome = None
         try:
             if not loan.claim(request):
@@ -222,7 +246,7 @@ class OwnIo:
         return future
 
     def _reader_for(self, loop: asyncio.AbstractEventLoop, loan: Loan) -> _Reader | None:
-        """None: this event loop cannot watch the socket."""
+        """Return a reader that watches the borrowed socket on this event loop, or None if the loop cannot do that."""
         reader = self._reader
         if reader is None or not reader.is_active or reader.loop is not loop or reader.loan is not loan:
             self.drop_reader()
@@ -233,7 +257,9 @@ class OwnIo:
         return reader
 
     def drop_reader(self) -> None:
-        """No call waits for the reader any more."""
+        """Stop watching the borrowed socket on a caller's event loop, because no call waits for an answer there any
+        more.
+        """
         reader, self._reader = self._reader, None
         if reader is not None and reader.is_active:
             with suppress(RuntimeError):  # Its event loop is closed.
@@ -259,7 +285,10 @@ class OwnIo:
 
 
 def _due_ns(request: OwnRequest) -> int:
-    """Before the timeout, because nobody may have read the answer yet, and a large one takes many steps."""
+    """Return the time at which the client's event loop takes over a request that its caller has sent itself.
+
+    That is well before the timeout, because nobody may have read the answer yet, and a large one takes many steps.
+    """
     return request.sent_ns + min(request.timeout_ns // 2, OWN_WAIT_NS)
 
 

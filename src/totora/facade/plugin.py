@@ -17,22 +17,27 @@ from ..state.methods.binding import Caller, Relay
 
 
 class CallerObjects(Protocol):
-    """The objects of one node or client."""
+    """The replicated objects of one node or client, whose method calls it sends to the cluster."""
 
     def bind(self, caller: Caller, in_use: Callable[[], bool]) -> None:
-        """Send their calls through `caller`, see `Binding`. Raises ConfigurationError if another one uses them."""
+        """Send the calls of the objects through `caller`, which is a node or client (see `Binding`).
+
+        Raises ConfigurationError if another node or client uses them.
+        """
 
     def attach(self, caller: Caller, in_use: Callable[[], bool], portal: Callable[[], Relay]) -> None:
-        """Like `bind`, even if a node executes them."""
+        """Send the calls of the objects through `caller`. Unlike `bind`, this also works while a node executes them."""
 
     def begin(self) -> None:
-        """Reset those that were used before. Raises ConfigurationError if that is not possible."""
+        """Reset the objects that were used before. Raises ConfigurationError if that is not possible."""
 
     def share_portal(self, portal: Relay) -> None:
-        """Let other event loops call them through this portal, unless they have one."""
+        """Let other event loops call the objects through this portal, unless the objects have one already."""
 
     def guard_state(self, report: Callable[[str], None]) -> None:
-        """Report each use of their state, which a client does not have."""
+        """Call `report` whenever the program uses the state of the objects, because a client does not have
+        that state.
+        """
 
     def unguard_state(self) -> None:
         """Undo `guard_state`."""
@@ -43,7 +48,10 @@ class CallerObjects(Protocol):
 
 
 class CallerSide(Protocol):
-    """renewal: the name of the command that renews leases, and therefore may overtake other commands."""
+    """The part of a plug-in that a `Node` or `Client` uses to call replicated objects.
+
+    renewal: the name of the command that renews leases, and therefore may overtake other commands.
+    """
 
     renewal: str
 
@@ -52,7 +60,7 @@ class CallerSide(Protocol):
         ...
 
     def for_caller(self, machine: Described) -> CallerObjects:
-        """The objects in a result of `combine`."""
+        """Return the replicated objects of a state machine that `combine` has built."""
         ...
 
 
@@ -61,7 +69,10 @@ def caller_side(plugin: Plugin) -> CallerSide:
 
 
 def together(objects: Iterable[Listed] | Described | None, machine: object) -> Described | None:
-    """The state machine for the argument `objects`. Raises ConfigurationError, also if there is another one."""
+    """Combine the argument `objects` of a node or client into one state machine. Return None if it was not given.
+
+    Raises ConfigurationError if the objects are invalid, or if `machine` was given too.
+    """
     if objects is None:
         return None
     if machine is not None:

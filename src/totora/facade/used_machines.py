@@ -1,4 +1,4 @@
-"""Warns when a second node gets a state machine in memory, because each node applies the whole log to its machine."""
+"""Warns when the same state machine in memory is passed to a second node, which would apply the whole log again."""
 
 from __future__ import annotations
 
@@ -10,17 +10,23 @@ from weakref import WeakValueDictionary
 from ..raft.api.lines import warn_at_users_line
 
 HELD_MAX: Final = 64
-"""Beyond this number, the oldest machine in `_held` is forgotten. One that refers to itself would stay for ever."""
+"""The maximum number of machines in `_held`, beyond which the oldest is forgotten.
+
+Without a limit, machines that refer to themselves would stay there for ever.
+"""
 
 _used: Final[WeakValueDictionary[int, object]] = WeakValueDictionary()
-"""By `id`, because a machine may be unhashable, or equal to another one."""
+"""The machines that were passed to a node. The key is their `id`, because they may be unhashable, or equal."""
 
 _held: Final[dict[int, object]] = {}
-"""The machines that allow no weak references, such as dataclasses with slots and the structs of msgspec."""
+"""The used machines that allow no weak references, such as dataclasses with slots and the structs of msgspec."""
 
 
 def note_machine(machine: object) -> None:
-    """A node gets this machine. A second use is no error, because a program may have reset it."""
+    """Record that a node gets this machine, and warn if another node got it before.
+
+    A second use is no error, because the program may have reset the machine.
+    """
     if id(machine) in _used or id(machine) in _held:
         name = type(machine).__name__
         warn_at_users_line(

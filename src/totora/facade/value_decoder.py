@@ -14,7 +14,7 @@ from ..state.methods.results import result_schema
 
 
 class ValueDecoder:
-    """Decodes values, each to its type."""
+    """Decodes the results of commands and queries, and caches a decoder for each type."""
 
     def __init__(self) -> None:
         self._decoders: dict[Any, Callable[[bytes | msgspec.Raw], Any]] = {}
@@ -25,7 +25,7 @@ class ValueDecoder:
         return decoded
 
     def decode(self, value: bytes | msgspec.Raw, kind: Any) -> Any:
-        """Raises ValueError if the value has another type."""
+        """Decode a value as the type `kind`. Raises ValueError if it has another type."""
         decoder = self._decoders.get(kind)
         if decoder is None:
             decoder = self._decoders[kind] = self._make(kind)
@@ -41,7 +41,7 @@ class ValueDecoder:
         return self._adapted(kind, decode)
 
     def _adapted(self, kind: Any, decode: Callable[[Any], Any]) -> Callable[[Any], Any]:
-        """A subclass can convert the values before they are decoded."""
+        """Return the decoding function to use for `kind`. A subclass wraps `decode` to convert the values first."""
         return decode
 
 

@@ -14,11 +14,13 @@ from ..types import LogIndex
 POLL_INTERVAL_S: Final = 0.01
 
 ASK_S: Final = 0.5
-"""How long the leader may take to answer. Without an answer, the previous one counts."""
+"""How long a readiness check waits for the leader's commit index. Without an answer, it uses the previous one."""
 
 CUT_OFF_S: Final = 15.0
 CUT_OFF_ELECTIONS: Final = 3
-"""A node is cut off if it has known no leader for this time, and for this many of its longest election timeouts."""
+"""A node counts as cut off after this many of its longest election timeouts without a leader, but not before
+`CUT_OFF_S`.
+"""
 
 
 class Readiness:
@@ -35,14 +37,14 @@ class Readiness:
         self._node = node
         self._ask_s = ask_s
         self._index: LogIndex | None = None
-        """The commit index in the last answer."""
+        """The commit index that a leader has last reported, or None if none has answered since the start."""
 
     async def check(self) -> str | None:
-        """Like `explain`, but return only the sentence."""
+        """Return a sentence that says why the node is not ready, or None if it is ready."""
         return None if (why := await self.explain()) is None else why.text
 
     async def explain(self) -> Explanation | None:
-        """Ask the leader. Returns the reason why the node is not ready; None: it is ready."""
+        """Ask the leader for its commit index, and return why the node is not ready, or None if it is ready."""
         try:
             self._index = await self._node.read_index(timeout_s=self._ask_s)
         except NodeStopped as error:
@@ -60,7 +62,10 @@ class Readiness:
         return self._problem()
 
     def _why_cut_off(self) -> str | None:
-        """Such a node must not count as available, or a disruption budget would let a second one stop."""
+        """Return a sentence if the node has known no leader for much longer than an election takes, and otherwise None.
+
+        Such a node must not count as ready, or a disruption budget of Kubernetes would let a second node stop.
+        """
         leaderless_s = self._node._leaderless_s
         if leaderless_s < max(CUT_OFF_S, CUT_OFF_ELECTIONS * self._node._settings.election_max_s):
             return None

@@ -1,10 +1,11 @@
 """A backup: one file with all data that a cluster had committed up to an entry, and with checksums.
 
-    BackupWriter: write pieces of a snapshot and batches of the log -> sync -> read back and verify -> give the file its name
-    open_backup -> Backup: verify the file, read its snapshot and its batches
+    BackupWriter: write chunks of a snapshot and batches of the log -> sync -> read back and verify -> give the file its
+    name open_backup -> Backup: verify the file, read its snapshot and its batches
 
-An incomplete file is called `NAME.NUMBER.part`. No other writer uses that name, and the file is locked. So the next backup of the
-same name can remove files that a killed process left behind. The format of the file is described in `backup_format`.
+An incomplete file is called `NAME.NUMBER.part`. No other writer uses that name, and the file is locked. So the next
+backup of the same name can remove files that a killed process left behind. The format of the file is described in
+`backup_format`.
 """
 
 from __future__ import annotations
@@ -76,7 +77,7 @@ class _Within:
         self._start = start
         self._size_bytes = size_bytes
         self.offset = 0
-        """Of the latest read."""
+        """The position at which the latest read began, to report progress."""
 
     def pread(self, size_bytes: int, offset: int) -> bytes:
         self.offset = offset
@@ -108,7 +109,7 @@ class Backup:
         self.path = path
         self._file = file
         self.fraction_read: float | None = None
-        """Of the snapshot or the checkpoint whose parts are being read; None: neither is."""
+        """How much of a snapshot or checkpoint has been read, from 0 to 1. It is None while neither is being read."""
         with self._reading():
             if is_etcd_snapshot(file):
                 raise ConfigurationError(
@@ -195,12 +196,16 @@ class Backup:
         self.fraction_read = None
 
     def checkpoint(self) -> Iterator[bytes]:
-        """The parts of the checkpoint with its label, each verified. There are none without a checkpoint."""
+        """Yield the parts of the backup's checkpoint, including its label, and verify each. Yield nothing if it has
+        none.
+        """
         if (checkpoint := self.details.checkpoint) is not None:
             yield from self._parts(self._checkpoint, checkpoint)
 
     def unread_parts(self, saved: Snapshot) -> Iterator[UnreadPart]:
-        """The parts of the snapshot or of the checkpoint, for a reader that needs only some."""
+        """Yield handles to the parts of the snapshot or the checkpoint, so that the caller reads only those that it
+        needs.
+        """
         start = self._checkpoint if saved is self.details.checkpoint else self._start
         with self._reading(start):
             yield from unread_parts(_Within(self._file, start, saved.size_bytes), saved)

@@ -81,7 +81,10 @@ class Details(msgspec.Struct, frozen=True, array_like=True):
 
     @property
     def checkpoint_replaces_log(self) -> bool:
-        """Whether `starts_at_checkpoint` is possible. The node may have taken its snapshot after the checkpoint."""
+        """Whether a restore leaves out the log before the checkpoint.
+
+        That needs `starts_at_checkpoint`, and is impossible if the node has taken its snapshot after the checkpoint.
+        """
         is_newest = (
             self.checkpoint is not None and self.checkpoint.last_included_index >= self.first_index - 1
         )

@@ -10,9 +10,10 @@ from ..schema.conflicts import Missing
 
 
 class Line:
-    """A decorator, the header of a class or an item of `objects=`, with the declarations that it has already.
+    """A line of code that `check_upgrade` suggests: a decorator, the header of a class, or an item of `objects=`.
 
-    function: such as "@command".
+    function: the text before the parentheses, such as "@command".
+    arguments, keywords: the declarations that the line has already. `declare` adds the missing ones.
     """
 
     def __init__(self, function: str, *arguments: str, **keywords: Any) -> None:

@@ -1,9 +1,9 @@
 """Copies everything that a cluster has committed from any one node to a `BackupWriter`, while the cluster runs.
 
-BeginBackup -> a linearizable index and a snapshot -> its file in pieces -> the log after it in pages -> verified
+BeginBackup -> a linearizable index and a snapshot -> its file in chunks -> the log after it in pages -> verified
 
-One piece or page is requested at a time, which limits the memory here and there. If the node removes the snapshot or the log
-after it meanwhile, the copy begins again with newer ones; if the node fails, with another node.
+One chunk or page is requested at a time, which limits the memory on both sides. If the node removes the snapshot or the
+log after it meanwhile, the copy begins again with newer ones; if the node fails, with another node.
 """
 
 from __future__ import annotations
@@ -55,15 +55,21 @@ AnswerT = TypeVar("AnswerT")
 
 PIECE_BYTES: Final = 256 << 10
 PAGE_ENTRIES: Final = 4_096
-"""The first page of the log; pages grow while they fit into an answer."""
+"""The number of log entries in the first request. Later requests grow as long as their entries fit into an answer."""
 
 RESTARTS_MAX: Final = 8
-"""At one node: a cluster that replaces snapshots faster than they are copied is not to be followed for ever."""
+"""The maximum number of attempts to copy from one node.
+
+Without a limit, a backup would never end if the node replaces its snapshots faster than they are copied.
+"""
 
 
 @encoded_as("totora.offline.download:Unconfirmed")
 class Unconfirmed(Unavailable):
-    """The data of a node has a lower `agreement` than the backup needs."""
+    """The other members have not confirmed the data of a node as well as the backup requires.
+
+    agreement: the `Agreement` that the data has.
+    """
 
     def __init__(self, why: str, agreement: int) -> None:
         super().__init__(why)
@@ -81,12 +87,15 @@ async def back_up(
     needs: Agreement = Agreement.OUTVOTED,
     on_progress: Callable[[Address], None] = lambda address: None,
 ) -> BackupContents:
-    """Copy from the first node with the best `Agreement`. Returns a description of the backup, which was read back and checked.
+    """Back up a running cluster, from the first node whose data the other members confirm best (see `Agreement`).
 
-    ports: Network, Clock, Random and the writer, which runs `begin` and all writes, and is closed at the end. timeout_s: of each
-        response or report of progress. salvage, history, needs: see `BeginBackup`.
+    ports: supplies the network, the clock, random numbers and the writer. The writer runs `begin` and all writes, and
+        is closed at the end.
+    timeout_s: the timeout for each response or report of progress.
+    salvage, history, needs: the fields of the request `BeginBackup`.
     on_progress: called repeatedly while the node at this address compares or saves its state.
 
+    Returns a description of the backup, which was read back and checked.
     Raises ConfigurationError, StorageError, Unconfirmed, or else the error of the last node.
     """
     request = partial(BeginBackup, salvage=salvage, wants_progress=True, history=history)
@@ -94,10 +103,12 @@ async def back_up(
     refusal: Unconfirmed | None = None
     expected: dict[Address, int] = dict.fromkeys(addresses, Agreement.EQUAL)
     try:
-        # A node is passed over while another may have a better agreement. Its expected one falls each time, so this ends.
+        # A node is passed over while the data of another may be confirmed better. Each refusal lowers the agreement
+        # that is expected of that node, so the loop ends.
         while expected:
             address = max(expected, key=expected.__getitem__)
-            # Among nodes without a directory, the first has the most entries.
+            # When salvaging from nodes that have lost their directories, do not pass over the first, because it has the
+            # most entries.
             others = (each for other, each in expected.items() if other != address and not salvage)
             wanted = max([needs, *others])
             try:
@@ -124,7 +135,7 @@ async def back_up(
 
 
 async def _run_shielded(cleanup: Awaitable[None]) -> None:
-    """Finish this even if the caller is cancelled, so that no file remains."""
+    """Run a clean-up to its end even if the caller is cancelled, so that no incomplete file remains."""
     task = asyncio.ensure_future(cleanup)
     while not task.done():
         with suppress(asyncio.CancelledError):
@@ -140,7 +151,7 @@ def _is_ours(error: RaftError) -> bool:
 
 
 class _Copy:
-    """The copy from one node."""
+    """Copies the snapshot, the checkpoint and the log of one node into a backup."""
 
     def __init__(
         self,
@@ -176,7 +187,11 @@ class _Copy:
             await self._connection.close()
 
     async def _start(self) -> BackupStarted:
-        """A node of an earlier release compares nothing, so only its status can show a difference."""
+        """Ask the node to begin a backup, and return its answer, which says how well other members confirm its data.
+
+        A node of an earlier release compares nothing, so its agreement is filled in here. Only its status can show a
+        difference.
+        """
         request = self._request(self._next(), self._node_timeout_ns)
         started = await self._ask(BackupStarted, request)
         if started.agreement:
@@ -265,7 +280,9 @@ class _Copy:
 
     @property
     def _node_timeout_ns(self) -> int:
-        """The timeout for the node. It must give up first, because it knows why."""
+        """The timeout that requests pass to the node. It is a little shorter, so that the node can report
+        why it fails.
+        """
         return self._timeout_ns - self._timeout_ns // 20
 
     def _next(self) -> int:

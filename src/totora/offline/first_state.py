@@ -31,10 +31,11 @@ def write_first_state(
     origin: bytes,
     report: Callable[[int], None],
 ) -> None:
-    """Write the state of the machine as the snapshot with which a member starts. The directory must have no files of a node.
+    """Write the state of the machine as the snapshot with which a member starts. The directory must have no files of a
+    node.
 
-    local: a stored machine must be open in this thread.
-    rules: those that the state needs.
+    local: the state machine. If it keeps its data on disk, it must be open in this thread.
+    rules: the feature level that the state needs.
     index: the log continues after this entry.
     origin: identifies the state. Members form one cluster only if they have the same origin, nodes and rules.
     report: gets the size of the state that is written so far.
@@ -42,7 +43,7 @@ def write_first_state(
     Raises ConfigurationError, StorageError, OSError. After an error no file of a node remains.
     """
     rng, members = random.SystemRandom(), sorted(nodes.items())
-    # Other members must find the same ID. A single one gets a new ID each time, as after any restore.
+    # All members must compute the same cluster ID. A single member gets a new ID each time, as after any restore.
     unique = rng.randbytes(16) if len(members) == 1 else b""
     cluster_id = blake2b(
         msgspec.msgpack.encode((origin, members, index, rules, unique)), digest_size=16

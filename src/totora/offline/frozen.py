@@ -35,7 +35,10 @@ _NOT_LOCKABLE: Final = (errno.EROFS, errno.EACCES, errno.EPERM)
 
 @dataclass(slots=True)
 class Frozen:
-    """The content of a data directory. recovered: the state with which a node would start."""
+    """The content of a stopped node's data directory, opened for reading.
+
+    recovered: the state with which a node would start.
+    """
 
     identity: Identity
     recovered: Recovered
@@ -65,7 +68,7 @@ class Frozen:
 
     @property
     def times_ns(self) -> dict[LogIndex, int]:
-        """See `SnapshotFiles.times_ns`."""
+        """The time of the last entry in each snapshot, by the index of that entry."""
         return self._files.times_ns
 
     def parts(self, snapshot: Snapshot) -> Iterator[bytes]:
@@ -82,7 +85,10 @@ class Frozen:
         return {checkpoint.last_included_index: partial(read, checkpoint) for checkpoint, _ in usable}
 
     def unread_states(self) -> dict[LogIndex, Callable[[], Iterator[UnreadPart]]]:
-        """The `snapshots` and the `checkpoints`, for a reader that needs only some parts."""
+        """Return a function for each snapshot and checkpoint, by its last index, that yields handles to its parts.
+
+        So a caller can read only the parts that it needs.
+        """
 
         def read(checkpoint: Snapshot) -> Iterator[UnreadPart]:
             return state_of(self._checkpoints.unread_parts(checkpoint))
@@ -94,7 +100,9 @@ class Frozen:
         return states | {each.last_included_index: partial(read, each) for each, _ in usable}
 
     def states(self) -> dict[LogIndex, Callable[[], Iterator[bytes]]]:
-        """The `checkpoints`, and the snapshot that the log continues."""
+        """Return a function that reads each checkpoint, and the snapshot that the log continues, by their
+        last indexes.
+        """
         states = self.checkpoints()
         if (snapshot := self.recovered.snapshot) is not None:
             states.setdefault(snapshot.last_included_index, partial(self.parts, snapshot))
@@ -144,7 +152,9 @@ class Frozen:
 
 @contextmanager
 def frozen(disk: Disk, random: Random, *, checks_parts: bool = True) -> Generator[Frozen]:
-    """Open the data directory of a stopped node. checks_parts: see `SnapshotFiles`.
+    """Open the data directory of a stopped node for reading.
+
+    checks_parts: verify all parts of a snapshot or checkpoint before it is chosen.
 
     Raises ConfigurationError if it is not a data directory or is in use, StorageError, OSError.
     """

@@ -24,11 +24,11 @@ from .plugin import CheckedObjects
 
 @encoded_as("totora.aio.missing_declarations:Conflicts")
 class Conflicts(ConfigurationError):
-    """The data does not allow these changes.
+    """A program has changes that its stored data does not allow.
 
-    texts: one sentence for each.
-    version: the one that the declarations name.
-    code: the lines of the declarations.
+    texts: one sentence for each change.
+    version: the version of the program that the suggested declarations name.
+    code: the lines of those declarations.
     lines: the whole message.
     """
 
@@ -50,7 +50,9 @@ class Conflicts(ConfigurationError):
 def find_conflicts(
     source: str, found: Frozen, codec: EntryCodec[Any], objects: CheckedObjects | None
 ) -> Conflicts | None:
-    """The conflicts of a program that does not start on this data; None: no change of its types is the reason.
+    """Return an error that lists all changes of types that keep a program from starting on this data.
+
+    Returns None if no such change is the reason.
 
     source: the name of the data in the message.
     """
@@ -66,7 +68,7 @@ def find_conflicts(
     if objects is not None:
         with suppress(ConfigurationError):  # The start has reported why this state is of no use.
             conflicts = objects.conflicts(found, former, own, upgrade)
-    # A node starts with an unmarked conversion.
+    # A missing `converted` declaration alone does not keep a node from starting.
     if all([each.keyword for each in conflict.missing] == ["converted"] for conflict in conflicts):
         return None
     conflicts = _without_implied(conflicts, former, own)
@@ -85,7 +87,9 @@ def find_conflicts(
 
 
 def _without_implied(conflicts: Sequence[Conflict], *catalogs: Catalog) -> list[Conflict]:
-    """Leave out the objects that come and go with others: the leases, and the parts of a queue."""
+    """Leave out conflicts about objects that are added and removed with others: the leases, and the parts
+    of a queue.
+    """
     listed = {each for conflict in conflicts for each in conflict.missing if each.place == "objects"}
     with_values = {name for catalog in catalogs for name, types in catalog.objects.items() if types.values}
 
@@ -109,7 +113,10 @@ def _with_renames(
 
 
 class _Code:
-    """Collects declarations by the line in which they stand. version: that of the new release."""
+    """Collects the missing declarations, and groups them into lines of code.
+
+    version: the version of the program in the new release.
+    """
 
     def __init__(self, codec: EntryCodec[Any], objects: CheckedObjects | None, version: int) -> None:
         self._version: Final = version
@@ -118,9 +125,11 @@ class _Code:
         classes = [kind for hint in hints for kind in classes_in(hint)]
         self._classes: Final = dict.fromkeys((*classes, *(() if objects is None else objects.classes)))
         self._lines: Final[dict[str, Line]] = {}
-        """By the comment that says where each belongs."""
+        """The suggested lines, by the comment that tells the user where each belongs."""
         self._names: Final[dict[str, str]] = {}
-        """The arguments that keep the names of objects, by their comments."""
+        """The suggested `name=` arguments for renamed objects, by the comment that tells the user where
+        each belongs.
+        """
         self._baseline = 0
 
     def add(self, missing: Missing) -> None:

@@ -23,16 +23,19 @@ from .frozen import frozen
 
 
 class Past(NamedTuple):
-    """What a data directory or a backup contains.
+    """The saved states and the log that a data directory or a backup contains.
 
     snapshots: functions that read the parts of a snapshot or checkpoint, by the index of the last entry in it.
     first_index: the first entry of the log.
-    last_index: the last one. If the node was stopped, the cluster may have replaced the entries after the last committed one.
+    last_index: the last one. If the node was stopped, the cluster may have replaced the entries after the last
+        committed one.
     batches: returns the batches with the entries of a range.
-    fingerprint: that of the entry type; empty: there is no log.
-    unread: the same as `snapshots`, for a reader that needs only some parts.
-    times_ns: see `SnapshotFiles`. cluster_id: empty: unknown. made_ns: the time of a backup.
-    schemas: the encoded `Catalog`; empty: unknown.
+    fingerprint: the fingerprint of the entry type. It is empty if there is no log.
+    unread: like `snapshots`, but the functions yield handles, for a reader that needs only some parts.
+    times_ns: the time of the last entry in each snapshot, by its index.
+    cluster_id: the ID of the cluster, or empty if it is unknown.
+    made_ns: the time at which a backup was made, or 0 for other sources.
+    schemas: the encoded `Catalog`, or empty if it is unknown.
     """
 
     snapshots: dict[LogIndex, Callable[[], Iterator[bytes]]]
@@ -48,15 +51,19 @@ class Past(NamedTuple):
 
     @property
     def earliest_index(self) -> LogIndex:
-        """That of its earliest state, which is 0 for the initial one."""
+        """The index of the earliest state that can be rebuilt. It is 0, for the initial state, if the log
+        is complete.
+        """
         return 0 if self.first_index == 1 else min(self.snapshots, default=self.first_index)
 
 
 @contextmanager
 def open_past(source: Path, *, checks_parts: bool = True) -> Generator[Past]:
-    """Open any source of `state_at`. Raises ConfigurationError, StorageError.
+    """Open a data directory, a backup, or the file of a state that a repair has replaced.
 
-    checks_parts: verify the files of a directory first, and leave out damaged ones. Only otherwise does it have `unread`.
+    checks_parts: verify the files of a directory first, and leave out damaged ones. `Past.unread` is then empty.
+
+    Raises ConfigurationError, StorageError.
     """
     if source.is_dir():
         disk = RealDisk(str(source), read_only=True)
@@ -122,7 +129,7 @@ def _suffix_of(file: Path) -> str:
 
 
 def _replaced_state(file: Path, index: LogIndex) -> tuple[CheckpointFiles, Snapshot]:
-    """The state that a repair has replaced."""
+    """Open the file in which a repair has kept a node's former state. Raises StorageError if it is damaged."""
     files = CheckpointFiles(RealDisk(str(file.parent), read_only=True), _suffix_of(file))
     files.inspect()
     for found in files.found():

@@ -17,35 +17,44 @@ from .frozen import Frozen
 
 
 class CheckedObjects(Protocol):
-    """The objects of the new release. Each `Line` comes with a comment that says where it belongs.
+    """The replicated objects of the release that `check_upgrade` checks.
 
-    names: those of the objects that the user has listed. classes: those whose code executes the commands.
+    Each `Line` that a method returns comes with a comment that says where it belongs.
+
+    names: the names of the objects that the user has listed.
+    classes: the classes whose code executes the commands.
     """
 
     names: Collection[str]
     classes: Sequence[type]
 
     def require_migrations(self) -> None:
-        """Raises ConfigurationError if a class has replaced a migration, which would never run."""
+        """Check that no class has replaced a migration, which would then never run. Raises ConfigurationError."""
 
     def executed_again(self, batches: Iterable[Batch]) -> Iterator[LogIndex]:
         """The first index of each batch whose effect depends on the code of the program."""
         ...
 
     def way_back(self, found: Frozen, execute_on: str | None) -> tuple[str | None, str | None]:
-        """`why_not_back` and `back_unless` of the status under a hold."""
+        """Return what could prevent a rollback to the previous release while the upgrade is held.
+
+        The two texts are `why_not_back` and `back_unless` of `UpgradeStatus`.
+        """
         ...
 
     def warnings(self) -> Iterator[str]:
-        """The problems of their state after the start."""
+        """Yield a sentence for each problem in the state of the objects, after the trial node has started."""
         ...
 
     def conflicts(self, found: Frozen, former: Catalog, own: Catalog, upgrade: Upgrade) -> list[Conflict]:
-        """The changes that the data does not allow. Raises ConfigurationError if its state cannot be read."""
+        """Return the changes of the program that its stored data does not allow.
+
+        Raises ConfigurationError if the stored state cannot be read.
+        """
         ...
 
     def value_hints(self) -> list[Any]:
-        """The types of the values that they store as bytes."""
+        """Return the types of the values that the objects store as bytes."""
         ...
 
     def command_line(self, tag: str) -> tuple[str, Line]: ...
@@ -57,7 +66,7 @@ OfflineSide: TypeAlias = Callable[[LocalMachine], CheckedObjects]
 
 
 def objects_of(local: LocalMachine | None) -> CheckedObjects | None:
-    """None: the node has a custom state machine, or none."""
+    """Return the replicated objects of a node for `check_upgrade`, or None if it has a custom state machine or none."""
     if local is None or local.signature.plugin is None:
         return None
     return cast(OfflineSide, resolve_name(local.signature.plugin.offline))(local)

@@ -14,11 +14,18 @@ from ..types import LogIndex
 from .past import open_past
 
 Wanted: TypeAlias = LogIndex | datetime
-"""A time stands for the last entry before the first one that is later."""
+"""A point in the history of a cluster, as a user gives it: an index or a time.
+
+A time stands for the last entry before the first one with a later time.
+"""
 
 
 class Point(NamedTuple):
-    """The state after an entry. time_s: that of the entry, since 1970; 0: unknown. cluster_id: empty: unknown."""
+    """A point in the history of a cluster, which stands for the state after an entry.
+
+    time_s: the time of the entry since 1970, or 0 if it is unknown.
+    cluster_id: the ID of the cluster in hexadecimal, or empty if it is unknown.
+    """
 
     entry: LogIndex
     time_s: float
@@ -34,7 +41,10 @@ def is_after(batch: Batch, wanted: Wanted) -> bool:
 
 
 def find_point(source: Path, wanted: Wanted | None) -> Point:
-    """None: the last entry. Raises Compacted, which names the earliest point, InvalidRequest, and the errors of `open_past`."""
+    """Find the entry for an index or a time in a data directory or a backup. None stands for the last entry.
+
+    Raises Compacted, which names the earliest point that is kept, InvalidRequest, and the errors of `open_past`.
+    """
     with open_past(source, checks_parts=False) as past:
         wanted = past.last_index if wanted is None else wanted
         first = max(past.earliest_index, 1)

@@ -1,10 +1,10 @@
 """Recovers a cluster that has lost its quorum for good: one remaining node becomes the only member of a new cluster.
 
-    look -> report the data and what may be lost
+    inspect -> report the data and what may be lost
     rescue -> write the configuration of the new cluster, and skipped indexes
 
-The new cluster has its own ID, so nodes of the old cluster cannot connect to it. If they are still running after all, there are
-two clusters, but never two leaders in one cluster.
+The new cluster has its own ID, so nodes of the old cluster cannot connect to it. If they are still running after all,
+there are two clusters, but never two leaders in one cluster.
 """
 
 from __future__ import annotations
@@ -58,12 +58,14 @@ def inspect(disk: Disk, random: Random) -> RecoveryReport:
 
 
 def rescue(disk: Disk, random: Random, segment_bytes: int, now_ns: int) -> RecoveryReport:
-    """Make the node of this directory the only member of a new cluster with its log. Returns the data from before.
+    """Make the node of this directory the only member of a new cluster with its log. Returns the report of `inspect`.
 
-    The node must not be running, and no other node of the cluster may be rescued. The log continues at an index that the old
-    cluster never reached (`raft.core.skipping`).
+    The node must not be running, and no other node of the cluster may be rescued. The log continues at an index that
+    the old cluster never reached (`raft.core.skipping`).
 
-    now_ns: the time since 1970. Raises ConfigurationError, StorageError, OSError.
+    now_ns: the time since 1970.
+
+    Raises ConfigurationError, StorageError, OSError.
     """
     report = inspect(disk, random)
     try:
@@ -98,7 +100,10 @@ def _snapshot(disk: Disk) -> Kept | None:
 
 
 def _quarantine(disk: Disk, recovered: Recovered) -> str | None:
-    """Release 0.3.0 has recorded it only in the label of a checkpoint."""
+    """Return how the node's state differs from that of a majority, or None if it is not known to differ.
+
+    The label of the newest checkpoint is read too, because release 0.3.0 has recorded a difference only there.
+    """
     checkpoints = CheckpointFiles(disk)
     checkpoints.inspect()
     newest = next(checkpoints.usable(recovered, lambda damage: None), None)

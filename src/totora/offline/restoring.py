@@ -44,7 +44,7 @@ GROUP_BYTES: Final = 4 << 20
 class RestorePlan:
     """The planned restore of a backup: node `node_id` at `address` becomes the only member of a new cluster.
 
-    account: the part of the backup that it gets.
+    account: the part of the backup that is restored.
     """
 
     account: BackupContents
@@ -76,7 +76,11 @@ def plan(
 
 
 def _part_of(backup: Backup, whole: BackupContents, index: LogIndex) -> BackupContents:
-    """What the backup contains up to this entry. The effects of later calls are void, as after a crash of the leader."""
+    """Return a description of the backup as if it ended with the entry at `index`.
+
+    The leader logs the effects of a command before its call. If the call is cut off, those effects are ignored, as
+    after a crash of the leader.
+    """
     snapshot, checkpoint = backup.details.snapshot, backup.details.checkpoint
     summary = LogSummary(Configuration.unknown()) if snapshot is None else backup.snapshot()[0]
     term, batches, entries = 0 if snapshot is None else snapshot.last_included_term, 0, 0
@@ -102,7 +106,9 @@ def restore(
 ) -> None:
     """Create the data directory from a verified backup. It must be empty or missing. If this fails, it is empty again.
 
-    now_ns: the time since 1970. Raises ConfigurationError, StorageError, OSError.
+    now_ns: the time since 1970.
+
+    Raises ConfigurationError, StorageError, OSError.
     """
     with _new_directory(disk):
         _fill(backup, wanted, disk, random, segment_bytes, now_ns)
@@ -117,7 +123,9 @@ def start_from_snapshot(
     parts: Iterable[bytes],
     types: EntryTypes,
 ) -> None:
-    """Like `restore`, for a member of a new cluster whose log is empty after a snapshot. No indexes are skipped.
+    """Create the data directory for a member of a new cluster that begins with a snapshot and an empty log.
+
+    The directory must be empty or missing. Unlike `restore`, this skips no indexes.
 
     base: the position and the summary of the snapshot, which are the same on all members.
     parts: its content.
@@ -246,7 +254,10 @@ def initial_batches(
 def _keep_states(
     backup: Backup, account: BackupContents, disk: Disk, single_member: Configuration
 ) -> Base | None:
-    """Write the saved states of the backup. Returns the one after which the log begins."""
+    """Write the backup's snapshot and checkpoint to the new directory.
+
+    Returns the position after which the log begins, or None if the whole log is restored.
+    """
     details = account.details
     snapshot, checkpoint = details.snapshot, details.checkpoint
     if checkpoint is not None:

@@ -55,7 +55,7 @@ SNAPSHOT_TIMEOUT_S: Final = 3_600.0
 
 _ADDRESS: Final = ("check.invalid", 1)
 _SETTINGS: Final = Settings(segment_bytes=1 << 20, migration_timeout_s=3_600)
-"""The check does not know how much time the nodes give migrations."""
+"""The settings of the trial node. Migrations get an hour, because the limit of the real nodes is not known here."""
 
 _EXECUTED_AGAIN: Final = (
     "it executes commands again, and no checksum of their effect was recorded: give the machine snapshot() and "
@@ -74,7 +74,7 @@ class _DryRunNode(Node[Any, Any, Any, Any]):
 @encoded_as("totora.aio.upgrade_check:UpgradeReport")
 @dataclass(frozen=True, slots=True)
 class UpgradeReport:
-    """The program starts on the data.
+    """The result of `check_upgrade` for a program that starts on the data.
 
     index: the last entry of the data.
     unchecked: why its state may differ from the acknowledged one; None: it is the same.
@@ -234,7 +234,11 @@ def _copy(source: Path, copy: Path, index: LogIndex | None = None) -> tuple[Node
 
 
 def _uncertain_migration(found: Frozen, node: _Node) -> str | None:
-    """A start must accept such a migration, because its release may be one from before the history."""
+    """Return a sentence if a migration will not run, although the data does not show that it has run already.
+
+    A starting node must accept such a migration, because its release may be older than the recorded history of
+    migrations. So only this check can report it.
+    """
     former = found.identity.catalog
     if former is None or former.history is None:
         return None
@@ -251,7 +255,7 @@ def _uncertain_migration(found: Frozen, node: _Node) -> str | None:
 
 
 def _unchecked(found: Frozen, local: LocalMachine | None, objects: CheckedObjects | None) -> str | None:
-    """Why a start on this data cannot notice every change of the state; None: it can."""
+    """Return why a start on this data could miss that the program changes the state, or None if it would notice."""
     if not found.identity.schemas:
         return (
             "an earlier release of totora wrote the data, without schemas to compare: run this release of "
@@ -291,7 +295,10 @@ def _executed_again(batches: Iterable[Batch], objects: CheckedObjects | None) ->
 
 
 def _restores_exactly(found: Frozen, local: LocalMachine) -> bool:
-    """Whether a custom state machine keeps the newest saved state. It has no schemas that a start compares."""
+    """Whether a custom state machine that restores the newest saved state gives the same snapshot again.
+
+    This is checked because such a machine has no schemas that a start could compare.
+    """
     states = found.states()
     try:
         return not states or local.state.restores_exactly(states[max(states)])
@@ -341,7 +348,10 @@ def _require_applying(node: _Node) -> None:
 
 
 def _is_settled(node: _Node, *, is_held: bool) -> bool:
-    """Whether it has applied its log, and the entry that raises the version after the migrations."""
+    """Whether the trial node is done: it has applied its log and, unless it is held, has raised the version.
+
+    A node in quarantine is done too.
+    """
     status = node.status()
     reached = status.commit_index if node._local_machine is None else status.applied_index
     is_complete = status.role == "leader" and reached == status.last_index and not status.verifying
@@ -368,7 +378,10 @@ def _ports(directory: Path) -> Ports:
 
 
 class _NoNetwork:
-    """A network without other hosts, and its own listener. The copy must never reach the real cluster."""
+    """A network that connects to nothing, because the copy must never reach the real cluster.
+
+    The same object also serves as the `Listener` that `listen` returns.
+    """
 
     address: Final = _ADDRESS
 
@@ -382,7 +395,7 @@ class _NoNetwork:
         raise _unreachable()
 
     def close(self) -> None:
-        """There is no socket."""
+        """Do nothing, because this listener has no socket."""
 
 
 def _unreachable() -> OSError:

@@ -51,7 +51,9 @@ STOP_AFTER_BLOCK_S: Final = 10.0
 
 
 class _Refused(NamedTuple):
-    """A request with an invalid entry. Its error is a response, so it waits for its turn."""
+    """A request with an invalid entry. It is queued like any other, so that its error keeps its place in
+    the responses.
+    """
 
     error: RaftError
 
@@ -68,7 +70,7 @@ class _Pair(Generic[T]):
     """
 
     leader_feed: LeaderFeed
-    """Is set when the node has started, before there are channels."""
+    """The source of the node's leader changes. It is set after the start, before the user gets the channels."""
 
     def __init__(self, node: Node[T]) -> None:
         self._discarded: Final[list[Response[T]]] = []
@@ -100,7 +102,10 @@ class _Pair(Generic[T]):
         return os.getpid() != self.pid
 
     def describe(self) -> str:
-        """It takes no lock, because a debugger may ask while its thread holds that."""
+        """Return the ID and the state of the node, for `repr`.
+
+        This does not take the lock, because a debugger may call it while its own thread holds the lock.
+        """
         has_stopped = self.stopped is not None or self.forked
         return (
             f"node {self._id}, {'stopped' if has_stopped else 'closing' if self.channel.closed else 'open'}"
@@ -132,7 +137,11 @@ class _Pair(Generic[T]):
                 self._notify_all()
 
     def receiver_dropped(self) -> None:
-        """A finalizer, which must not take the lock. If the node stops before the callback runs, `over` does its work."""
+        """Discard all responses from now on, because the user has dropped `Responses`.
+
+        This is a finalizer, so it must not take the lock, and leaves the work to the node's thread. If the node stops
+        before that callback runs, `over` does the work.
+        """
         self._has_receiver = False
         if not self._is_channel_final:
             self.call_soon(self._discard_responses)
@@ -151,7 +160,10 @@ class _Pair(Generic[T]):
         self.log_errors(discarded)
 
     def log_errors(self, unread: Iterable[Response[T]]) -> None:
-        """The caller must not hold the lock, because a handler of the log may send a request."""
+        """Log how many of these responses, which nobody will receive, are errors, and the first of them.
+
+        The caller must not hold the lock, because a handler of the log may send a request.
+        """
         if errors := [each.error for each in unread if isinstance(each, Err)]:
             cause = f"{type(errors[0]).__name__}: {errors[0]}"
             log_event(
@@ -206,7 +218,8 @@ class _Pair(Generic[T]):
         for ticket, request in taken:
             try:
                 if isinstance(request, EncodedAppend):
-                    # A group has no condition, and may be divided between any two entries.
+                    # Only a single entry without a condition joins a request group, because a group has no condition,
+                    # and may be divided between any two entries.
                     if len(request.payloads) > 1 or request.condition is not None:
                         node._append_encoded(request, None, partial(self._resolve, ticket))
                     else:
@@ -289,7 +302,7 @@ class _Pair(Generic[T]):
             self.over(cause)
 
     def over(self, cause: BaseException | None) -> None:
-        """The node has stopped. All pending and later requests get an error."""
+        """Record that the node has stopped, so that all pending and later requests get an error."""
         with self.lock:
             self.stopped = NodeStopped(cause)
             self.channel.abandon(Err(self.stopped))
@@ -347,7 +360,7 @@ class Requests(Generic[T]):
 
     @must_be_awaited(instead="`send`", at_call=_fixed_arguments)
     async def send_async(self, request: ClientRequest[T], timeout: float | None = None) -> None:
-        """Like `send`, for coroutines on any event loop."""
+        """Send a request from a coroutine on any event loop. The arguments and errors are those of `send`."""
         fixed = self._fixed(request)
         self._pair.check_alive()
         try:
@@ -396,7 +409,10 @@ class Requests(Generic[T]):
         return self
 
     def __exit__(self, *_: object) -> None:
-        """Wait for the stop, so that the next node can use the directory and the port. No request is cancelled."""
+        """Close the channel, and wait until the node has stopped, so that the next one can use its directory and port.
+
+        No request is cancelled. The wait ends after `STOP_AFTER_BLOCK_S` at the latest.
+        """
         self.close()
         if not self._pair.forked and self._pair.thread is not threading.current_thread():
             _join([self._pair], STOP_AFTER_BLOCK_S)
@@ -429,7 +445,7 @@ class Responses(Generic[T]):
         return response
 
     async def recv_async(self, timeout: float | None = None) -> Response[T]:
-        """Like `recv`, for coroutines on any event loop."""
+        """Wait for the next response in a coroutine on any event loop. The timeout and errors are those of `recv`."""
         self._pair.check_alive()
         try:
             async with asyncio.timeout(timeout):
@@ -567,7 +583,10 @@ def _run(pair: _Pair[T], started: Callable[[BaseException | None], None], use_uv
 
 
 def _without_frames(error: RaftError) -> RaftError:
-    """The frames of a sender refer to its channels, so a waiting error would keep those from being dropped."""
+    """Return a copy of an error without its traceback and causes.
+
+    The stack frames of a sender refer to its channels, so a queued error would keep those from being dropped.
+    """
     detached = copy(error)
     detached.__cause__ = detached.__context__ = None
     return detached.with_traceback(None)

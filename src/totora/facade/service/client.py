@@ -26,7 +26,10 @@ from .machine import ServiceMachine
 
 
 class ServiceClient(Client[Any]):
-    """A client that leaves the state of its objects alone, because the node of a test may be using it."""
+    """The client through which a `Service` sends its calls.
+
+    Unlike a `Client`, it leaves the state of its objects alone, because the node of a test may be using it.
+    """
 
     def __init__(
         self,
@@ -48,13 +51,14 @@ class ServiceClient(Client[Any]):
             ports=ports,
         )
         if machine is not None:
-            # Its exceptions arrive like those of objects. A `Client` wraps them, and knows fewer classes.
+            # Let the machine's exceptions reach the caller with their own classes, like those of replicated objects. A
+            # plain `Client` wraps them, and knows fewer classes.
             packages = machine.signature.packages | {ANY_EXCEPTION}
             self._signature = replace(machine.signature, packages=packages)
             self._unwraps_errors = True
 
     def send_call(self, call: object, changes: bool, options: Mapping[str, Any]) -> asyncio.Future[Any]:
-        """Send a command or a query from any event loop. changes: whether it is a command."""
+        """Send a command if `changes` is true, and otherwise a query. This works on any event loop."""
         if current_loop() is None:
             name = "apply" if changes else "query"
             raise ConfigurationError(f"this thread has no event loop: use service.wait(service.{name}, ...)")
@@ -63,13 +67,18 @@ class ServiceClient(Client[Any]):
         return self.portal.submit(self._request_for(call, changes, options))
 
     def wait_for_call(self, call: object, changes: bool, options: Mapping[str, Any]) -> Any:
-        """The same from a thread, which waits for the result."""
+        """Send a command if `changes` is true, and otherwise a query, and block this thread until the
+        result arrives.
+        """
         if self._own_io is not None and (result := self._own_io.wait(call, changes, options)) is not NOT_SENT:
             return result
         return self.portal.call(self._request_for(call, changes, options))
 
     def _request_for(self, call: object, changes: bool, options: Mapping[str, Any]) -> Callable[[], Any]:
-        """It has a copy, because the caller may change its value before the event loop encodes it."""
+        """Return a function that sends this command or query on the client's event loop.
+
+        It sends a copy, because the caller may change the value before the event loop encodes it.
+        """
         request = partial(self.apply, **options) if changes else partial(self.query, **options)
         return with_copies(request, (call,), {})
 

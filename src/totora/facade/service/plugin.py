@@ -20,18 +20,24 @@ if TYPE_CHECKING:  # Clients do not load the server.
 
 
 class ServiceObjects(Protocol):
-    """The objects of one service."""
+    """The replicated objects of one `Service`."""
 
     @property
     def names(self) -> Iterable[str]: ...
 
     def attach(self, portal: Callable[[], Relay], timeout_s: float, now_ns: Callable[[], int]) -> None:
-        """Let their calls connect through `portal`, and refuse other uses of their state. timeout_s: the default of calls."""
+        """Let calls of the objects connect through `portal`, and refuse other uses of their state.
+
+        timeout_s: the default timeout of calls.
+        """
 
 
 class ServiceSide(Protocol):
     def for_service(self, objects: Iterable[Listed]) -> ServiceObjects:
-        """Raises ConfigurationError if an item is no object, or a running node or client uses it."""
+        """Check the objects that were passed to a `Service`, and return them as `ServiceObjects`.
+
+        Raises ConfigurationError if an item is no replicated object, or a running node or client uses it.
+        """
         ...
 
     def log_mistakes(self) -> None:
@@ -42,15 +48,18 @@ class TestingSide(Protocol):
     """The parts of `Service.testing` that need the code of a node."""
 
     def warning_of_mistakes(self, machine: Described, execute_on: str | None) -> AbstractContextManager[None]:
-        """Within the block, mistakes of commands give a RuntimeWarning. machine: from `CallerSide.combine`."""
+        """Return a context manager within which the mistakes that `Service.testing` lists give a RuntimeWarning.
+
+        machine: the result of `CallerSide.combine`.
+        """
         ...
 
     def client_ports(self, node: Node[object], breakpoints: Breakpoints) -> Callable[[], Ports]:
-        """Creates the ports of a client whose clock advances with that of the node."""
+        """Return a function that creates the ports of a client whose clock advances with that of the node."""
         ...
 
     def advance(self, node: Node[object], duration_s: float | timedelta) -> None:
-        """See `Service.advance`."""
+        """Move the clock of a test's node forward, and wait until the due timers have run, for `Service.advance`."""
 
 
 def service_side(plugin: Plugin) -> ServiceSide:

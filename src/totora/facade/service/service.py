@@ -71,7 +71,10 @@ _locks: Final[dict[tuple[int, bool], threading.RLock]] = {}
 
 
 def _lock() -> threading.RLock:
-    """The lock for opening and closing clients. One from before a fork or gevent's patches could deadlock."""
+    """Return the lock for opening and closing clients.
+
+    A new lock is used after a fork and after gevent's monkey patching, because the earlier one could deadlock.
+    """
     return _locks.setdefault((this_process(), uses_gevent()), threading.RLock())
 
 
@@ -142,7 +145,11 @@ class Service(Generic[CommandT, ResultT, QueryT, AnswerT]):
         )
         self._client: ServiceClient | None = None
         self._opened: Final[dict[int, ServiceClient]] = {}
-        """By `this_process`. Those of parent processes stay, so that their finalizers do not touch what the parents still use."""
+        """The client that each process has opened, by the value of `this_process`.
+
+        A forked child keeps the clients of its parents, so that their finalizers do not touch what the parents still
+        use.
+        """
         self._test: tuple[ClusterConfig, Described | None, Callable[[], Ports]] | None = None
         self._test_node: Node[Any] | None = None
         self._now_ns = awake_ns
@@ -164,7 +171,8 @@ class Service(Generic[CommandT, ResultT, QueryT, AnswerT]):
             )
         self._machine: Final = None if machine is None else ServiceMachine(machine, entry_type)
         self._plugin: Final = plugin
-        # These sides are imported now, because a signal handler or a forked child may make the first call.
+        # These parts of the plug-in are imported now, because a signal handler or a forked child may make the first
+        # call.
         side = None if plugin is None else service_side(plugin)
         self._caller_side: Final = None if plugin is None else caller_side(plugin)
         self._replicas: Final = None if side is None else side.for_service(objects)
@@ -189,7 +197,9 @@ class Service(Generic[CommandT, ResultT, QueryT, AnswerT]):
         return None if self._machine is None else self._machine.instance
 
     def apply(self, command: CommandT, /, *, timeout_s: float | None = None) -> asyncio.Future[ResultT]:
-        """Like `Client.apply`, on any event loop. An exception of the machine keeps its class, without CommandFailed.
+        """Send a command to the state machine, and return its result. This works on any event loop.
+
+        Unlike with `Client.apply`, an exception of the machine is raised as it is, without CommandFailed.
 
         Example::
 
@@ -200,7 +210,9 @@ class Service(Generic[CommandT, ResultT, QueryT, AnswerT]):
     def query(
         self, query: QueryT, /, *, read: Stale | Leased | None = None, timeout_s: float | None = None
     ) -> asyncio.Future[AnswerT]:
-        """Like `Client.query`, on any event loop. An exception of the machine keeps its class, without QueryFailed.
+        """Query the state machine, and return its answer. This works on any event loop.
+
+        Unlike with `Client.query`, an exception of the machine is raised as it is, without QueryFailed.
 
         Example::
 
@@ -244,8 +256,10 @@ class Service(Generic[CommandT, ResultT, QueryT, AnswerT]):
         return _Block(partial(self._start_test, version))
 
     def advance(self, duration_s: float | timedelta) -> None:
-        """Within `testing()`: let this time pass at once. It returns when the timers that are due have run, each at its
-        own time. Keys, locks and other leases expire as if all processes had been paused, and `Once` gets to later periods.
+        """Let this time pass at once, within a `testing()` block.
+
+        It returns when the timers that are due have run, each at its own time. Keys, locks and other leases expire as
+        if all processes had been paused, and `Once` gets to later periods.
 
         Example::
 
@@ -277,11 +291,11 @@ class Service(Generic[CommandT, ResultT, QueryT, AnswerT]):
                         self._client = None
 
     def leading(self) -> NoReturn:
-        """Raises ConfigurationError, because only a `Node` can lead. Use `leader_task` or `Locks.election`."""
+        """A service cannot lead, so this always raises ConfigurationError. Use `leader_task` or `Locks.election`."""
         raise no_member("Service")
 
     def leaders(self) -> NoReturn:
-        """Raises ConfigurationError, because only a `Node` is told of each leader. Use `Client.statuses`."""
+        """A service is not notified of each leader, so this always raises ConfigurationError. Use `Client.statuses`."""
         raise no_member("Service")
 
     def _attach(self) -> None:
@@ -291,7 +305,10 @@ class Service(Generic[CommandT, ResultT, QueryT, AnswerT]):
             calls.binding.portal = self._portal
 
     def _use_beside(self, node: Node[Any], config: ClusterConfig) -> None:
-        """Let other threads of a node's process make calls. config: that of the node, which its options may have changed."""
+        """Let other threads in the process of this node make calls through the service.
+
+        config: how the node reaches its cluster. Its options may have overridden the arguments of the service.
+        """
         self._cluster_of_node = config
         if node._objects is not None and node._portal is not None:
             node._objects.share_portal(node._portal)
@@ -318,9 +335,11 @@ class Service(Generic[CommandT, ResultT, QueryT, AnswerT]):
         return client.portal
 
     def _connect(self) -> ServiceClient:
-        """The lock only excludes other threads. A signal handler or a greenlet of this one may call this at any point.
+        """Return the client of this process, and start it if there is none.
 
-        So each call starts a client that no object knows, and one step decides which of them is used.
+        The lock only excludes other threads: a signal handler or a greenlet of this thread may call this method again
+        at any point. So each call starts a client that no object knows yet, and a single step, the insertion into
+        `_opened`, decides which of them is used.
         """
         with _lock():
             if (client := self._client) is not None and not client.portal.is_forked:
@@ -337,7 +356,10 @@ class Service(Generic[CommandT, ResultT, QueryT, AnswerT]):
             return client
 
     def _start_client(self) -> ServiceClient | None:
-        """Start a client, and put it into `_opened` unless another call was faster. None: none was started."""
+        """Start a client, and put it into `_opened` unless another call was faster.
+
+        Returns that client, or None if the process had one before this call could start its own.
+        """
         process = this_process()
         try:
             config, objects, ports = self._test or (self._configured(), self._combined(), None)
@@ -368,7 +390,11 @@ class Service(Generic[CommandT, ResultT, QueryT, AnswerT]):
         return config
 
     def _start_test(self, version: int | None, stack: ExitStack) -> None:
-        """The node executes the objects themselves: commands may use other objects by their global names."""
+        """Start the node for `testing`, connect to it, and register the clean-up in `stack`.
+
+        The node executes the service's own objects, not copies, because commands may use other objects by their global
+        names.
+        """
         from ...raft.system.breakpoints import Breakpoints
         from ..node import Node  # Clients do not load the server.
 
@@ -455,7 +481,7 @@ def _query(
 
 @atexit.register
 def _finish_cancelled_calls() -> None:
-    """Let a call that Ctrl-C has interrupted leave the queue of its lock.
+    """At exit, give calls that Ctrl-C has interrupted time to leave the queues of the locks that they waited for.
 
     The clients stay open and keep their locks, because daemon threads and other exit handlers may use them.
     """
@@ -466,12 +492,16 @@ def _finish_cancelled_calls() -> None:
 
 
 def for_new_cluster(settings: Settings) -> Settings:
-    """These settings without the log indexes and the hold of the configured cluster."""
+    """Return the settings without those that concern only the existing cluster: its log indexes and `hold`."""
     return replace(settings, accept_replay=0, skip_entries=(), hold=False)
 
 
 class _Block(AbstractContextManager[None]):
-    """Unlike a `contextmanager` it is no decorator, which would end before an asynchronous test begins."""
+    """The context manager that `Service.testing` returns.
+
+    Unlike one made with `contextmanager`, it cannot be used as a decorator, which would stop the node before an
+    asynchronous test begins.
+    """
 
     def __init__(self, start: Callable[[ExitStack], None]) -> None:
         self._start: Final = start
