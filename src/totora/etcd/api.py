@@ -60,7 +60,10 @@ _TARGETS: Final = {
 
 
 def end_of_prefix(prefix: bytes) -> bytes:
-    """The end of the range of all keys that begin with `prefix`: the first key after them. A zero byte means: no end."""
+    """The end of the range of all keys that begin with `prefix`: the first key after them.
+
+    A zero byte means: no end.
+    """
     head = prefix.rstrip(b"\xff")
     return head[:-1] + bytes((head[-1] + 1,)) if head else b"\0"
 
@@ -82,10 +85,10 @@ class Etcd(ReadyMade[Store]):
 
     Keys and values are bytes; text is encoded as UTF-8. A request that the store refuses raises EtcdError.
 
-    quota_bytes: the maximum size of the store, with its history. Clients cannot write more until keys are deleted and the history
-        is compacted. A `Client` uses the quota of the nodes.
-    user: the user whose rights these methods have while users are enabled. It needs no password, because nodes and their clients
-        are trusted.
+    quota_bytes: the maximum size of the store, with its history. Clients cannot write more until keys are deleted and
+        the history is compacted. A `Client` uses the quota of the nodes.
+    user: the user whose rights these methods have while users are enabled. It needs no password, because nodes and
+        their clients are trusted.
     """
 
     def __init__(self, name: str = "etcd", *, quota_bytes: int = QUOTA_BYTES, user: str = ROOT) -> None:
@@ -109,12 +112,12 @@ class Etcd(ReadyMade[Store]):
         address: `host:port`; port 0 chooses a free port.
         tls: a context for servers, for example from `totora.tls_server_context`.
         insecure_plaintext: allow unencrypted traffic to other hosts.
-        advertise: the URLs under which clients reach this member, separated by commas. Default: `address`, with the host from
-            the list of members if it listens on all interfaces.
+        advertise: the URLs under which clients reach this member, separated by commas. Default: `address`, with the
+            host from the list of members if it listens on all interfaces.
         name: the name of this member in the list of members.
         token_ttl_s: the lifetime of the tokens that users get at a login, the same on all members; None: unlimited.
-        bcrypt_cost: store new passwords with bcrypt at this cost, so that they also work in etcd, whose default is 10. They have
-            at most 72 bytes. None: store them with scrypt. Logins work with both.
+        bcrypt_cost: store new passwords with bcrypt at this cost, so that they also work in etcd, whose default is 10.
+            They have at most 72 bytes. None: store them with scrypt. Logins work with both.
 
         Raises ConfigurationError if the extra `etcd` is not installed.
         """
@@ -230,7 +233,8 @@ class Etcd(ReadyMade[Store]):
 
         revision: the first revision to return; 0: the next one.
 
-        Raises EtcdError if the history does not contain this revision any more. If a step is cancelled, no change is lost.
+        Raises EtcdError if the history does not contain this revision any more. If a step is cancelled, no change is
+        lost.
         """
         cursor = Cursor(_bytes(prefix) or b"\0", end_of_prefix(_bytes(prefix)), revision)
         wanted = cursor.request

@@ -16,10 +16,15 @@ from .protocol import Cancelled, DataReceived, Drained, Ended, Event, HttpConnec
 from .streams import Stream
 
 IDLE_S: Final = 20.0
-"""The time that a client has for the headers of a request, for each part of a body with HTTP/1.1, and for the last response."""
+"""The time that a client has for the headers of a request, for each part of a body with HTTP/1.1, and for the last
+response.
+"""
 
 LATE_S: Final = 0.05
-"""How long output that need not be sent at once waits for other output. A system call for it would cost more than a request."""
+"""How long output that need not be sent at once waits for other output.
+
+A system call for it would cost more than a request.
+"""
 
 _TLS: Final = 0x16
 """The first byte of a TLS connection. No HTTP request begins with it."""

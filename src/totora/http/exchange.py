@@ -46,7 +46,7 @@ def _ignore(*_: object) -> None:
 
 
 class Exchange(ABC):
-    """One request and its response. Their memory counts in the buffers of the server.
+    """An HTTP request and its response. Their memory counts in the buffers of the server.
 
     A handler sets these functions, and answers at any time:
 
@@ -89,7 +89,10 @@ class Exchange(ABC):
             self._on_over = report
 
     def release(self) -> None:
-        """Forget the functions of the handler. They often refer to the exchange, and would keep it in memory after its end."""
+        """Forget the functions of the handler.
+
+        They often refer to the exchange, and would keep it in memory after its end.
+        """
         self.on_data = self.on_end = self.on_drained = self.on_closed = _ignore
 
     @abstractmethod

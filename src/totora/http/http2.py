@@ -49,8 +49,10 @@ work, but do not count as open.
 """
 
 IDLE_FRAMES_MAX: Final = 1_000
-"""Maximum number of frames within a period that are part of no request, such as pings, settings and empty data. The count begins
-again when data of a request or response is transferred, because some clients send a ping for each response.
+"""Maximum number of frames within a period that are part of no request, such as pings, settings and empty data.
+
+The count begins again when data of a request or response is transferred, because some clients send a ping for each
+response.
 """
 
 _FRAME_BYTES: Final = FRAME.size

@@ -17,7 +17,8 @@ def checked_listener(
 
     extra: the extra that installs the packages for HTTP.
 
-    Raises ConfigurationError if a package is missing, or if unencrypted traffic would leave this machine without permission.
+    Raises ConfigurationError if a package is missing, or if unencrypted traffic would leave this machine without
+    permission.
     """
     checked = checked_host_port(address)
     require_safety([checked], Settings(), encrypted=tls is not None, allowed=insecure_plaintext)

@@ -93,8 +93,8 @@ class HttpServer:
     async def listen(self, host: str, port: int, tls: ssl.SSLContext | None = None) -> Address:
         """Begin to accept connections, and return the address. Port 0 chooses a free port.
 
-        tls: a context for a server, for example of `tls_contexts`. If it requires certificates of clients, `Request.peer` is the
-            common name in them.
+        tls: a context for a server, for example of `tls_contexts`. If it requires certificates of clients,
+            `Request.peer` is the common name in them.
 
         Raises OSError. The text says what to do if the port is in use.
         """

@@ -22,7 +22,9 @@ class Barriers(ReadyMade[Machine]):
     async def wait(
         self, options: Options, name: str, size: int, *, timeout_s: float | None = None, ttl_s: float = TTL_S
     ) -> None:
-        """Wait until `size` processes have arrived at the barrier. Then all of them continue, and the barrier can be used again.
+        """Wait until `size` processes have arrived at the barrier.
+
+        Then all of them continue, and the barrier can be used again.
 
         timeout_s: the maximum time to wait. Default: no limit.
         ttl_s: the time in seconds for which a process that crashes while it waits is still counted.

@@ -13,8 +13,9 @@ from .queues import Queue
 
 
 class Batteries:
-    """The dictionary, locks, job queue and barriers of a cluster that was started with `totora serve`. Pass it to a client:
-    `Client(nodes, objects=[batteries := Batteries()])`.
+    """The dictionary, locks, job queue and barriers of a cluster that was started with `totora serve`.
+
+    Pass it to a client: `Client(nodes, objects=[batteries := Batteries()])`.
 
     kv: a dictionary with text keys and text values.
     locks: locks by name.

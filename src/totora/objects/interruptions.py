@@ -1,7 +1,7 @@
 """Keeps an exception within totora's own code from leaving a lease renewed.
 
-A signal handler can raise an exception between any two steps of the main thread, also before the first line of a function.
-See docs/design/timers.md#leases-for-locks-elections-and-jobs.
+A signal handler can raise an exception between any two steps of the main thread, also before the first line of a
+function. See docs/design/timers.md#leases-for-locks-elections-and-jobs.
 """
 
 from __future__ import annotations
@@ -106,8 +106,8 @@ def ends_lease(body: Callable[Concatenate[Any, Options, P], A_co]) -> _Method[P,
 class Handover:
     """A thread's call that takes a lease, until the program has its handle.
 
-    A signal handler can raise just after a function has returned the handle, and before its caller has stored it. So the
-    event loop keeps the outcome here, and the outermost function of the call gives it back.
+    A signal handler can raise just after a function has returned the handle, and before its caller has stored it. So
+    the event loop keeps the outcome here, and the outermost function of the call gives it back.
     """
 
     def __init__(self, replica: Replicated) -> None:
@@ -138,8 +138,8 @@ class Handover:
 class Block:
     """Tells whether a `with` or `async with` statement has ended, even if its `__exit__` was interrupted.
 
-    No `try` covers the start of `__exit__`. So the statement calls it through a wrapper that is written in C and counts its
-    calls, which a signal handler cannot prevent. A cache without entries is such a wrapper.
+    No `try` covers the start of `__exit__`. So the statement calls it through a wrapper that is written in C and counts
+    its calls, which a signal handler cannot prevent. A cache without entries is such a wrapper.
     """
 
     def __init__(self, counted: Any) -> None:

@@ -2,8 +2,8 @@
 
     ask for the changes until now -> wait for a change, at most CONFIRM_NS -> ask for the changes until now ...
 
-The question is a linearizable read, so its answer includes every write that was acknowledged before it was sent. The age counts
-from that moment. Silence confirms nothing, because a node that is cut off is silent too.
+The question is a linearizable read, so its answer includes every write that was acknowledged before it was sent. The
+age counts from that moment. Silence confirms nothing, because a node that is cut off is silent too.
 """
 
 from __future__ import annotations
@@ -78,14 +78,16 @@ class Mirror(Mapping[str, V]):
         fruit["pear"]    # 0.3
         fruit.get("plum", 1.0)    # 1.0
 
-    Its keys are those of the dictionary without the prefix. Reads send no request, work in any thread, and continue during an
-    outage. Each returns a new value. Reading a key whose value has another type raises DecodeFailed.
+    Its keys are those of the dictionary without the prefix. Reads send no request, work in any thread, and continue
+    during an outage. Each returns a new value. Reading a key whose value has another type raises DecodeFailed.
 
-    The first read loads the keys and waits for that. On the event loop of the node or client it cannot wait, so await `refresh`
-    before. If loading fails, reads raise its error until a later attempt succeeds, unless the mirror has `initial` values.
+    The first read loads the keys and waits for that. On the event loop of the node or client it cannot wait, so await
+    `refresh` before. If loading fails, reads raise its error until a later attempt succeeds, unless the mirror has
+    `initial` values.
 
-    It follows the dictionary until it is no longer referenced, or its node or client stops. With another node or client it
-    starts again, as it does in a forked child. Only if the cluster does not answer there, the child uses the keys of its parent.
+    It follows the dictionary until it is no longer referenced, or its node or client stops. With another node or client
+    it starts again, as it does in a forked child. Only if the cluster does not answer there, the child uses the keys of
+    its parent.
     """
 
     def __init__(
@@ -247,7 +249,8 @@ def _is_on_loop(caller: Caller) -> bool:
 class _Follower:
     """The task that updates a mirror through one node or client. The outcome of an attempt is its error, or None.
 
-    former: the mirror's last follower. Its keys are kept only after a fork, because another client may have another cluster.
+    former: the mirror's last follower. Its keys are kept only after a fork, because another client may have another
+        cluster.
     inherited: those keys. They become `copy` if the cluster does not answer before this process has loaded its own.
     """
 
@@ -342,8 +345,9 @@ class _Follower:
 
         The pages are from different moments, so readers get them only with the changes since the first one.
 
-        The changes are applied after each page, because the history may not last until the last one. They also bring the
-        keys that are added meanwhile. Pages leave those out, because they would not end if keys are added fast enough.
+        The changes are applied after each page, because the history may not last until the last one. They also bring
+        the keys that are added meanwhile. Pages leave those out, because they would not end if keys are added fast
+        enough.
         """
         revision, _, _ = await self._ask("changes_now", None, self._prefix)
         copy, after = _Copy({}, revision, self.clock.now_ns), None

@@ -2,8 +2,8 @@
 
     take the lock -> is the period recorded? -> run the job -> record the period -> release the lock
 
-Each host names the period by its own clock, when it starts. cron uses the same clock, so hosts that it starts for the same time
-agree on the period however their clocks differ. They would not by the cluster's clock.
+Each host names the period by its own clock, when it starts. cron uses the same clock, so hosts that it starts for the
+same time agree on the period however their clocks differ. They would not by the cluster's clock.
 """
 
 from __future__ import annotations
@@ -73,11 +73,12 @@ class Once:
         nightly = Once("report", per_s=86_400, locks=locks, records=notes)
         await nightly.run(report)    # True
 
-    One host runs the job and the others wait. If it fails or its host dies, the next one runs it. So **the job may run twice**
-    in a period, in part or completely. Runs with the same name do not overlap, as with `Lock`.
+    One host runs the job and the others wait. If it fails or its host dies, the next one runs it. So **the job may run
+    twice** in a period, in part or completely. Runs with the same name do not overlap, as with `Lock`.
 
     name: the same on all hosts, as are `per_s` and `offset_s`.
-    per_s: the length of a period in whole seconds, at most 366 days. Days begin at midnight in UTC, and weeks on Monday.
+    per_s: the length of a period in whole seconds, at most 366 days. Days begin at midnight in UTC, and weeks on
+        Monday.
     locks: the object for the lock `once/NAME`.
     records: a `Dict(str)`. Each success is a key `once/NAME/PERIOD`, which expires after two periods and an hour.
     offset_s: periods begin this many seconds later.
@@ -113,12 +114,13 @@ class Once:
     async def run(self, job: Callable[[Run], Awaitable[object]], *, timeout_s: float | None = None) -> bool:
         """Await the job, unless it has succeeded in this period. Returns whether it ran here.
 
-        job: an `async def` function. One that blocks the event loop can lose the lock without being cancelled: use `wait`.
+        job: an `async def` function. One that blocks the event loop can lose the lock without being cancelled: use
+            `wait`.
         timeout_s: the maximum time to wait for other hosts and for the cluster. Default: one period. 0: do not wait for
             other hosts, and give the cluster its usual time.
 
-        Raises the errors of the job, and LeaseLost if it was cancelled because the lock was lost. Raises NotYet if a run on
-        another host does not end in time, and the errors of `Node.apply` if the cluster does not answer. Raises
+        Raises the errors of the job, and LeaseLost if it was cancelled because the lock was lost. Raises NotYet if a
+        run on another host does not end in time, and the errors of `Node.apply` if the cluster does not answer. Raises
         ConfigurationError, and records no success, if the job returns nothing to await, or leaves something to await.
         """
         run = None

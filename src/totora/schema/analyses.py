@@ -5,9 +5,9 @@ classes only weakly, and a result must contain none, so it keeps no class alive.
 
 There is no lock, which a fork could leave locked. Threads that meet may repeat an analysis, with equal results.
 
-A result for a pydantic model is not kept, because `model_rebuild` may change it. Classes can still stay alive elsewhere:
-msgspec and the bounded caches of `typing`, models and defaults keep those of records, and through their methods the
-variables of their modules.
+A result for a pydantic model is not kept, because `model_rebuild` may change it. Classes can still stay alive
+elsewhere: msgspec and the bounded caches of `typing`, models and defaults keep those of records, and through their
+methods the variables of their modules.
 
 A change to a class after its first use may go unnoticed, as in msgspec's decoders.
 """

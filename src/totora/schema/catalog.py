@@ -217,7 +217,9 @@ class Catalog(msgspec.Struct, frozen=True, omit_defaults=True):
         return {name: each for name, each in self.objects.items() if name in added or not each.values}
 
     def includes(self, former: Catalog) -> bool:
-        """Whether this program has all objects and attributes of another one, and the commands that its timers may call."""
+        """Whether this program has all objects and attributes of another one, and the commands that its timers may
+        call.
+        """
         commands = {(name, each.since) for name, each in self.commands.items()}
         return all((name, each.since) in commands for name, each in former.commands.items()) and all(
             name in self.objects and self.objects[name].includes(each)

@@ -83,7 +83,7 @@ class Difference(Exception):
 
 
 def difference(former: Schema, now: Schema) -> Difference | None:
-    """The first difference between two types of entries; None: their values have the same encoding and meaning."""
+    """The first difference between two types of entries, or None if their values have the same encoding and meaning."""
     return SchemaComparison(former, now, Use.ENTRIES).conflict
 
 

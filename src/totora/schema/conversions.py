@@ -42,7 +42,10 @@ def _is_flat(info: mi.StructType) -> bool:
 
 
 def is_plain_data(hint: Any) -> bool:
-    """Whether a value that equals its decoded copy has kept its classes. Tuples and enums of different classes can be equal."""
+    """Whether a value that equals its decoded copy has kept its classes.
+
+    Tuples and enums of different classes can be equal.
+    """
     return not any(
         isinstance(info, RecordInfo | mi.EnumType | mi.TupleType | mi.VarTupleType) for info in types_in(hint)
     )

@@ -1,7 +1,9 @@
-"""Copies of arguments, for calls that are encoded or executed after they were made. The caller may change the originals then.
+"""Copies of arguments, for calls that are encoded or executed after they were made.
 
-A copy has the same classes and the same encoding, and no constructor or validator runs again. Decoding would not give that.
-`deepcopy` is several times slower, and also copies or fails at things that are not sent, such as locks and files.
+The caller may change the originals then.
+
+A copy has the same classes and the same encoding, and no constructor or validator runs again. Decoding would not give
+that. `deepcopy` is several times slower, and also copies or fails at things that are not sent, such as locks and files.
 """
 
 from __future__ import annotations
@@ -29,7 +31,10 @@ _BASES: Final = (OrderedDict, defaultdict, dict, list, tuple, set, frozenset)
 def with_copies(
     function: Callable[..., R], args: Sequence[Any], kwargs: Mapping[str, Any]
 ) -> Callable[[], R]:
-    """The call of a function with copies of these arguments. If they cannot be copied, that call raises InvalidRequest."""
+    """The call of a function with copies of these arguments.
+
+    If they cannot be copied, that call raises InvalidRequest.
+    """
     if _are_constant(map(type, args)) and _are_constant(map(type, kwargs.values())):
         return partial(function, *args, **kwargs)
     try:

@@ -1,4 +1,7 @@
-"""`Declarations`: digests of what a release declares about its stored data. Members compare them before a version rises."""
+"""`Declarations`: digests of what a release declares about its stored data.
+
+Members compare them before a version rises.
+"""
 
 from __future__ import annotations
 
@@ -67,7 +70,10 @@ class Declarations(msgspec.Struct, frozen=True, array_like=True):
 
 
 def facts_of(schema: Schema, place: tuple[str, ...]) -> Iterator[Fact]:
-    """The encoding, the names and the marks of a stored type. Defaults do not count, because a process may compute them."""
+    """The encoding, the names and the marks of a stored type.
+
+    Defaults do not count, because a process may compute them.
+    """
     yield Fact(1, (place, schema.digest))
     for version in schema.versions:
         then = schema.at(version)

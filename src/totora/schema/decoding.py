@@ -155,9 +155,12 @@ def _marked(kind: Any, data: Any) -> Any:
 
 
 def _custom(kind: Any, data: Any, hook: _Hook | None = None) -> Any:
-    """Decode a type that msgspec does not know. hook: decodes such types inside it; None: this function.
+    """Decode a type that msgspec does not know.
 
-    Without a hook, each level of a value needs only two frames of Python. More would exceed the stack before `DEPTH_MAX`.
+    hook: decodes such types inside it; None: this function.
+
+    Without a hook, each level of a value needs only two frames of Python. More would exceed the stack before
+    `DEPTH_MAX`.
     """
     if isinstance(kind, ModelUnion):
         if not isinstance(data, dict) and kind.others:

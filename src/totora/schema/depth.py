@@ -1,8 +1,8 @@
 """`is_too_deep`: the limit for the nesting of new values, which is the same on every version of Python.
 
-Encoders and decoders are recursive. Python's own limit depends on its version and on the stack of the caller, so a value close
-to it may be accepted once and be unreadable later. The depth is the number of arrays and maps around the innermost item of the
-MessagePack encoding: 0 for `1`, 1 for `[]` and `[1]`, 2 for `{"a": [1]}`.
+Encoders and decoders are recursive. Python's own limit depends on its version and on the stack of the caller, so a
+value close to it may be accepted once and be unreadable later. The depth is the number of arrays and maps around the
+innermost item of the MessagePack encoding: 0 for `1`, 1 for `[]` and `[1]`, 2 for `{"a": [1]}`.
 """
 
 from __future__ import annotations
@@ -89,7 +89,7 @@ def _has_only_floats(container: bytes) -> bool:
 
 
 def _items_of(container: bytes) -> list[msgspec.Raw] | None:
-    """The items of an array, or the keys and values of a map. None: msgspec cannot read them."""
+    """The items of an array, or the keys and values of a map, or None if msgspec cannot read them."""
     try:
         if container[0] in _MAPS:
             count, start = _header(container, 0)
@@ -100,7 +100,10 @@ def _items_of(container: bytes) -> list[msgspec.Raw] | None:
 
 
 def _header(data: bytes, position: int) -> tuple[int, int]:
-    """The number of items of the array or map at this position, and the position of the first one. Keys count as items."""
+    """The number of items of the array or map at this position, and the position of the first one.
+
+    Keys count as items.
+    """
     first = data[position]
     start = position + 1 + _COUNT_BYTES.get(first, 0)
     count = int.from_bytes(data[position + 1 : start]) if first in _COUNT_BYTES else first & 0x0F

@@ -1,7 +1,7 @@
 """`EntryTypes`: the types of a cluster's log entries, which nodes, clients and data directories compare.
 
-A state machine has one type for each command. Each command is compared separately, so that an error can name the command that
-differs, and a later version of a program can add commands.
+A state machine has one type for each command. Each command is compared separately, so that an error can name the
+command that differs, and a later version of a program can add commands.
 """
 
 from __future__ import annotations
@@ -33,7 +33,10 @@ from .upgrade import Upgrade, command_remedy
 from .value_forms import FORMS_BYTES_MAX, Form, Forms, conflict, encode_forms
 
 COMMANDS_NAMED_MAX: Final = 64
-"""The maximum number of short digests in a handshake. With more commands, a refusal does not name the command that differs."""
+"""The maximum number of short digests in a handshake.
+
+With more commands, a refusal does not name the command that differs.
+"""
 
 READERS_FIRST: Final = "upgrade all readers of the log before any writer uses a new form of entry"
 
@@ -53,9 +56,10 @@ DECLARATION_CHARS_MAX: Final = 120
 class CommandDigests(msgspec.Struct, frozen=True, array_like=True):
     """The digests of the commands that a handshake contains.
 
-    first: the digest of the commands of version 1, which all members have. short: a short digest of each of these commands.
-    latest: the digest of the commands of all versions of the program, without those that a release of totora added to its own
-        objects.
+    first: the digest of the commands of version 1, which all members have.
+    short: a short digest of each of these commands.
+    latest: the digest of the commands of all versions of the program, without those that a release of totora added to
+        its own objects.
     values: the forms of the values of dictionaries, sets and queues.
     recent: a digest of the commands of each of the latest versions that changed them, the newest first. It identifies
         programs that have deleted commands of version 1.
@@ -72,14 +76,16 @@ class CommandDigests(msgspec.Struct, frozen=True, array_like=True):
     migrations: MigrationDigests | None = None
 
     def at(self, version: int) -> bytes:
-        """The digest of the commands while this version is in force; empty: it is not among the recent ones."""
+        """The digest of the commands while this version is in force, or empty if it is not among the recent ones."""
         for position, since in enumerate(self.versions):
             if since <= version:
                 return self.recent[position * RECENT_BYTES : (position + 1) * RECENT_BYTES]
         return b""
 
     def differs_at(self, other: CommandDigests, version: int) -> bool | None:
-        """Whether two programs have different commands in a version that both know; None: the digests do not tell."""
+        """Whether two programs have different commands in a version that both know, or None if the
+        digests do not tell.
+        """
         own, theirs = self.at(version), other.at(version)
         return own != theirs if own and theirs else None
 
@@ -98,8 +104,9 @@ class CommandDigests(msgspec.Struct, frozen=True, array_like=True):
 class EntryTypes:
     """The entry types of one program.
 
-    fingerprint: the hash by which the first release identifies these types, in handshakes and in data directories. It is computed
-        from msgspec's JSON schema, which changes with docstrings and with the versions of Python and msgspec.
+    fingerprint: the hash by which the first release identifies these types, in handshakes and in data directories. It
+        is computed from msgspec's JSON schema, which changes with docstrings and with the versions of Python and
+        msgspec.
     commands: the commands by name; "" for entries without a tag.
     version: the latest version of the state machine that the program knows; 0: there is no state machine.
     values: the form of the values of each object, by the name of the object.
@@ -155,7 +162,7 @@ class EntryTypes:
 
     @cached_property
     def stored_digest(self) -> int:
-        """A digest of the types of all attributes and values; 0: there are no objects."""
+        """A digest of the types of all attributes and values, or 0 if there are no objects."""
         if not self.objects:
             return 0
         schemas = sorted(
@@ -175,7 +182,9 @@ class EntryTypes:
 
     @cached_property
     def summary(self) -> CommandDigests | None:
-        """The digests for the handshake; None: the types are not known, for example in a client that only reads the status."""
+        """The digests for the handshake, or None if the types are not known, for example in a client that only reads
+        the status.
+        """
         if not self.commands:
             return None
         first = [command.schema.digest for command in self._of_version(1).values()]
@@ -218,7 +227,7 @@ class EntryTypes:
         return {name: form for name, form in self.values.items() if self._added.get(name, 1) <= version}
 
     def first_difference(self, other: CommandDigests, first: int, last: int) -> int:
-        """The earliest of these versions in which another program has other commands or kinds of values; 0: none."""
+        """The earliest of these versions in which another program has other commands or kinds of values, or 0."""
         own = self.summary
         if own is None:
             return 0
@@ -236,11 +245,16 @@ class EntryTypes:
 
     @property
     def is_plain(self) -> bool:
-        """Whether the entries are str or bytes. Their fingerprints do not depend on the versions of Python and msgspec."""
+        """Whether the entries are str or bytes.
+
+        Their fingerprints do not depend on the versions of Python and msgspec.
+        """
         return self.fingerprint in _PLAIN
 
     def may_have(self, fingerprint: bytes) -> bool:
-        """Whether the first release could compute this fingerprint for these types, with any version of Python and msgspec."""
+        """Whether the first release could compute this fingerprint for these types, with any version of Python and
+        msgspec.
+        """
         return fingerprint == self.fingerprint or _PLAIN.isdisjoint((fingerprint, self.fingerprint))
 
     def require_compatible(
@@ -297,8 +311,8 @@ class EntryTypes:
         return self.differs_from(other, same_version=same_version)
 
     def differs_from(self, other: CommandDigests, *, same_version: bool) -> str | None:
-        """Describe how the commands of another program differ from these, as the end of a sentence about this node; None: they do
-        not differ.
+        """Describe how the commands of another program differ from these, as the end of a sentence about this node, or
+        None if they do not differ.
 
         same_version: both programs have the same version, so they must have the same commands.
         """
@@ -368,7 +382,7 @@ class EntryTypes:
         return {name: command for name, command in commands.items() if name.rpartition(".")[0] in objects}
 
     def name_in(self, plain: object) -> str | None:
-        """The name of the command in an entry, which is given as lists and dictionaries; None: it has no name."""
+        """The name of the command in an entry, which is given as lists and dictionaries, or None if it has no name."""
         if isinstance(plain, list):
             return str(plain[0]) if plain else None
         roots = (command.schema.root for command in self.commands.values())
@@ -401,11 +415,11 @@ _POSITION: Final = re.compile(r"\[(\d+)\](.*)`$")
 class NodeTypes(msgspec.Struct, frozen=True):
     """The entry types that a node sends in a handshake, and compares with those of others.
 
-    fingerprint: the fingerprint for nodes of the first release. It is stored in the data directory, because other versions of
-        Python or msgspec may compute another one.
+    fingerprint: the fingerprint for nodes of the first release. It is stored in the data directory, because other
+        versions of Python or msgspec may compute another one.
     program: the types of its program.
-    takes_fingerprint: no other node has confirmed the fingerprint yet. A peer of the first release is then accepted with another
-        fingerprint, and this node adopts it.
+    takes_fingerprint: no other node has confirmed the fingerprint yet. A peer of the first release is then accepted
+        with another fingerprint, and this node adopts it.
     schemas: the encoded catalog of its data directory, for backups; empty: it is that of the program.
     """
 
@@ -440,7 +454,8 @@ def _one_line(text: str) -> str:
 def commands_of(first: Schema | None, later: Mapping[type, int], name: str) -> dict[str, Command]:
     """Return the commands of a state machine by name. Raises ConfigurationError if msgspec cannot encode one of them.
 
-    first: the type of all entries of version 1. later: types that were added later, with the version that added each.
+    first: the type of all entries of version 1.
+    later: types that were added later, with the version that added each.
     name: the name of the type in error messages, for example "entry_type".
     """
     members = () if first is None else first.members

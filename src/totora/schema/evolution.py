@@ -33,7 +33,8 @@ def evolved(
     removed: Mapping[str, int] = _NOTHING,
     since: int = 1,
 ) -> Callable[[C], C]:
-    """Declare the changes of a stored dataclass, struct, attrs class, pydantic model, named tuple, typed dictionary or enum.
+    """Declare the changes of a stored dataclass, struct, attrs class, pydantic model, named tuple, typed dictionary or
+    enum.
 
     added: the version of your program that added each field or enum member. Commands that use it raise
         VersionTooNew until every member runs that version. A field needs a constant default.
@@ -42,8 +43,8 @@ def evolved(
     removed: the version that removed each field, by its first name.
     since: the version that added this class to a union.
 
-    A log without a state machine has no versions, so it accepts a new form of entry at once. Upgrade all its readers before any
-    writer uses that form.
+    A log without a state machine has no versions, so it accepts a new form of entry at once. Upgrade all its readers
+    before any writer uses that form.
 
     Example::
 

@@ -168,7 +168,10 @@ def _accepted(info: mi.Type, inner: Callable[[mi.Type], _Classes], measured: _Me
 
 
 def _members(kind: Any) -> dict[int, Any]:
-    """The members that decode to themselves, by their `id`. An enum can redefine its values, its lookup and its `==`."""
+    """The members that decode to themselves, by their `id`.
+
+    An enum can redefine its values, its lookup and its `==`.
+    """
     with suppress(Exception):
         hint: Any = GenericAlias(list, kind)
         read = msgspec.msgpack.decode(msgspec.msgpack.encode(members := list(kind)), type=hint)

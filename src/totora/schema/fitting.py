@@ -1,4 +1,6 @@
-"""`Fitting`: writes a stored value so that a program with another type reads the same value, or finds out that it cannot."""
+"""`Fitting`: writes a stored value so that a program with another type reads the same value, or finds out that it
+cannot.
+"""
 
 from __future__ import annotations
 
@@ -58,8 +60,8 @@ class Unfit(Exception):
 class Fitting:
     """Converts values from the stored form of `source` to that of `target`. Raises Unfit.
 
-    A field that the target lacks is left out if it has its default. A default that the source leaves out is written, because
-    other programs may have another one. Whatever is not of the source type stays as it is.
+    A field that the target lacks is left out if it has its default. A default that the source leaves out is written,
+    because other programs may have another one. Whatever is not of the source type stays as it is.
 
     is_needed: whether any value may need a conversion.
     """
@@ -303,7 +305,8 @@ def _parts_read(schema: Schema, member: Record | Compound, data: bytes) -> list[
 
 
 def without_ignored(schema: Schema, version: int, *, drops_fields: bool = False) -> Schema:
-    """This type without the later fields that programs of this version ignore, so that a `Fitting` leaves them as they are.
+    """This type without the later fields that programs of this version ignore, so that a `Fitting` leaves them as they
+    are.
 
     drops_fields: they also ignore those of a record that forbids unknown fields, as they do in a snapshot.
     """

@@ -30,8 +30,8 @@ def allow_frozen_annotations() -> None:
 
     Call this before annotations are read. It does nothing unless freezegun is loaded.
 
-    An annotation in quotes may give the subclass, which msgspec then reads like a `NewType`. And `msgspec.inspect` looks up
-    the classes in their module each time, so it gets a copy of that with the real ones.
+    An annotation in quotes may give the subclass, which msgspec then reads like a `NewType`. And `msgspec.inspect`
+    looks up the classes in their module each time, so it gets a copy of that with the real ones.
     """
     if (freezegun := sys.modules.get("freezegun.api")) is None:
         return

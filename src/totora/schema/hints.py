@@ -32,15 +32,18 @@ _PLAIN: Final = (int, str, float, bool, bytes, list, dict, NoneType)
 
 
 def unsupported(hint: Any) -> list[type]:
-    """The types in an annotation whose values msgspec cannot encode. Protocols such as `Iterable` are allowed, because lists have
-    them too.
+    """The types in an annotation whose values msgspec cannot encode.
+
+    Protocols such as `Iterable` are allowed, because lists have them too.
     """
     return [kind for kind in custom_types(hint) if not any(_is_kind_of(plain, kind) for plain in _PLAIN)]
 
 
 def custom_types(hint: Any) -> list[type]:
-    """The types in an annotation that msgspec does not know. It accepts any class as a type, and fails only when it encodes or
-    decodes a value. An invalid annotation, which msgspec refuses itself, contains none.
+    """The types in an annotation that msgspec does not know.
+
+    It accepts any class as a type, and fails only when it encodes or decodes a value. An invalid annotation, which
+    msgspec refuses itself, contains none.
     """
     if not _has_custom_types(hint):  # This answer can be cached, unlike a list of classes.
         return []

@@ -19,7 +19,10 @@ INTERFACE_BYTES_MAX: Final = 4 << 20
 ANY: Final = Schema("any")
 
 REFUSED: Final = "?"
-"""The name of the entry that takes the place of a refused call, because a session has no gaps. It is shorter than any call."""
+"""The name of the entry that takes the place of a refused call, because a session has no gaps.
+
+It is shorter than any call.
+"""
 
 
 class CallTypes(msgspec.Struct, frozen=True, array_like=True):
@@ -79,7 +82,9 @@ class Interface(msgspec.Struct, frozen=True, array_like=True, dict=True, eq=Fals
 
 
 class CallMatch:
-    """How the release of a node understands one call of a caller. Raises Mismatch if it cannot, whatever the arguments are.
+    """How the release of a node understands one call of a caller.
+
+    Raises Mismatch if it cannot, whatever the arguments are.
 
     in_force: commands are decoded with its version. A timer was accepted earlier, so it may use all additions.
     arguments, result: the converters between the two releases, or None if no conversion is needed.
@@ -144,7 +149,7 @@ def refused_call(why: str) -> bytes:
 
 
 def refusal_in(call: bytes | memoryview) -> str | None:
-    """Why a node has replaced a call by this entry; None: it is another entry."""
+    """Why a node has replaced a call by this entry, or None if it is another entry."""
     try:
         name, why = msgspec.msgpack.decode(call, type=tuple[str, str])
     except ValueError:

@@ -1,7 +1,8 @@
 """Checks that the JSON data of a decoded value means the same as the data that was given.
 
 Spellings and the order of sets and dictionaries do not matter. A field that is not given may have any value, because
-`__post_init__` may compute it. Members and keys are looked up by a canonical form, so the time is linear in their number.
+`__post_init__` may compute it. Members and keys are looked up by a canonical form, so the time is linear in their
+number.
 """
 
 from __future__ import annotations

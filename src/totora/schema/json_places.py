@@ -280,7 +280,7 @@ class Place:
         return None
 
     def pairs_of(self, data: Any) -> Iterable[Any] | None:
-        """The keys and values of data that is no record; None: it is no dictionary."""
+        """The keys and values of data that is no record, or None if it is no dictionary."""
         if type(data) is not dict:
             return None
         if (mark := self._mark_of(data)) is not None:

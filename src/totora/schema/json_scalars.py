@@ -62,7 +62,10 @@ _DECODE: Final = json.JSONDecoder(object_pairs_hook=_without_repetition, parse_f
 
 
 def parse(text: str) -> Any:
-    """Parse JSON. A number with a fraction keeps its digits, as a Decimal. Raises ValueError, also for a repeated key."""
+    """Parse JSON.
+
+    A number with a fraction keeps its digits, as a Decimal. Raises ValueError, also for a repeated key.
+    """
     try:
         return _DECODE(text)
     except json.JSONDecodeError as error:

@@ -1,11 +1,11 @@
 """`JsonForm`: converts the values of one type to JSON and back, without loss.
 
-Records are objects, collections are arrays, and times, UUIDs and decimals are text. What JSON lacks is an object with one key
-that begins with `$`, see `json_scalars`.
+Records are objects, collections are arrays, and times, UUIDs and decimals are text. What JSON lacks is an object with
+one key that begins with `$`, see `json_scalars`.
 
-Reading only reshapes the data into its MessagePack form. The usual decoder then checks it, so that a type means here what it
-means in the log. Decoding may run code of the user, and joins equal keys. So the value is then written again, and must mean what
-was given, see `json_comparison`.
+Reading only reshapes the data into its MessagePack form. The usual decoder then checks it, so that a type means here
+what it means in the log. Decoding may run code of the user, and joins equal keys. So the value is then written again,
+and must mean what was given, see `json_comparison`.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """Checks for values that would lose data when they are encoded and decoded again.
 
-msgspec encodes all fields of an instance of a subclass, but decodes it as the class in the annotation. It converts times to UTC.
-Each type is examined once. Values are checked only if their type can lose data, and most types cannot.
+msgspec encodes all fields of an instance of a subclass, but decodes it as the class in the annotation. It converts
+times to UTC. Each type is examined once. Values are checked only if their type can lose data, and most types cannot.
 """
 
 from __future__ import annotations
@@ -21,7 +21,8 @@ from .type_info import class_of, fields_of, type_info, walk
 class LossCheck:
     """Checks values of one type for data that would be lost.
 
-    records: the classes with fields in the type. variables: the names of the type variables in the type.
+    records: the classes with fields in the type.
+    variables: the names of the type variables in the type.
     """
 
     def __init__(self, records: Iterable[type], variables: Iterable[str]) -> None:
@@ -70,7 +71,10 @@ def _quoted(path: str) -> str:
 
 
 def check_zone(value: Any, path: str) -> None:
-    """Check the time zone of a datetime or a time. A zone counts as UTC only if its offset is always 0, unlike London's."""
+    """Check the time zone of a datetime or a time.
+
+    A zone counts as UTC only if its offset is always 0, unlike London's.
+    """
     try:
         offset = value.tzinfo.utcoffset(None)
     except Exception:  # A user's class may not accept None.
@@ -90,9 +94,10 @@ def check_zone(value: Any, path: str) -> None:
 class Losses(msgspec.Struct, frozen=True):
     """The checks for entries of one type.
 
-    exact: the type for a trial decoding. It is the entry type, but its structs forbid unknown fields. This finds instances of
-        subclasses without a check of each value.
-    checks: the checks for entries of these classes. rest: the check for all other entries; None: they cannot lose data.
+    exact: the type for a trial decoding. It is the entry type, but its structs forbid unknown fields. This finds
+        instances of subclasses without a check of each value.
+    checks: the checks for entries of these classes.
+    rest: the check for all other entries; None: they cannot lose data.
     whole: the check that explains why an entry was rejected.
     """
 
@@ -148,7 +153,7 @@ def _exact(member: Any, info: mi.StructType) -> type[msgspec.Struct]:
 
 
 def _check_if_lossy(reasons: Sequence[mi.Type], found: Sequence[mi.Type]) -> LossCheck | None:
-    """Create a check for the types in `found`; None: no type in `reasons` can lose data."""
+    """Create a check for the types in `found`, or None if no type in `reasons` can lose data."""
     if not any(
         isinstance(info, (*_RECORDS, mi.DateTimeType, mi.TimeType)) or _variable(info) for info in reasons
     ):

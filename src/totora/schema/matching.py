@@ -1,10 +1,10 @@
 """`Matching`: whether one release understands the values of another, by their names and types (docs/design/schemas.md).
 
 In a command, `added=` on a field of a stored class does not count if its version is in force, or if the catalog has the
-field. A leader that lacks the field would keep a row's value, although the caller has replaced it with the default. Until
-the removal of a field is in force, the new release understands that field only with its default, which must also be that of
-the stored rows, and a new caller counts as lacking it. Classes are identified by name, so a call with two classes of one
-name is not understood if the caller lacks a field in only one of them.
+field. A leader that lacks the field would keep a row's value, although the caller has replaced it with the default.
+Until the removal of a field is in force, the new release understands that field only with its default, which must also
+be that of the stored rows, and a new caller counts as lacking it. Classes are identified by name, so a call with two
+classes of one name is not understood if the caller lacks a field in only one of them.
 
 An unmarked argument counts even with its default, because `archived=False` may be a filter that the old code lacks.
 Another name in the same position is another parameter, unless `renamed=` declares it.
@@ -98,12 +98,14 @@ class Matching(Fitting):
 
     Its attributes follow from the types alone, so they are known for a result before its call has any effect.
 
-    conflicts: why values cannot be read. risks: why some cannot, such as those with an unmarked new member of an enum.
+    conflicts: why values cannot be read.
+    risks: why some cannot, such as those with an unmarked new member of an enum.
     lacked: the reader's fields that the writer does not have, by the name of their class and their stored name.
-    missing: those among them that a result must have. extra: the writer's fields that the reader does not have.
+    missing: those among them that a result must have.
+    extra: the writer's fields that the reader does not have.
     given: the reader's fields that the writer has, like `lacked`. A field is in both if a name stands for two classes.
-    dropped: the writer's fields that the reader lacks and the previous or next release reads, like `lacked`. A value that
-        is understood has their defaults.
+    dropped: the writer's fields that the reader lacks and the previous or next release reads, like `lacked`. A value
+        that is understood has their defaults.
     moves: whether a reader would misread the unconverted bytes.
     """
 
@@ -162,7 +164,10 @@ class Matching(Fitting):
             (self.conflicts if is_certain or writer == "None" else self.risks).append(text)
 
     def _reads(self, writer: Kind, reader: Kind, name: str) -> bool:
-        """Whether this member of a union is the one for the values of the writer's member. If so, compare their parts."""
+        """Whether this member of a union is the one for the values of the writer's member.
+
+        If so, compare their parts.
+        """
         if isinstance(writer, int) or isinstance(reader, int):
             return isinstance(writer, int) and isinstance(reader, int) and self._reads_record(writer, reader)
         own, other = (each if isinstance(each, Compound) else Compound(each) for each in (writer, reader))

@@ -1,14 +1,16 @@
 """`MigrationHistory`: which migrations have run on some data (docs/design/rules.md#which-migrations-have-run).
 
-A release agrees with a history if, in the versions that are in force, it has exactly the migrations that have run. It may
-lack those up to its `Baseline`. `skipped` and `lacked` name the differences, and `agrees_with` finds them in a handshake.
+A release agrees with a history if, in the versions that are in force, it has exactly the migrations that have run. It
+may lack those up to its `Baseline`. `skipped` and `lacked` name the differences, and `agrees_with` finds them in a
+handshake.
 
-A new member or an upgrade of totora may begin a history with a `Baseline`. A release with a lower `Baseline` or version is
-then an earlier one, so its migrations up to that `Baseline` are accepted and recorded. `check-upgrade` fails for them, as
-for other unchecked data. In any other release, such a migration cannot be told from a stale one, and is refused.
+A new member or an upgrade of totora may begin a history with a `Baseline`. A release with a lower `Baseline` or version
+is then an earlier one, so its migrations up to that `Baseline` are accepted and recorded. `check-upgrade` fails for
+them, as for other unchecked data. In any other release, such a migration cannot be told from a stale one, and is
+refused.
 
-Release 0.6.0 drops the names of migrations, and no checksum covers them, so they need no rule. Without names, migrations are
-only counted, and the next leader or start records its own as those that have run.
+Release 0.6.0 drops the names of migrations, and no checksum covers them, so they need no rule. Without names,
+migrations are only counted, and the next leader or start records its own as those that have run.
 """
 
 from __future__ import annotations
@@ -78,7 +80,10 @@ class Migration(msgspec.Struct, frozen=True, array_like=True):
 
 
 class MigrationGroup(msgspec.Struct, frozen=True, array_like=True):
-    """The migrations that have this `version` and `removed`. total: the sum of their checksums."""
+    """The migrations that have this `version` and `removed`.
+
+    total: the sum of their checksums.
+    """
 
     version: Number
     removed: Number

@@ -29,9 +29,12 @@ class _Overlap(Exception):
 
 
 def check_model(value: Any, given: Collection[str]) -> None:
-    """Raise ValueError if the validators refuse a model. given: the fields that the data has.
+    """Raise ValueError if the validators refuse a model.
 
-    They may change values, because an edited record has passed them before, and a validator may change a value each time.
+    given: the fields that the data has.
+
+    They may change values, because an edited record has passed them before, and a validator may change a value each
+    time.
     """
     _in_either_form(partial(_validated, type(value), _inputs(value, given)))
 
@@ -39,7 +42,8 @@ def check_model(value: Any, given: Collection[str]) -> None:
 def completed_model(value: Any, given: Collection[str]) -> Any:
     """The model with its given fields, and the others as its validators set them.
 
-    Raises ValueError if they refuse or change a given value. Keeping it would bypass a validator that hashes a password.
+    Raises ValueError if they refuse or change a given value. Keeping it would bypass a validator that hashes a
+    password.
     """
     return _in_either_form(partial(_completed, value, given))
 
@@ -180,7 +184,10 @@ def _input_paths(model: Any, given: Collection[str]) -> dict[str, _Path]:
 
 @lru_cache(maxsize=4_096)
 def _lookups(model: Any, name: str) -> list[_Path]:
-    """The places where a model looks for a field, in order. An alias is text, an `AliasPath`, or `AliasChoices` of these."""
+    """The places where a model looks for a field, in order.
+
+    An alias is text, an `AliasPath`, or `AliasChoices` of these.
+    """
     config = model.model_config
     if _can_ignore_aliases() and not config.get("validate_by_alias", True):
         return [(name,)]

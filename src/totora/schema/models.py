@@ -34,7 +34,10 @@ def pydantic_version() -> tuple[int, ...]:
 
 
 def restored(model: Any, fields: dict[str, Any], fields_set: set[str]) -> Any:
-    """A model with these values, made as pickle makes it. `model_construct` would apply aliases, and call `model_post_init`."""
+    """A model with these values, made as pickle makes it.
+
+    `model_construct` would apply aliases, and call `model_post_init`.
+    """
     value = object.__new__(model)
     value.__setstate__(dict(zip(STATE_KEYS, (fields, fields_set, None, None), strict=True)))
     return value
@@ -122,7 +125,7 @@ def model_data(value: Any) -> Any:
 
 @lru_cache(maxsize=1_024)
 def _plain_names(kind: Any) -> list[str] | None:
-    """The fields of a model whose names and values are stored as they are; None: this is any other class."""
+    """The fields of a model whose names and values are stored as they are, or None if this is any other class."""
     if not is_model(kind) or _text_fields(kind) or evolution_of(kind).renamed:
         return None
     return list(model_hints(kind))

@@ -44,7 +44,9 @@ class Compound(msgspec.Struct, frozen=True, omit_defaults=True):
     """A type with parameters, constraints or a fixed set of values.
 
     kind: "list", "set", "tuple", "dict", "union", "values" (a literal or an enum), or a type without parameters.
-    of: the types of its elements or members. limits: constraints, such as "ge 0". values: the allowed values, as JSON.
+    of: the types of its elements or members.
+    limits: constraints, such as "ge 0".
+    values: the allowed values, as JSON.
     label, constants: the name and the members of an enum.
     """
 
@@ -80,8 +82,8 @@ class Field(msgspec.Struct, frozen=True, array_like=True):
 
         written: the same field in the writer's type, or None if that has none.
 
-        A computed default cannot fill the gap, because each read would give another value. If the writer has one too, it
-        leaves out only a constant that cannot be encoded.
+        A computed default cannot fill the gap, because each read would give another value. If the writer has one too,
+        it leaves out only a constant that cannot be encoded.
         """
         is_computed = self.default == COMPUTED and (written is None or written.default != COMPUTED)
         return is_computed or not self.optional
@@ -234,7 +236,7 @@ class Schema(msgspec.Struct, frozen=True, omit_defaults=True, dict=True):
 
     @property
     def root(self) -> Record | None:
-        """The record of the type itself; None: the type is not a record."""
+        """The record of the type itself, or None if the type is not a record."""
         return self.records[self.kind] if isinstance(self.kind, int) else None
 
     @property
@@ -245,7 +247,10 @@ class Schema(msgspec.Struct, frozen=True, omit_defaults=True, dict=True):
 
     @property
     def declaration(self) -> str:
-        """The fields with their types, like the parameters of a function. If the type is not a record, the type as text."""
+        """The fields with their types, like the parameters of a function.
+
+        If the type is not a record, the type as text.
+        """
         if self.root is None:
             return str(self)
         fields = (f"{field.name}: {_format(self, field.kind)}" for field in self.root.fields)
@@ -294,8 +299,8 @@ def _wire_record(record: Record) -> Record:
 def _merged(root: Kind, records: Sequence[Record]) -> Schema:
     """Merge records with the same encoding, and number the records in the order in which they are found from the root.
 
-    Each step puts records into different groups if their own contents or the groups of their fields' types differ. The last step
-    is the one that finds no new differences. This also works for types that contain themselves.
+    Each step puts records into different groups if their own contents or the groups of their fields' types differ. The
+    last step is the one that finds no new differences. This also works for types that contain themselves.
     """
     unnamed = [_without_names(record) for record in records]
     groups = [0] * len(records)

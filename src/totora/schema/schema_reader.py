@@ -31,7 +31,9 @@ from .type_info import (
 
 
 def schema_of(kind: Any, name: str = "type", *, allows_custom: bool = False) -> Schema:
-    """Create the schema of a type. Raises ConfigurationError if msgspec cannot encode it, or an annotation cannot be resolved.
+    """Create the schema of a type.
+
+    Raises ConfigurationError if msgspec cannot encode it, or an annotation cannot be resolved.
 
     name: the name of the type in error messages, for example "entry_type".
     allows_custom: describe classes that msgspec does not know as "custom".
@@ -165,7 +167,10 @@ class _Reader:
         return Field(name, self.read(info.type), not info.required, info.name, default_of(info), since, key)
 
     def _union(self, info: mi.UnionType) -> Kind:
-        """The members, sorted by `_rank`. The order is unique, because msgspec does not allow members with the same encoding."""
+        """The members, sorted by `_rank`.
+
+        The order is unique, because msgspec does not allow members with the same encoding.
+        """
         members = dict.fromkeys(each for inner in children(info) for each in members_of(self.read(inner)))
         return Compound("union", tuple(sorted(members, key=self._rank)))
 

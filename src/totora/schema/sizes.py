@@ -38,7 +38,10 @@ _TEXTS: Final = (str, bytes, bytearray, memoryview, msgspec.Raw)
 
 
 def encode_small(value: object) -> bytes:
-    """Encode a value whose size was not checked. Raises BufferError beyond SMALL_BYTES_MAX, and the errors of msgspec."""
+    """Encode a value whose size was not checked.
+
+    Raises BufferError beyond SMALL_BYTES_MAX, and the errors of msgspec.
+    """
     buffer = bytearray(SMALL_BYTES_MAX)
     view = memoryview(buffer)  # Python refuses to enlarge a buffer while it has a view.
     _ENCODE_INTO(value, buffer)

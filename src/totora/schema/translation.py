@@ -251,7 +251,10 @@ class FromStored(_Translation):
 
 
 class WithoutLaterFields(Rewriter):
-    """Drops the fields that a later release has appended to a named tuple. Other records ignore unknown fields themselves."""
+    """Drops the fields that a later release has appended to a named tuple.
+
+    Other records ignore unknown fields themselves.
+    """
 
     def _selects(self, kind: Record | Compound | str) -> bool:
         return isinstance(kind, Record) and kind.in_order and kind.is_closed
@@ -265,7 +268,10 @@ class WithoutLaterFields(Rewriter):
 
 
 class WithoutRemovedFields(Rewriter):
-    """Drops the fields that a schema declares as removed. Replicas must get equal bytes, so a change needs new rules."""
+    """Drops the fields that a schema declares as removed.
+
+    Replicas must get equal bytes, so a change needs new rules.
+    """
 
     def _selects(self, kind: Record | Compound | str) -> bool:
         return isinstance(kind, Record) and bool(kind.removed)

@@ -109,7 +109,9 @@ class Upgrade:
                 yield from self._values(name, types.values, values)
 
     def may_be_renamed(self, former: str, now: str) -> bool:
-        """Whether an object that is gone may be a new one under another name: they are of one kind, with fitting values."""
+        """Whether an object that is gone may be a new one under another name: they are of one kind, with fitting
+        values.
+        """
         is_known = bool(_commands_of(self._former, now))
         if is_known or former in self._now.objects:
             return False
@@ -346,7 +348,8 @@ class Upgrade:
     def _counted_under_baseline(self, name: str, former: ObjectTypes, now: ObjectTypes) -> Iterator[Conflict]:
         """Yield a conflict if an object has gained migrations up to the `Baseline`, which only allows deleting them.
 
-        Release 0.6.0 did not check this. So only the program that it has started last, and no other, says what is allowed.
+        Release 0.6.0 did not check this. So only the program that it has started last, and no other, says what is
+        allowed.
         """
         # An earlier program may return with the migrations that a later one has deleted.
         is_earlier = self._now.baseline < self._former.baseline or self._now.version < self._former.version
@@ -416,7 +419,9 @@ def _commands_of(catalog: Catalog, owner: str) -> dict[str, Command]:
 
 
 def _kind(catalog: Catalog, owner: str) -> set[str] | None:
-    """The commands that identify the class of a ready-made object in every release of totora; None: it is the user's."""
+    """The commands that identify the class of a ready-made object in every release of totora, or None if it is the
+    user's.
+    """
     commands = _commands_of(catalog, owner)
     if commands and not any(each.is_builtin for each in commands.values()):
         return None

@@ -1,9 +1,11 @@
-"""`Form`: the encoded form of the values of a dictionary, a set or a queue, which nodes and clients compare when they connect.
+"""`Form`: the encoded form of the values of a dictionary, a set or a queue, which nodes and clients compare when they
+connect.
 
-The state machine stores values as bytes, and each process decodes them with its own type. Small differences between types are
-allowed, because programs change: a struct gets a field, or an int becomes a float. A value that cannot be decoded then raises an
-error. But str and bytes are stored unchanged and everything else as MessagePack, so a process that confuses the two would read
-wrong values without an error. A connection is therefore rejected if the two types have no value in common.
+The state machine stores values as bytes, and each process decodes them with its own type. Small differences between
+types are allowed, because programs change: a struct gets a field, or an int becomes a float. A value that cannot be
+decoded then raises an error. But str and bytes are stored unchanged and everything else as MessagePack, so a process
+that confuses the two would read wrong values without an error. A connection is therefore rejected if the two types have
+no value in common.
 """
 
 from __future__ import annotations
@@ -133,7 +135,10 @@ Forms: TypeAlias = Annotated[bytes, msgspec.Meta(max_length=FORMS_BYTES_MAX)]
 
 
 def encode_forms(forms: Mapping[str, Form]) -> bytes:
-    """Encode the forms for a handshake. forms: by the name of the object."""
+    """Encode the forms for a handshake.
+
+    forms: by the name of the object.
+    """
     entries = [
         zlib.crc32(name.encode()).to_bytes(4, "big") + int(form).to_bytes(2, "big")
         for name, form in sorted(forms.items())

@@ -1,7 +1,10 @@
-"""Wide values: integers beyond 64 bits, and texts with lone surrogates. MessagePack has neither, but a command can compute them.
+"""Wide values: integers beyond 64 bits, and texts with lone surrogates.
 
-Only snapshots and their checksums contain them, as an extension with the type of a timestamp and a length that no timestamp has.
-So each usual decoder fails at one, also where any type is allowed, and none can return another value in its place.
+MessagePack has neither, but a command can compute them.
+
+Only snapshots and their checksums contain them, as an extension with the type of a timestamp and a length that no
+timestamp has. So each usual decoder fails at one, also where any type is allowed, and none can return another value in
+its place.
 """
 
 from __future__ import annotations

@@ -31,7 +31,10 @@ _CODE_NAMES: Final[dict[int, str]] = {
 
 
 class _Counts:
-    """The calls of one method. handled: by status code."""
+    """The calls of one method.
+
+    handled: by status code.
+    """
 
     def __init__(self, method: Method) -> None:
         self.labels: Final = {

@@ -1,7 +1,8 @@
 """The services Lock and Election, built from transactions and watches. A lock is an election without a value.
 
-Each candidate has the key `<name>/<lease in hex>`, and the one whose key was created first leads. Go's clients use the same keys
-without these services, so both kinds of clients exclude each other. Keys are read and written with the rights of the caller.
+Each candidate has the key `<name>/<lease in hex>`, and the one whose key was created first leads. Go's clients use the
+same keys without these services, so both kinds of clients exclude each other. Keys are read and written with the rights
+of the caller.
 """
 
 from __future__ import annotations
@@ -156,7 +157,10 @@ class Elections:
         return own, own.key == leader.key
 
     async def _wait(self, name: bytes, own: kv.KeyValue, user: User) -> int:
-        """Wait until no earlier candidate is left. Each watches only its predecessor, so a release wakes one of them."""
+        """Wait until no earlier candidate is left.
+
+        Each watches only its predecessor, so a release wakes one of them.
+        """
         last = _by_creation(
             name, kv.SortOrder.DESCEND, keys_only=True, max_create_revision=own.create_revision - 1
         )
@@ -211,8 +215,8 @@ class Elections:
 def _withdrawal(name: bytes, own: kv.KeyValue) -> kv.TxnRequest:
     """Build the transaction that deletes a call's key, unless another call with the same lease may have won with it.
 
-    Clients repeat a call at another member. A later call has written the key again. An earlier call can only have won if the
-    key is the first.
+    Clients repeat a call at another member. A later call has written the key again. An earlier call can only have won
+    if the key is the first.
     """
     delete = _delete(own.key)
     if own.version > 1:

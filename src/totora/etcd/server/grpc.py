@@ -21,7 +21,10 @@ from .streaming import send_all
 CONTENT_TYPE: Final = "application/grpc"
 
 MESSAGE_BYTES_MAX: Final = 2 << 20
-"""Maximum size of a received message. It exceeds the limit for requests, so that slightly larger ones get etcd's error."""
+"""Maximum size of a received message.
+
+It exceeds the limit for requests, so that slightly larger ones get etcd's error.
+"""
 
 COPIED_BYTES_MAX: Final = 64 << 10
 """The size up to which a response is joined with its prefix. A larger one is written in parts, to avoid the copy."""

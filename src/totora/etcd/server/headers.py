@@ -15,7 +15,7 @@ REFRESH_NS: Final = 100_000_000
 
 
 def cluster_number(status: NodeStatus) -> int:
-    """The ID of the cluster as a positive number of 64 bits; 0: it is not known yet."""
+    """The ID of the cluster as a positive number of 64 bits, or 0 if it is not known yet."""
     return int(status.cluster_id[:16], 16) if status.cluster_id else 0
 
 

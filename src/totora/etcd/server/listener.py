@@ -44,7 +44,8 @@ _EVERYWHERE: Final = frozenset(("0.0.0.0", "::"))
 class Port:
     """An address, and what is served there.
 
-    grpc, json: the API in these forms. probes: metrics, health checks and the version.
+    grpc, json: the API in these forms.
+    probes: metrics, health checks and the version.
     names_users: whether the common name in the certificate of a client names its user.
     """
 

@@ -1,7 +1,7 @@
 """The service Cluster: etcd's calls for members, mapped to those of totora.
 
-etcd adds a voter at once, and its process may start much later. Here it is added as a learner, which cannot cost the majority.
-The store records that it should vote, and it is promoted when it is there.
+etcd adds a voter at once, and its process may start much later. Here it is added as a learner, which cannot cost the
+majority. The store records that it should vote, and it is promoted when it is there.
 """
 
 from __future__ import annotations
@@ -36,9 +36,11 @@ PEER_URLS_MAX: Final = 64
 """The maximum number of peer URLs of one member."""
 
 _SHOULD_VOTE: Final = "voter"
-"""The name in the record of an added member until it votes. The record is `Store.members[-id]`, and also reserves the ID.
-It is written before the member is added, and at first only applies to a member with the address in it.
-Earlier releases keep and ignore such records, so members can be replaced during an upgrade.
+"""The name in the record of an added member until it votes.
+
+The record is `Store.members[-id]`, and also reserves the ID. It is written before the member is added, and at first
+only applies to a member with the address in it. Earlier releases keep and ignore such records, so members can be
+replaced during an upgrade.
 """
 
 _not_found = error(Code.NOT_FOUND, "member not found")
@@ -86,7 +88,10 @@ class Members:
         return cluster.MemberListResponse(members=self._listed(known))
 
     async def _add(self, request: cluster.MemberAddRequest) -> Message:
-        """Add a member with an unused ID. Its node is started with this ID and `join=True`, before or after this call."""
+        """Add a member with an unused ID.
+
+        Its node is started with this ID and `join=True`, before or after this call.
+        """
         known = await self._current()
         used = (abs(key) for key in self._store.announced if key < FIRST_KEY)
         id = 1 + max([*(member.id for member in known.members), *used])

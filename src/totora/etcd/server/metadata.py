@@ -15,7 +15,7 @@ def requires_leader(origin: Request) -> bool:
 
 
 def token_of(origin: Request) -> str:
-    """The token of a call; empty: there is none."""
+    """The token of a call, or empty if there is none."""
     headers = origin.headers
     for name in ("token", "grpc-metadata-token", "authorization", "grpc-metadata-authorization"):
         if name in headers and (value := headers[name].partition(",")[0]):

@@ -1,4 +1,7 @@
-"""`PeerUrls`: the peer URLs of members. The configuration has one address for each, so the store keeps the whole lists."""
+"""`PeerUrls`: the peer URLs of members.
+
+The configuration has one address for each, so the store keeps the whole lists.
+"""
 
 from __future__ import annotations
 

@@ -82,7 +82,7 @@ class Readiness:
         return leader_of(self._recent_status()) is not None
 
     def require_leader(self) -> None:
-        """Raises EtcdError unless this member knows a leader."""
+        """Check that this member knows a leader, and raise EtcdError if not."""
         if not self.has_leader and leader_of(self._recent_status(0)) is None:
             raise EtcdError(Code.UNAVAILABLE, _NO_LEADER)
 

@@ -46,7 +46,7 @@ It also fails that way if it waits for memory longer than `WAIT_S`.
 """
 
 CLIENT: Final[ContextVar[Account | None]] = ContextVar("client", default=None)
-"""The connection that gets the results of the current task; None: this process."""
+"""The connection that gets the results of the current task, or None if this process gets them."""
 
 Deliver: TypeAlias = Callable[[Answer | Exception], None]
 

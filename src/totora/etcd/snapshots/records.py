@@ -11,7 +11,9 @@ from ..wire.message import Message
 KEYS, META, LEASES, AUTH, USERS, ROLES = b"key", b"meta", b"lease", b"auth", b"authUsers", b"authRoles"
 
 REVISION: Final = Struct(">qcq")
-"""The key of a change in `KEYS`, whose value is a `KeyValue`: its revision, an underscore, and its number in the revision."""
+"""The key of a change in `KEYS`, whose value is a `KeyValue`: its revision, an underscore, and its number in the
+revision.
+"""
 
 DELETED: Final = b"t"
 """The suffix after `REVISION` in the key of a change that is a deletion."""

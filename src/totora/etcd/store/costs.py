@@ -1,4 +1,7 @@
-"""How much the operations of a transaction would examine, return, and add to the store. Nothing is changed or copied."""
+"""How much the operations of a transaction would examine, return, and add to the store.
+
+Nothing is changed or copied.
+"""
 
 from __future__ import annotations
 

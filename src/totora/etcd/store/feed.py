@@ -13,8 +13,8 @@ from .state import Component
 class Feed(Component):
     """The view of the store's history that watches read. It is not part of the replicated state.
 
-    Commands change it. A snapshot replaces it by another one, in another thread. So a caller that needs values which fit together
-    gets the feed of the store once.
+    Commands change it. A snapshot replaces it by another one, in another thread. So a caller that needs values which
+    fit together gets the feed of the store once.
 
     revision: the current revision. The history may also contain changes of an unfinished command.
     compacted: the first revision that can be read; -1: there was no compaction.
@@ -57,7 +57,10 @@ class Feed(Component):
             yield checksum
 
     def event(self, change: Change, *, prev_kv: bool = False) -> bytes:
-        """The encoded `Event` of a change. prev_kv: include the version before, unless that revision is compacted."""
+        """The encoded `Event` of a change.
+
+        prev_kv: include the version before, unless that revision is compacted.
+        """
         kind = b"\x08\x01\x12" if change.is_deletion else b"\x12"
         if prev_kv and change.previous is not None and change.revision > self.compacted:
             return b"".join((kind, change.version.data, b"\x1a", change.previous.data))

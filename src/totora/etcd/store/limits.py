@@ -48,7 +48,10 @@ result_omitted: Final = error(Code.UNKNOWN, "the request took effect, but its re
 
 
 def with_limits(request: bytes, reserved_bytes: int, quota_bytes: int) -> bytes:
-    """Put limits in front of an encoded request. reserved_bytes: the memory that is reserved for the result."""
+    """Put limits in front of an encoded request.
+
+    reserved_bytes: the memory that is reserved for the result.
+    """
     return _FIELD.pack(_HEAD, min(reserved_bytes, 0xFFFF_FFFF), min(quota_bytes, _UNLIMITED)) + request
 
 

@@ -19,7 +19,7 @@ def bounds(key: bytes, range_end: bytes) -> tuple[str, str]:
 
 
 def prefix_of(begin: str, end: str) -> str | None:
-    """The prefix that exactly the keys of a range have; None: there is none."""
+    """The prefix that exactly the keys of a range have, or None if there is none."""
     if (begin, end) == ("\0", END):
         return ""
     head = begin.rstrip("\xff")

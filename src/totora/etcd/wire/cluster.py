@@ -10,7 +10,10 @@ from .message import UNSIGNED, UNSIGNED_32, Message
 
 
 class Member(Message):
-    """A member of the cluster. name, client_urls: empty if it was never started."""
+    """A member of the cluster.
+
+    name, client_urls: empty if it was never started.
+    """
 
     id: Annotated[int, 1, UNSIGNED, "ID"] = 0
     name: Annotated[str, 2] = ""

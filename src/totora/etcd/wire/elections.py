@@ -23,7 +23,10 @@ class UnlockRequest(Message):
 
 
 class LeaderKey(Message):
-    """Identifies the leader of an election. rev: the revision that created its key."""
+    """Identifies the leader of an election.
+
+    rev: the revision that created its key.
+    """
 
     name: Annotated[bytes, 1] = b""
     key: Annotated[bytes, 2] = b""

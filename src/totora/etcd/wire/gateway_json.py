@@ -1,7 +1,7 @@
 """Encodes and decodes messages as JSON, in the form of etcd's gateway.
 
-Bytes are Base64 text, 64-bit numbers are text, and enumeration values are names. Fields with their default values are left out.
-Requests may also contain 64-bit numbers and enumeration values as numbers, and field names in camel case.
+Bytes are Base64 text, 64-bit numbers are text, and enumeration values are names. Fields with their default values are
+left out. Requests may also contain 64-bit numbers and enumeration values as numbers, and field names in camel case.
 """
 
 from __future__ import annotations
@@ -63,7 +63,10 @@ def _plain(kind: Kind, value: Any) -> Any:
 
 
 def from_json(kind: type[M], data: bytes) -> M:
-    """Decode a message. Unknown fields are ignored, and empty data is a message without fields. Raises InvalidMessage."""
+    """Decode a message.
+
+    Unknown fields are ignored, and empty data is a message without fields. Raises InvalidMessage.
+    """
     try:
         value = msgspec.json.decode(data or b"{}")
     except (msgspec.DecodeError, UnicodeDecodeError) as error:
@@ -74,7 +77,10 @@ def from_json(kind: type[M], data: bytes) -> M:
 
 
 def requests_from_json(kind: type[M], body: bytes, *, is_stream: bool) -> list[M]:
-    """Decode the body of a call. is_stream: it may contain several requests. Raises InvalidMessage."""
+    """Decode the body of a call.
+
+    is_stream: it may contain several requests. Raises InvalidMessage.
+    """
     parts = list(_split(body)) if is_stream else []
     requests = [from_json(kind, part) for part in parts or [body]]
     for request in requests:

@@ -5,8 +5,8 @@
         lease: Annotated[int, 3] = 0
         prev_kv: Annotated[bool, 4] = False
 
-An annotation contains the number of the field, and its name in the definition if that differs. So one definition serves the type
-checkers, protobuf (`protobuf`) and JSON (`gateway_json`).
+An annotation contains the number of the field, and its name in the definition if that differs. So one definition serves
+the type checkers, protobuf (`protobuf`) and JSON (`gateway_json`).
 """
 
 from __future__ import annotations

@@ -1,6 +1,7 @@
 """Encodes and decodes messages in the binary format of protobuf (https://protobuf.dev/programming-guides/encoding).
 
-A protobuf package in the user's process could conflict with the version that another library needs, so totora has its own codec.
+A protobuf package in the user's process could conflict with the version that another library needs, so totora has its
+own codec.
 """
 
 from __future__ import annotations
@@ -59,8 +60,8 @@ def encode(message: Message) -> bytes:
 
 
 _Write: TypeAlias = tuple[bytes, Callable[[Any], bytes] | None, bool, bool]
-"""How to encode a field: its tag (the number and the wire type), a function that encodes its value, whether it is repeated with a
-tag for each value, and whether None means that it is absent. None as the function: the value is bytes.
+"""How to encode a field: its tag (the number and the wire type), a function that encodes its value, whether it is
+repeated with a tag for each value, and whether None means that it is absent. None as the function: the value is bytes.
 """
 
 
@@ -187,7 +188,9 @@ def _after_unknown(wire_type: int, at: int, end: int) -> int:
 _SHIFTS: Final = tuple(
     (shift, sum(128 << other for other in range(0, shift, 7))) for shift in range(7, 70, 7)
 )
-"""For each byte of a number after the first: its position, and the sum of the bits that mark the bytes before it as continued."""
+"""For each byte of a number after the first: its position, and the sum of the bits that mark the bytes before it as
+continued.
+"""
 
 
 def _long_varint(data: bytes | memoryview, at: int) -> tuple[int, int]:

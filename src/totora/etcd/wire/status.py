@@ -54,7 +54,11 @@ HTTP_STATUS: Final[dict[int, int]] = {
 
 @encoded_as("totora.etcd.wire.status:EtcdError")
 class EtcdError(Exception):
-    """An error of etcd's API. code: its status code (`Code`). text: its text, as etcd sends it."""
+    """An error of etcd's API.
+
+    code: its status code (`Code`).
+    text: its text, as etcd sends it.
+    """
 
     def __init__(self, code: int, text: str) -> None:
         super().__init__(code, text)

@@ -15,7 +15,10 @@ WHOLE_BYTES_MAX: Final = 256 << 10
 
 
 def json_parts(kind: type[Message], data: bytes | memoryview, start: bytes = b"") -> Iterator[bytes]:
-    """The JSON of a valid message. start: small fields of the message that precede `data`."""
+    """The JSON of a valid message.
+
+    start: small fields of the message that precede `data`.
+    """
     nested = (
         {field.number: field for field in fields_of(kind) if _can_be_large(field)}
         if len(data) > WHOLE_BYTES_MAX

@@ -46,7 +46,9 @@ class Authorizer:
         return self.check(right, origin)
 
     async def prepare_stream(self, right: Right, origin: Request) -> None:
-        """Catch up for a stream that `try_now` has not accepted. Raises RaftError or EtcdError if it needs another member.
+        """Catch up for a stream that `try_now` has not accepted.
+
+        Raises RaftError or EtcdError if it needs another member.
 
         Clients give up a watch whose token is refused, so only a member with the current state may refuse one.
         """

@@ -76,7 +76,7 @@ class Tokens:
         return token
 
     def _expiry_ms(self) -> int:
-        """The Unix time at which a new token expires; 0: never."""
+        """The Unix time at which a new token expires, or 0 if it never does."""
         if self._ttl_s is None:
             return 0
         step_ms = max(1, int(self._ttl_s * 1_000 / STEPS))

@@ -55,7 +55,7 @@ class GuardedWatches:
         self._origin, self._send_response, self._end_response = exchange.request, send, end
         self._stream = watches.open(self._send, exchange.has_room, self._refusal)
         self._user: User | None = None
-        """The user that created the watches; None: there were none yet."""
+        """The user that created the watches, or None if there were none yet."""
         self._access = store.access
         """The rights that permit all watches of the stream."""
         self._held: list[bytes] = []
@@ -109,7 +109,7 @@ class GuardedWatches:
         self._stream.close()
 
     def _refusal(self, request: WatchCreateRequest) -> str:
-        """The reason why a watch is not created; empty: there is none."""
+        """The reason why a watch is not created, or empty if there is none."""
         try:
             user = self._authorizer.check(_RIGHT, self._origin)
         except EtcdError as error:
