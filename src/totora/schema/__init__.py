@@ -2,7 +2,7 @@
 
 The package uses these words:
 
-- A *record* is a class with fields, such as a dataclass, a `msgspec.Struct` or a pydantic model.
+- A *record* is a class with fields, such as a dataclass, a msgspec struct or a pydantic model.
 - A *program* or *release* is one edition of the user's code. "Release 0.6.0" means one of totora.
 - A *mark* ties a change to a *version* of the program, as `since=2` or `added={"note": 2}` does.
 - The version *in force* is the one that the cluster has activated. Changes with a later mark cannot be used yet.
