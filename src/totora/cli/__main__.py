@@ -1,4 +1,4 @@
-"""`python -m totora.cli`."""
+"""Runs the command line for `python -m totora.cli`."""
 
 from .main import main
 

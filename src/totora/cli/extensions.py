@@ -24,7 +24,10 @@ if TYPE_CHECKING:  # Each command needs only some of these modules.
 
 
 class EtcdSnapshot(Protocol):
-    """A snapshot of etcd that was checked and read. contents: a dataclass with the fields for --json."""
+    """A snapshot of etcd that was checked and read, for `totora restore`.
+
+    contents: a dataclass with the fields for --json.
+    """
 
     contents: Any
 

@@ -275,8 +275,9 @@ class Client(MachineApi[T, ResultT_co, QueryT_contra, AnswerT_co]):
 
     @must_be_awaited()
     async def compare(self, *, timeout_s: float | None = None) -> str | None:
-        """Have all members compare their states after the same entry. Each reads its whole state, while commands
-        continue.
+        """Have all members compare their states after the same entry.
+
+        Each reads its whole state, while commands continue.
 
         Returns a sentence about a difference, also about an earlier one that is not acknowledged. Returns None if they
         agree. Machines in memory are compared by the bytes of their snapshots, which may also differ for equal states.
@@ -298,9 +299,7 @@ class Client(MachineApi[T, ResultT_co, QueryT_contra, AnswerT_co]):
         raise no_member("Client")
 
     def leaders(self) -> NoReturn:
-        """A client is not notified of each leader, so this always raises ConfigurationError. Use `statuses`, or a
-        `Node`.
-        """
+        """A client is not notified of leaders, so this always raises ConfigurationError. Use `statuses`."""
         raise no_member("Client")
 
     def _address_of(self, id: NodeId) -> Address:

@@ -154,8 +154,7 @@ class LogApi(Lifecycle, Generic[T]):
         receiver: object,
         wake: Wake,
     ) -> Callers[T]:
-        """Add an entry to the request group of `waiters`, or to a new one if it does not fit. Return the group's
-        callers.
+        """Add an entry to the request group of `waiters`, or to a new one, and return the callers of that group.
 
         `propose` has a copy of this code, to save a function call for each entry.
         """

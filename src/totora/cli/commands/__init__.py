@@ -177,7 +177,10 @@ class _LazyCommands(Commands):
 )
 @click.version_option(__version__, message="totora %(version)s")
 def totora() -> None:
-    """Runs when the command is imported. Later garbage collections skip the objects of the imports."""
+    """Enable the garbage collector again, after the module of the chosen command has been imported.
+
+    Later collections skip the objects that the imports have created.
+    """
     if not gc.isenabled():
         gc.freeze()
         gc.enable()

@@ -29,10 +29,13 @@ from ..support.text import count, to_json, why
 
 GROUP_LINES: Final = 256
 GROUP_CHARACTERS: Final = 8_192
-"""At most 32 KiB of UTF-8, which every transport sends as one request."""
+"""The maximum number of characters in a group of several lines.
+
+That is at most 32 KiB of UTF-8, which every transport sends as one request.
+"""
 
 IN_FLIGHT_MAX: Final = 16
-"""Groups that were sent and are not acknowledged yet."""
+"""The maximum number of groups of lines that are sent and not acknowledged yet."""
 
 LAST_ANSWERS_S: Final = 1.0
 """After Ctrl-C, the command waits this long for the outcome of lines that it has sent."""
@@ -88,9 +91,10 @@ class _Group:
 
 
 class _Appending:
-    """One run of the command.
+    """Sends the lines of one run of `totora append`, and counts their outcomes.
 
-    acknowledged: the number of committed lines. unknown: the number of lines that were sent and have no outcome yet.
+    acknowledged: the number of committed lines.
+    unknown: the number of lines that were sent and have no outcome yet.
     """
 
     def __init__(self, source: Source, options: ClusterOptions, display: Display) -> None:
@@ -147,7 +151,7 @@ class _Appending:
                     return
                 self._append(group, failure)
                 if group.is_large:
-                    # The cluster may refuse it for its size. No later line may be appended then.
+                    # The cluster may refuse a long line for its size. No later line may be appended then.
                     await self._at_most(0)
         except (Failed, OSError):
             await self._at_most(0)
@@ -209,12 +213,12 @@ class _Appending:
     # -- the summary
 
     def account(self) -> str:
-        """The outcome of the lines, after a failure."""
+        """Say how many lines were appended, and how many have an unknown outcome, for the message after a failure."""
         done = f"{count(self.acknowledged, 'line')} appended" if self.acknowledged else "nothing was appended"
         return f"{done}, the outcome of {self.unknown:,} more is unknown" if self.unknown else done
 
     def summary(self) -> str:
-        """The outcome of the lines, after a success."""
+        """Say how many lines were appended, where and how fast, for the message after a success."""
         if self._first is None or self._last is None:
             return "no lines, nothing appended"
         first, last = self._first.index, self._last.index

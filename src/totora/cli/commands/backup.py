@@ -97,7 +97,7 @@ def backup(
 
 
 class _RestoreCommand(click.Command):
-    """Also accepts the switches of etcdutl with a value, as in `--skip-hash-check=true`."""
+    """The command `totora restore`, which also accepts etcdutl's switches with a value: `--skip-hash-check=true`."""
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         words: list[str] = []
@@ -348,7 +348,10 @@ def _is_from_sqlite(file: Path) -> bool:
 
 
 def _refuse_other_sql(file: Path, service: str | None) -> None:
-    """The file is no SQLite database."""
+    """Explain the mistake if a file that is no SQLite database was probably meant as one.
+
+    Raises Failed if the file is a script of SQL, or if --objects was given.
+    """
     from ..sql.input import is_script  # Other commands of this module need nothing of SQLite.
 
     if is_script(file):
@@ -371,7 +374,10 @@ def _is_from_etcd(file: Path) -> bool:
 def _members(
     id: NodeId | None, address: Address | None, nodes: dict[NodeId, Address] | None, flags: Flags, source: str
 ) -> tuple[NodeId, dict[NodeId, Address]]:
-    """This node and all members of a cluster that begins with the data of another system. source: for messages."""
+    """Return the ID of this node and all members, for a cluster that begins with the data of SQLite or etcd.
+
+    source: a description of that data, for error messages.
+    """
     if id is None and address is None and nodes is None:
         named = founders(flags)
         return named.id, named.nodes
@@ -409,7 +415,11 @@ def _print_import(
     write: bool,
     as_json: bool,
 ) -> None:
-    """contents: a dataclass with the fields for --json. lines: the same as text."""
+    """Print the outcome of restoring a SQLite file or a snapshot of etcd.
+
+    contents: a dataclass that describes the data, for --json.
+    lines: the same description as text.
+    """
     where = format_address(members[id])
     if as_json:
         begun = {"written": write, "data": str(data), "id": id, "address": where, "file": str(file)}
@@ -445,7 +455,10 @@ def _showing(step: str, found: Backup) -> AbstractContextManager[None]:
 
 
 def _load_rows(found: Backup, details: Details) -> None:
-    """Checksums do not show that SQLite accepts the states that a restore keeps. Raises StorageError."""
+    """Check that SQLite can load the saved states of a backup, which their checksums do not show.
+
+    Only the states that a restore keeps are loaded. Raises StorageError.
+    """
     states = [] if details.checkpoint is None else [state_of(found.checkpoint())]
     if details.snapshot is not None and not details.checkpoint_replaces_log:
         states.append(found.snapshot()[1])

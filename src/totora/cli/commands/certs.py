@@ -61,7 +61,7 @@ def certs(
     renew: bool,
     as_json: bool,
 ) -> None:
-    """See `_HELP`."""
+    """Create or renew the named certificates, and create a CA if the directory has none."""
     if find_spec("cryptography") is None:
         raise Failed("this command is an extra: pip install 'totora[certs]'")
     from ..support.certificates import CA, Authority, alternative_names

@@ -152,7 +152,7 @@ def _summary(history: list[Operation], verdict: Verdict, parts: dict[str, Part])
 
 
 def _part_lines(key: str, size: int, part: Part) -> list[str]:
-    """Describe the smallest part of one key as text."""
+    """Describe the smallest part of one key's history that is not linearizable."""
     number = len(part.operations)
     before = "whatever it held before" if part.anything_before else "which is absent at first"
     these = "this one" if number == 1 else f"these {number:,}"

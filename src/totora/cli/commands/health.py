@@ -57,10 +57,10 @@ def health(address: Address, live: bool, wait: float | None, security: Security)
 
 
 def _problem(address: Address, path: str, security: Security) -> Explanation | None:
-    """The reason why the check fails; None: it succeeds."""
+    """Ask the node's HTTP port for this path. Return why the check fails, or None if it succeeds."""
     contexts = security.contexts()
     if contexts is not None and is_loopback(address[0]):
-        # Only a node that listens on all addresses encrypts its answers on this one.
+        # Try without TLS first, because a node that listens only on loopback does not encrypt this port by default.
         problem = _ask(address, path, None)
         if problem != Explanation(_ENCRYPTED):
             return problem

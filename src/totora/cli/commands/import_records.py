@@ -34,7 +34,7 @@ from ..support.text import count, to_json
 from ..support.user_code import import_named, objects_in, objects_option
 
 CONFLICTS_SHOWN_MAX: Final = 10
-"""A dry run and lines of the past show all."""
+"""The maximum number of conflicts that an import prints. A dry run, and a file of `export --at`, show all."""
 
 
 @click.command("import")

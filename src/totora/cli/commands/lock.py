@@ -32,8 +32,11 @@ SILENT_S: Final = 3.0
 """After this time, the command prints what it is waiting for."""
 
 GRACE_S: Final = 5.0
-"""Time between SIGTERM and SIGKILL for the command. If the lock was lost, it is a tenth of the lease, because others can get
-the lock a fifth of the lease later."""
+"""The time between SIGTERM and SIGKILL for the user's command.
+
+If the lock was lost, the command gets a tenth of the lease instead, because others can get the lock a fifth of the
+lease later.
+"""
 
 _LOCK: Final = """Wait for the lock NAME, run COMMAND while holding it, and exit with the exit code of COMMAND.
 
@@ -74,7 +77,7 @@ waiting is over. TOTORA_PERIOD contains the start of the period. TOTORA_TOKEN an
 
 
 def _holding(command: F) -> F:
-    """Add the arguments and options that all these commands have."""
+    """Add the arguments and options that `totora lock`, `totora elect` and `totora once` share."""
     for option in (
         click.option(
             "--ttl",
@@ -113,7 +116,7 @@ def lock(
     places: int,
     wait_s: float | None,
 ) -> None:
-    """See `_LOCK`."""
+    """Wait for a lock, run the user's command while holding it, and exit with that command's exit code."""
 
     async def holding() -> int:
         client, batteries = _open(options)
@@ -143,7 +146,7 @@ def lock(
 )
 @cluster_options(timeout_help=None, has_json=False)
 def elect(options: ClusterOptions, name: str, command: tuple[str, ...], ttl: float, note: str | None) -> None:
-    """See `_ELECT`."""
+    """Run the user's command whenever this host wins the election, until that command ends by itself."""
 
     async def competing() -> int:
         client, batteries = _open(options)
@@ -198,7 +201,7 @@ def once(
     offset_s: int,
     wait_s: float | None,
 ) -> None:
-    """See `_ONCE`."""
+    """Run the user's command unless it has already succeeded on some host in this period."""
     if not 0 < per_s <= PERIOD_MAX_S:
         raise click.BadParameter("a period is between 1s and 366d.", param_hint="'--per'")
     if offset_s >= per_s:
@@ -250,7 +253,7 @@ def _open(options: ClusterOptions) -> tuple[Client[Any], Batteries]:
 
 
 async def _acquired(client: Client[Any], waiting: str, acquiring: Coroutine[Any, Any, Held]) -> Held:
-    """The result of `acquiring`. If that takes long, print the reason."""
+    """Wait until `acquiring` has got the lock, and return its result. If that takes long, print the reason."""
     explaining = asyncio.create_task(_explain(client, waiting))
     try:
         return await acquiring
@@ -259,7 +262,10 @@ async def _acquired(client: Client[Any], waiting: str, acquiring: Coroutine[Any,
 
 
 async def _explain(client: Client[Any], waiting: str, *, is_quiet: bool = False) -> None:
-    """Print the reason for waiting after some time. is_quiet: only if it is a problem of the cluster."""
+    """Print why the command is still waiting, after `SILENT_S`.
+
+    is_quiet: print only a problem of the cluster, and not that others hold the lock.
+    """
     await asyncio.sleep(SILENT_S)
     problem = why_unavailable(await client.statuses())
     if problem or not is_quiet:

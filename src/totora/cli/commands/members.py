@@ -27,7 +27,7 @@ STYLES: Final = {"joining": "33", "leaving": "33", "learner": "2"}
 
 
 class _Lease(ParamType[float | None]):
-    """A duration, or "off"."""
+    """The type of the argument for the leader lease: a number of seconds, or "off"."""
 
     name = "seconds"
 
@@ -208,7 +208,7 @@ async def _watch(client: Client[Any], new_member: NodeId | None) -> None:
 
 
 def _progress(status: NodeStatus, new_member: NodeId) -> str | None:
-    """Describe the progress of a new node. None: there is no progress to report, or `status` is not the leader's."""
+    """Describe the progress of a new node. Return None if there is none to report, or `status` is not the leader's."""
     for peer in status.peers:
         if peer.id == new_member and peer.match_index is not None:
             if peer.refused is not None and not peer.linked:

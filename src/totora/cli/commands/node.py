@@ -35,7 +35,7 @@ if TYPE_CHECKING:
     from ..supervision.leader_task import LeaderTask
 
 _Server: TypeAlias = AbstractAsyncContextManager[object]
-"""Opens an additional port of a node."""
+"""A context manager that keeps an additional port of a node open."""
 
 RUNS_HELP: Final = """Run one node until SIGTERM or Ctrl-C, and log its events on stderr.
 """
@@ -53,7 +53,7 @@ peer, term, leader, address and cause.
 @click.command(cls=NodeCommand, help=RUNS_HELP + DISCOVERY_AND_JSON_HELP)
 @node_options
 def node(**values: Any) -> None:
-    """See `RUNS_HELP`."""
+    """Run a node with a log of text, until SIGTERM or Ctrl-C."""
     options = NodeOptions(**values)
     with own_directory(options):
         run_node(options, None, Settings())
@@ -73,8 +73,9 @@ def run_node(
 ) -> NoReturn:
     """Run a node until SIGTERM or Ctrl-C, and raise SystemExit. Otherwise raises the error that stopped it.
 
-    objects: None: the node has `machine`, or else a log of text.
-    companion: runs while the node does. If it returns an exit code, the node stops.
+    objects: the replicated objects. With None, the node has `machine`, or else a log of text.
+    companion: a task, such as the user's web server, that runs while the node does. If it returns an exit code, the
+        node stops.
     program: the state of the companion, which the node publishes.
     combine: makes the argument `objects` of the node.
     """
@@ -111,7 +112,7 @@ def run_node(
         # Liveness probes need an answer while the node looks for the others or opens its log.
         async with monitor(node), AsyncExitStack() as after_node, node:
             faults = node._faults
-            # Before the next `await`, so that no check finds the host ready without its command.
+            # Set this before the next `await`, so that no check finds the host ready without the user's command.
             faults.program = program
             async with etcd_server:
                 note_start()
@@ -151,7 +152,11 @@ def _monitor(security: Security, http: ListenerOptions | None) -> Callable[[Node
 
 @contextmanager
 def own_directory(options: NodeOptions) -> Generator[None]:
-    """Replace the error that describes how to change the types of a program, for commands that have none."""
+    """Give a clearer error if the data directory was written by another program.
+
+    The usual error explains how to change the types of a program, but `totora node` and `totora serve` run no program
+    of the user.
+    """
     try:
         yield
     except ConfigurationError as error:

@@ -63,13 +63,20 @@ Options override the arguments of the Service, which override variables. This al
 """
 
 DRAIN_S: Final = 4.0
-"""The balancer of deploy/haproxy.cfg needs two failed checks, one second apart."""
+"""The default of --drain: how long a host reports that it is not ready before its web server gets SIGTERM.
+
+The load balancer of deploy/haproxy.cfg needs two failed checks, one second apart.
+"""
 
 _CLUSTER_OPTIONS: Final = ("node_id", "discover", "join", *ClusterConfig.__struct_fields__)
 
 
 def _load(context: click.Context, parameter: click.Parameter, name: str) -> Service | None:
-    """Import the service and set the variables, before click reads them. None: a child process imports it."""
+    """Import the user's service, and put its configuration into environment variables before click reads those.
+
+    With --dev, the variables are removed instead. Its first process gets None, because only the child that runs the
+    node imports the service.
+    """
     if IS_POSIX:
         inherited()  # Before the module can change anything.
     if not context.params["dev"]:
@@ -81,7 +88,7 @@ def _load(context: click.Context, parameter: click.Parameter, name: str) -> Serv
     if (directory := DevDirectory.inherited()) is not None:
         with directory.reporting_imports():
             imported = import_service(name)
-    # After the import, because the module may load a .env file.
+    # --dev ignores any configured cluster. Remove its variables after the import, which may load a .env file.
     for field in ClusterConfig.__struct_fields__:
         os.environ.pop(variable_of(field), None)
     return imported
@@ -152,7 +159,7 @@ def run(
     probe: ServerProbe | None,
     **values: Any,
 ) -> None:
-    """See `_HELP`."""
+    """Run a node for the user's service, and the user's command beside it if there is one."""
     options = NodeOptions(**values)
     if probe is not None and (dev or not command):
         raise click.UsageError("--probe needs a COMMAND after --, and does not work with --dev")
@@ -185,7 +192,10 @@ def run(
 
 
 def _require_no_node_above(data: Path) -> None:
-    """A node that starts within the directory of another one ignores its data, and would look healthy without it."""
+    """Refuse, or warn about, a data directory that lies directly within the data directory of another node.
+
+    A node that starts there ignores the data above it, and would look healthy without it.
+    """
     above = Path(os.path.abspath(data)).parent
     if not os.path.isfile(above / IDENTITY):
         return
@@ -202,7 +212,7 @@ def _require_no_node_above(data: Path) -> None:
 
 
 def _runner(service: Service, options: NodeOptions) -> partial[NoReturn]:
-    """`run_node` with the arguments that are the same in production and with --dev."""
+    """Return `run_node`, bound to the arguments that are the same in production and with --dev."""
 
     def connect(node: Node[Any]) -> None:
         service._use_beside(node, _client_config(options, node.wait(node.membership)))
@@ -214,7 +224,7 @@ def _runner(service: Service, options: NodeOptions) -> partial[NoReturn]:
 async def _run_command(
     service: Service, start: Callable[..., Awaitable[int]], options: NodeOptions, node: Node[Any]
 ) -> int:
-    """Run the command as a client of the cluster."""
+    """Run the user's command, with the environment variables that make it a client of the cluster."""
     config = _client_config(options, node.membership())
     variables = {**_variables(config), REPLACED_ARGUMENTS: repr(service.config)}
     return await start(variables, on_stop=node._faults.note_stop)
@@ -240,7 +250,7 @@ def _format_nodes(nodes: dict[NodeId, Address]) -> str:
 
 
 def _run_reloader(options: NodeOptions, command: Sequence[str], grace_s: float) -> None:
-    """The first process of --dev."""
+    """Run the parent process of --dev, which starts the node and the user's command, and restarts the node on edits."""
     context = click.get_current_context()
     for option in context.command.params:
         if option.name in _CLUSTER_OPTIONS and context.params[option.name]:
@@ -263,7 +273,7 @@ def _free_address() -> Address:
 
 
 def _run_dev_node(service: Service, options: NodeOptions, directory: DevDirectory) -> None:
-    """The second process of --dev."""
+    """Run the node of --dev, in the child process that the reloader has started."""
 
     async def report_start(node: Node[Any]) -> int:
         directory.set_status("started")

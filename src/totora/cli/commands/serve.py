@@ -30,7 +30,7 @@ services use them with totora.objects.Batteries. With --etcd, the node also serv
     help="Maximum size of etcd's keys and values, with their history. Default: 2 GiB.",
 )
 def serve(etcd_quota_bytes: int | None, **values: Any) -> None:
-    """See `_SERVES`."""
+    """Run a node with keys, locks and a job queue, until SIGTERM or Ctrl-C."""
     options = NodeOptions(**values)
     store = Etcd(quota_bytes=etcd_quota_bytes or QUOTA_BYTES)
     with own_directory(options):

@@ -45,7 +45,7 @@ _MAY_HAVE_COMMITTED: Final = "the transaction may have taken effect: read the ro
 
 
 class _SqlCommand(click.Command):
-    """An argument that begins with a line of comment is no option."""
+    """The command `totora sql`, which does not mistake SQL that begins with a `--` comment line for an option."""
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         words = [f" {word}" if word.startswith("--") and "\n" in word else word for word in args]
@@ -86,7 +86,11 @@ def sql(options: ClusterOptions, text: str | None, write: bool, name: str) -> No
 def _transact(
     execute: Callable[[list[Part]], Iterator[Result]], parts: list[Part], has_keys: bool
 ) -> tuple[list[Result], int | None]:
-    """See `counted`. It prints nothing, because a slow reader of the output would keep the other writers waiting."""
+    """Execute the statements in one transaction, and commit it.
+
+    Returns their results, and the total of changed rows if that is known. Nothing is printed here, because a slow
+    reader of the output would keep the other writers waiting.
+    """
     _, *results, indirect = execute(
         [Part(0, "BEGIN IMMEDIATE"), *parts, Part(0, INDIRECT_TABLES.format(has_keys))]
     )
@@ -101,7 +105,10 @@ def _transact(
 
 
 def _results_of(options: ClusterOptions, db: Connection, parts: list[Part]) -> Iterator[Result]:
-    """Raises Failed if a statement has had no effect, and OutcomeUnknown."""
+    """Execute the statements, and yield the result of each.
+
+    Raises Failed if a statement has failed without an effect, and OutcomeUnknown.
+    """
     done = 0
     try:
         for answer in answers_to(db, [part.text for part in parts]):
@@ -120,7 +127,10 @@ def _results_of(options: ClusterOptions, db: Connection, parts: list[Part]) -> I
 
 
 def _print_committed(options: ClusterOptions, results: Sequence[Result], changes: int | None) -> None:
-    """An error here must not cause the exit code 1, which would say that nothing was changed."""
+    """Print the results of a committed transaction.
+
+    An error of the output is only a warning, because the exit code 1 would say that nothing was changed.
+    """
     lines = ["committed" if changes is None else f"committed; {count(changes, 'row')} changed"]
     try:
         for result in results:

@@ -101,7 +101,7 @@ def state(
 def _key_in(
     wanted: WantedKey, owners: Sequence[str], attributes: Sequence[str], owner: str, table: Attribute
 ) -> Any:
-    """The key of the wanted row of a table; None: it is not selected, or cannot have that key."""
+    """Convert --key to the key type of a table. Return None if the table is not selected, or cannot have that key."""
     is_shown = is_selected(owner, owners) and (not attributes or table.public in attributes)
     return wanted.of_type(get_args(table.hint)[0]) if is_shown else None
 
@@ -129,7 +129,7 @@ def _views(
 
 
 def _lines(label: str, view: View) -> Iterator[str]:
-    """One line for each row, so that tools such as grep find it with its key."""
+    """Format an attribute with one line for each row, so that tools such as grep find a row with its key."""
     if not view.rows:
         yield f"{label} = {to_json(view.decoded())}"
     for key, row in view.decoded_rows():

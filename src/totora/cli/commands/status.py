@@ -123,13 +123,13 @@ def status(options: ClusterOptions, explain: bool, check: bool, stopping: NodeId
 
 
 def _own_problems(options: ClusterOptions) -> list[str]:
-    """No node has a fault if the certificate of a client expires."""
+    """Return a sentence for each expiring certificate of this command itself, which no node would report."""
     contexts = options.security.contexts()
     return [] if contexts is None else expiring_in(contexts[1])
 
 
 def _check_stop(options: ClusterOptions, id: NodeId) -> None:
-    """Raises Failed if the cluster needs this node."""
+    """Carry out --can-stop: print that the node can be stopped, or raise Failed if the cluster needs it."""
     why = ask(options, lambda client: _why_not_stop(client, id, options.timeout_s))
     if why is not None:
         raise Failed(with_values(f"do not stop node {id}: {why.text}", reason=why.reason or "other"))
@@ -137,7 +137,11 @@ def _check_stop(options: ClusterOptions, id: NodeId) -> None:
 
 
 async def _why_not_stop(client: Client[Any], id: NodeId, timeout_s: float) -> Explanation | None:
-    """Followers are always a little behind a busy leader. So they must reach what was committed at the first answers."""
+    """Wait until the cluster can do without node `id`, and return None. At the timeout, return why it cannot.
+
+    Followers are always a little behind a busy leader. So they only need to reach what was committed when the nodes
+    first answered.
+    """
     found: Statuses = await client.statuses(timeout_s=timeout_s)
     commit_index = max(
         (each.commit_index for each in found.values() if isinstance(each, NodeStatus)), default=0
@@ -175,7 +179,7 @@ def report(
 ) -> list[str]:
     """Return a table of the nodes, and the problems below it.
 
-    width: the width of the terminal. None: the output is not a terminal.
+    width: the width of the terminal, or None if the output is not a terminal.
     """
     rows = [_row(id, nodes[id], status) | {"version": _version(id, found)} for id, status in found.items()]
     columns = _fitting_columns(rows, width, has_versions=bool(describe_release(found)))

@@ -26,7 +26,7 @@ RUNNING_COMMAND_S: Final = 120.0
 
 
 class _Which(NamedTuple):
-    """The ID of one timer, or the name of a command. The other one is 0 or empty."""
+    """The timers that --cancel selects: one by its ID, or all of a command. The unused field is 0 or empty."""
 
     id: int
     command: str
@@ -87,7 +87,10 @@ async def _list(options: ClusterOptions, whole: Objects, command: str) -> None:
 
 
 async def _all_pending(schedules: Schedules, command: str) -> AsyncIterator[Pending]:
-    """Each page shows another moment, so a repeating timer may be on several. It is yielded once."""
+    """Yield the pending timers page by page, or only those of `command` if it is not empty.
+
+    Each page shows another moment, so a repeating timer may be on several. It is yielded once.
+    """
     repeating: set[int] = set()
     after: tuple[int, int] | None = None
     while True:

@@ -37,11 +37,11 @@ from ..support.user_code import import_named, objects_in, objects_option
 _WORDS: Final = "totora.undo.words"
 
 _CONNECTING: Final = ("--objects", "--nodes", "--timeout", "--tls-", "--insecure-plaintext")
-"""The beginnings of the options that every undo in this cluster needs."""
+"""The prefixes of the options that say how to reach the cluster. A suggested `totora undo` repeats them."""
 
 
 class _KeepsWords(click.Command):
-    """Keeps the arguments as they were given, for `_command_to_write`."""
+    """A command that keeps its arguments as they were typed, so that it can suggest a similar command line."""
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         ctx.meta[_WORDS] = list(args)
@@ -205,7 +205,10 @@ async def _index_of(history: History, first: Wanted | None) -> LogIndex:
 
 
 async def _read_history(whole: Objects, plan: Plan, history: History, mistake: Mistake) -> LaterChanges:
-    """Raises Failed unless the log has the mistake, and all changes since."""
+    """Read the log from the first entry to undo, and collect what those entries and all later ones have changed.
+
+    Raises Failed unless the log has the entries to undo, and all changes since.
+    """
     end = await history.end()
     for index in *(last for _, last in mistake.ranges), mistake.until:
         if isinstance(index, int) and index > end:
@@ -230,14 +233,18 @@ def _require_complete(later: LaterChanges) -> None:
 
 
 def _command_to_write(words: Sequence[str], end: LogIndex | None, seen: LogIndex) -> str:
-    """end: that of a range for which the user has given none."""
+    """Return the command line that writes the plan which the user has just seen.
+
+    end: the index for --to, if the user has given --from without it.
+    seen: the last entry that the plan has read.
+    """
     kept = [each for each in words if each != "--write" and not each.startswith("--seen=")]
     added = [] if end is None else [f"--to={end}"]
     return shlex.join(["totora", "undo", *kept, *added, f"--seen={seen}", "--write"])
 
 
 def _connecting_options(words: Sequence[str]) -> list[str]:
-    """Those among the arguments of the current command, with their values."""
+    """Return the options among the current command's arguments that say how to reach the cluster, with their values."""
     options = (each for each in click.get_current_context().command.params if isinstance(each, click.Option))
     with_value = {name for each in options if not each.is_flag for name in each.opts}
     found: list[str] = []

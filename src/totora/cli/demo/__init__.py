@@ -1,4 +1,4 @@
-"""`totora demo`.
+"""`totora demo` runs a cluster on this host, kills its leader, and checks that no acknowledged entry is lost.
 
 - `cluster`: starts, watches, kills and stops node processes on this host.
 - `command`: `totora demo`: three node processes replicate a text.

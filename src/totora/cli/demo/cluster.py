@@ -21,7 +21,7 @@ STOP_S: Final = 10.0
 """The maximum time for a node to close its log. It is reached only if the node hangs."""
 
 PORTS: Final = range(20_000, 32_000)
-"""Ports below the range that the system uses for outgoing connections."""
+"""The ports for the demo's nodes. They lie below the range that the system uses for outgoing connections."""
 
 _STATUS: Final = msgspec.json.Decoder(NodeStatus)
 
@@ -33,7 +33,8 @@ class NodeFailed(Exception):
 class NodeProcess:
     """The process of a node, and the last status that it reported.
 
-    status: None before the first report and after `kill`. stop_requested: whether the process was told to end.
+    status: None before the first report and after `kill`.
+    stop_requested: whether the process was told to end.
     ended: called when the process has ended.
     """
 

@@ -25,7 +25,10 @@ class Proposer(Protocol):
 
 @dataclass(frozen=True, slots=True)
 class TakeOver:
-    """The first acknowledgement of a line in a later term. at_s: its time on the monotonic clock."""
+    """The first acknowledgement of a line by a new leader.
+
+    at_s: its time on the monotonic clock.
+    """
 
     at_s: float
     term: Term

@@ -49,9 +49,10 @@ def _quoted(value: str) -> str:
 def compare(
     logs: Mapping[NodeId, Sequence[Entry[str]]], lines: Sequence[str], acknowledged: Acknowledged
 ) -> list[Finding]:
-    """Compare the logs with the acknowledged lines, and return the first findings for each log. Empty: all logs are correct.
+    """Compare the logs with the acknowledged lines, and return the first differences of each log, if there are any.
 
-    A log is correct if every acknowledged line is at its index and in the order of the input, and if all logs are equal. Other
+    A log is correct if every acknowledged line is at its index and in the order of the input, and if all logs are
+    equal. Other
     entries must be lines with an unknown outcome, each at most once.
     """
     findings: list[Finding] = []

@@ -60,7 +60,7 @@ class Scene:
         return self.acknowledged / self.total
 
     def state(self, id: NodeId) -> str:
-        """Return the mark of the node, or its role if it has no mark."""
+        """Return what the display shows for a node: a state such as "killed" if it has one, and otherwise its role."""
         status = self.nodes[id]
         if id in self.marks:
             return self.marks[id]

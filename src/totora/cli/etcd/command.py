@@ -71,7 +71,7 @@ class _GoCommand(click.Command):
     ],
 )
 def etcd(given: dict[str, str]) -> None:
-    """See `_HELP`."""
+    """Run a node that serves etcd's API, configured by etcd's flags, variables or configuration file."""
     if missing := [package for package in ("bcrypt", "h11", "hpack") if find_spec(package) is None]:
         raise Failed(f"the package {missing[0]} is missing: pip install 'totora[etcd]'")
     from ...etcd.server.cluster import VERSION
@@ -121,7 +121,8 @@ async def running_member(
         bind=bind,
         tls=configuration.tls,
         settings=configuration.settings,
-        # With these ports the node permits plain text. The default URLs are on loopback, so the operator has written http.
+        # A node that is given `ports` permits unencrypted traffic. That is intended here: the default URLs are on
+        # loopback, so the operator has chosen http for any other.
         ports=partial(node_ports, data, configuration.tls, other_binds, files_to_hide(data)),
     )
     server = serve(
@@ -146,7 +147,10 @@ async def running_member(
 
 
 async def _advise_if_not_joined(node: Node[Any], flags: Flags) -> None:
-    """A first start with wrong flags, while the others did not answer, has stored an ID that no flag can correct."""
+    """Log advice if this member gets no log entries, because its first start has probably gone wrong.
+
+    A first start with wrong flags, while the others did not answer, stores an ID that no flag can correct.
+    """
     with suppress(NodeStopped):
         while True:
             await asyncio.sleep(JOIN_S)

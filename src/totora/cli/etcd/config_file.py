@@ -19,7 +19,7 @@ from .table import KNOWN, SWITCHES
 FILE_BYTES_MAX: Final = 256 << 10
 
 EXPANDED_MAX: Final = 4 * FILE_BYTES_MAX
-"""The number of values and their characters, if each alias is replaced by what it stands for."""
+"""The maximum size of a configuration file with its YAML aliases expanded, in values plus their characters."""
 
 _CLIENT_KEYS: Final = (
     "auto-tls cert-file client-cert-auth client-cert-file client-key-file key-file trusted-ca-file"
@@ -38,7 +38,7 @@ _SECTIONS: Final = {
     },
     "discovery-config": {"endpoints": "discovery-endpoints"},
 }
-"""The flag for each key of a section."""
+"""The nested sections of etcd's configuration file, with the flag that each of their keys stands for."""
 
 _TOP: Final = (
     KNOWN - {flag for keys in _SECTIONS.values() for flag in keys.values()} - {"config-file", "version"}
@@ -47,7 +47,7 @@ _WORDS: Final = {"y": "true", "yes": "true", "on": "true", "n": "false", "no": "
 
 
 class _Loader(yaml.SafeLoader):
-    """Keeps values as they are written, because the flag decides whether `off` or `010` is text."""
+    """A YAML loader that keeps values as they are written, because the flag decides whether `off` or `010` is text."""
 
 
 def _text(loader: _Loader, node: Any) -> str:
@@ -83,17 +83,20 @@ def read_file(file: Path) -> Flags:
 
 
 def _part_text(part: object) -> str:
-    """Only JSON gives values that are not text."""
+    """Convert a value of the file to the text of a flag. Only a file in JSON has booleans, because YAML keeps text."""
     return json.dumps(part) if isinstance(part, bool) else str(part).strip()
 
 
 def _with_joined_surrogates(text: str) -> str:
-    """JSON writes a character beyond U+FFFF as two escapes. PyYAML keeps them apart, as in JSON with comments."""
+    """Join each pair of UTF-16 surrogates into one character. Raises UnicodeError for a lone surrogate.
+
+    JSON writes a character beyond U+FFFF as two escapes. PyYAML keeps them apart, as in JSON with comments.
+    """
     return text.encode("utf-16", "surrogatepass").decode("utf-16")
 
 
 def _entries(file: Path, document: object) -> Iterator[tuple[str, str | None, object]]:
-    """Each key, its flag if it has one, and its value."""
+    """Yield each key of a configuration file with the name of its flag, or None if it is unknown, and its value."""
     for key, value in _items(document, str(file)):
         if key in _SECTIONS:
             for inner, inner_value in _items(value, f"{key} in {file}"):
@@ -110,7 +113,7 @@ def _items(mapping: object, where: str) -> list[tuple[str, object]]:
 
 
 def _load(file: Path) -> object:
-    """The first document."""
+    """Read a configuration file as JSON, or else as YAML, of which only the first document counts. Raises Unusable."""
     try:
         with file.open("rb") as opened:
             data = opened.read(FILE_BYTES_MAX + 1)
@@ -120,7 +123,7 @@ def _load(file: Path) -> object:
         raise Unusable(f"{file} has more than {FILE_BYTES_MAX:,} bytes: give the configuration file of etcd")
     encoding = "utf-16" if data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)) else "utf-8-sig"
     text = data.decode(encoding, "replace")  # Comments may have another encoding.
-    # PyYAML refuses or changes some characters that JSON allows in text.
+    # Try JSON first, because PyYAML refuses or changes some characters that JSON allows in text.
     with suppress(ValueError, RecursionError):
         return json.loads(text, parse_int=str, parse_float=str, parse_constant=str)
     try:
@@ -134,7 +137,10 @@ def _load(file: Path) -> object:
 
 
 def _first_document(file: Path, text: str) -> object:
-    """Aliases are only references until the values are built, so their cost is known before it arises."""
+    """Parse the first YAML document. Raises Unusable if its aliases would expand it beyond `EXPANDED_MAX`.
+
+    The size is checked before the values are built, while aliases are still only references.
+    """
     loader: Any = _Loader(text)
     if not loader.check_node():
         return None

@@ -41,7 +41,10 @@ _LEVELS: Final = {
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Configuration:
-    """Everything except the members and the data directory. `Etcd.listen` describes the fields for the server."""
+    """The configuration of a member that etcd's flags give, except for the list of members and the data directory.
+
+    `Etcd.listen` describes the fields for the server.
+    """
 
     name: str
     binds: list[Address]
@@ -87,7 +90,9 @@ def _log_level(flags: Flags) -> int:
 
 
 def _bcrypt_cost(flags: Flags) -> int:
-    """As in etcd, a cost that bcrypt does not have stands for the default."""
+    """Return the cost for hashing passwords. As in etcd, a value that bcrypt does not support stands for
+    the default.
+    """
     if 4 <= (cost := flags.number("bcrypt-cost", BCRYPT_COST, 0, 1 << 64)) <= 31:
         return cost
     flags.ignore(["bcrypt-cost"], "the cost must be from 4 to 31")
@@ -95,7 +100,10 @@ def _bcrypt_cost(flags: Flags) -> int:
 
 
 def _ignore_others(flags: Flags) -> None:
-    """Note the ignored flags. Those that let clients do more in etcd get the consequence as their reason."""
+    """Record the flags that totora ignores, for a warning in the log.
+
+    If a flag lets clients do more in etcd, the warning says which of their requests will fail.
+    """
     noted = {"enable-v2"} if flags.is_true("enable-v2") else set[str]()
     flags.ignore(noted, "clients of version 2 of the API will fail")
     for name, limit, unit in (

@@ -13,7 +13,7 @@ from ...types import Address, format_address
 from ..support.exits import Unusable
 
 SHOWN_CHARS_MAX: Final = 200
-"""The length of a value in a message."""
+"""The maximum number of characters of a flag's value that an error message shows."""
 
 _TRUE: Final = ("1", "t", "true")
 _FALSE: Final = ("0", "f", "false")
@@ -34,7 +34,7 @@ class Url(NamedTuple):
 
     @property
     def port(self) -> int:
-        """0: any free port."""
+        """The port of the URL, where 0 stands for any free port."""
         return self.address[1]
 
     def at(self, port: int) -> Url:
@@ -46,7 +46,7 @@ class Url(NamedTuple):
 
     @property
     def is_everywhere(self) -> bool:
-        """Whether it stands for all interfaces."""
+        """Whether the host of the URL stands for all network interfaces."""
         return self.address[0] in ("0.0.0.0", "::")
 
     @property
@@ -56,7 +56,10 @@ class Url(NamedTuple):
 
 
 def parse_url(text: str) -> Url | None:
-    """None: it is not `http://host:port` or `https://host:port`. As in etcd, a user, a query and a fragment are ignored."""
+    """Parse `http://host:port` or `https://host:port`. Return None for any other text.
+
+    As in etcd, a user, a query and a fragment are ignored.
+    """
     if (found := _URL.fullmatch(text.strip())) is None:
         return None
     scheme, host, port = found.groups()
@@ -70,11 +73,11 @@ def parse_url(text: str) -> Url | None:
 
 @dataclass(frozen=True, slots=True)
 class Flags:
-    """The flags that have a value. The methods raise Unusable for an invalid one.
+    """The flags of etcd that the operator has set. The methods raise Unusable for an invalid value.
 
     spellings: how the operator has written a flag, if not as `--name`.
     ignored: names for the log, by the reason why they have no effect.
-    file: where the flags are from; empty: the command line and the environment.
+    file: the configuration file that the flags are from. It is empty for the command line and the environment.
     """
 
     values: Mapping[str, str]
@@ -109,7 +112,7 @@ class Flags:
         return [part.strip() for part in self.text(name, default).split(",") if part.strip()]
 
     def choice(self, name: str, *choices: str) -> str:
-        """One of the choices. The first is the default."""
+        """Return the value of a flag that must be one of `choices`. The first of them is the default."""
         if (text := self.text(name, choices[0])) not in choices:
             raise self.invalid(name, " or ".join(choices))
         return text
@@ -121,7 +124,10 @@ class Flags:
         return text in _TRUE
 
     def number(self, name: str, default: int, lowest: int, highest: int) -> int:
-        """A whole number. It may begin with 0x, or with 0 for an octal one. YAML also permits forms such as 8e9."""
+        """Return the value of a flag as a whole number.
+
+        It may begin with 0x, or with 0 for an octal one. YAML also permits forms such as 8e9.
+        """
         text = self.text(name, str(default))
         number: int | None
         try:
@@ -134,14 +140,14 @@ class Flags:
         return number
 
     def duration_s(self, name: str) -> float:
-        """A duration such as `1h30m`."""
+        """Return the value of a flag, such as `1h30m`, in seconds."""
         text = self.text(name).removeprefix("+")
         if len(text) > SHOWN_CHARS_MAX or _PART.sub("", text):
             raise self.invalid(name, "a duration such as 1h30m")
         return sum(float(amount) * _UNITS_S[unit] for amount, unit in _PART.findall(text))
 
     def urls(self, name: str, default: str = "") -> list[Url]:
-        """The different URLs, sorted as etcd sorts them."""
+        """Return the URLs in a flag, without duplicates, and sorted as etcd sorts them."""
         parsed = list(map(parse_url, self.texts(name, default)))
         if None in parsed or (name in self and not parsed):
             raise self.invalid(

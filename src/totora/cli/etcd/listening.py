@@ -50,7 +50,7 @@ def require_no_conflict(flags: Flags) -> None:
 
 
 def is_same_host(first: str, second: str) -> bool:
-    """As in etcd, a name equals its IP addresses."""
+    """Whether two hosts are the same. As in etcd, a name equals each of its IP addresses."""
     return first == second or bool(_resolved(first) & _resolved(second))
 
 
@@ -88,7 +88,7 @@ def _free_port(reserved: ExitStack) -> int:
 
 
 def _advertised(flags: Flags) -> dict[str, str]:
-    """The new values of the flags in which this member advertises port 0."""
+    """Return new values for the flags in which this member advertises port 0, with the port that it listens on."""
 
     def completed(url: Url, listening: str) -> Url:
         urls = listening_urls(flags, listening)

@@ -31,7 +31,7 @@ LOOK_S: Final = 2.0
 
 @dataclass(frozen=True, slots=True)
 class InitialMembers:
-    """The arguments of `Node` about the members."""
+    """The arguments `id`, `nodes` and `join` with which the `Node` of a member is created."""
 
     id: NodeId
     nodes: dict[NodeId, Address]
@@ -43,7 +43,7 @@ def data_directory(flags: Flags) -> Path:
 
 
 def peer_urls(flags: Flags) -> list[Url]:
-    """Where the node listens. Raises Unusable."""
+    """Return the URLs on which the node listens for other members. Raises Unusable if they mix http and https."""
     urls = listening_urls(flags, PEERS)
     if len({url.scheme for url in urls}) > 1:
         raise flags.invalid(PEERS, "only http URLs, or only https URLs")
@@ -105,7 +105,10 @@ def founders(flags: Flags) -> InitialMembers:
 
 
 def _first_start(flags: Flags, tls: ssl.SSLContext | None, *, is_new: bool) -> InitialMembers:
-    """The ID is stored for good, so a running cluster decides it, whatever the state in the flags is."""
+    """Find the ID of this node and the other members, for a start with an empty data directory.
+
+    The ID is stored for good. So if the cluster runs already, it decides the ID, whatever --initial-cluster-state says.
+    """
     # While members run an earlier release, `member add` answers with only one of the URLs that it was given.
     own = _require_listed(flags, all if is_new else any)
     others = list(dict.fromkeys(url.address for _, url in _listed(flags) if url not in own))
@@ -136,9 +139,11 @@ def _founders_if_valid(flags: Flags) -> InitialMembers | None:
 
 
 def _ask(others: Sequence[Address], tls: ssl.SSLContext | None, *, if_running: bool) -> Membership | None:
-    """The members, as a majority confirms them. An outdated list could hide that this member has started before.
+    """Ask the other members for the list of members, as a majority confirms it. Raises RaftError.
 
-    if_running: return None unless one of the others belongs to a cluster. Raises RaftError.
+    An outdated list could hide that this member has started before.
+
+    if_running: return None unless one of the others belongs to a cluster.
     """
 
     async def ask() -> Membership | None:
@@ -153,9 +158,10 @@ def _ask(others: Sequence[Address], tls: ssl.SSLContext | None, *, if_running: b
 
 
 def _place_in(running: Membership, own: Sequence[Url], named: InitialMembers | None) -> InitialMembers:
-    """This member in a running cluster. Raises Failed if it is none, or has lost its data.
+    """Find this member in a running cluster by its URLs. Raises Failed if it is no member, or has lost its data.
 
-    named: what it would be as a founder with its flags. They may have other addresses than the cluster, as with proxies.
+    named: its ID and the members according to its flags, if it is a founding member. The flags may have other addresses
+        than the cluster, as with proxies.
     """
     nodes = {member.id: (member.host, member.port) for member in running.members}
     found = next((each for each in running.members if _is_among(nodes[each.id], own)), None)

@@ -30,7 +30,7 @@ def require_supported(flags: Flags) -> None:
 
 
 def client_context(flags: Flags) -> ssl.SSLContext:
-    """The context for clients and metrics. Raises Unusable, ConfigurationError."""
+    """Return the TLS context of the ports for clients and metrics. Raises Unusable, ConfigurationError."""
     certificate, key = _required(flags, "an https URL for clients", "cert-file", "key-file")
     if flags.is_true("client-cert-auth"):
         _required(flags, flags.spelling("client-cert-auth"), "trusted-ca-file")

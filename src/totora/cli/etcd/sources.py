@@ -42,9 +42,12 @@ def _no_flag(word: str) -> click.UsageError:
 
 
 def collect(given: Mapping[str, str], environment: Mapping[str, str]) -> Flags:
-    """The flags in effect. An empty value stands for the default. Raises Unusable.
+    """Collect etcd's flags from the command line, the environment and a configuration file. Raises Unusable.
 
-    given: the command line. A file replaces it and the variables. Otherwise a flag must not be in both.
+    If a file is named, it alone counts. Otherwise a flag must not be both on the command line and in a variable. An
+    empty value stands for the default.
+
+    given: the flags on the command line.
     """
     variables = {name: value for name, value in environment.items() if name.startswith("ETCD_")}
     if file := given.get("config-file") or variables.get("ETCD_CONFIG_FILE"):

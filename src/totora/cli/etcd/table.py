@@ -50,7 +50,10 @@ SUPPORTED: Final[dict[str, tuple[str, str]]] = {
     "log-level": ("LEVEL", "debug, info (the default), warn, error, panic or fatal."),
     "version": ("", "Print the versions of etcd's API and of totora, and exit."),
 }
-"""The kind of value, and the description. A flag without a kind is true or false."""
+"""The flags of etcd that totora supports, each with the kind of its value and its description for the help.
+
+A flag without a kind is true or false.
+"""
 
 _CERTIFICATES: Final = (
     "create certificates with totora certs or another tool, and give them with --{}cert-file"
@@ -71,10 +74,13 @@ REFUSED: Final[dict[str, tuple[str, str]]] = {
     "proxy": ("off", "let clients connect to the members, or to etcd grpc-proxy"),
     "wal-dir": ("", "remove it, and put --data-dir on the disk for the log"),
 }
-"""Flags that concern security or durability: the value that asks for nothing, and the remedy for any other."""
+"""The flags that totora refuses, because they ask for security or durability that it does not provide.
+
+Each has the one harmless value that is accepted, and the advice for any other.
+"""
 
 DISCOVERY: Final = ("discovery", "discovery-endpoints", "discovery-srv")
-"""Flags that are refused at the first start. etcd ignores them later, too."""
+"""The flags for etcd's discovery. They are refused at the first start, and later ignored, as they are by etcd."""
 
 _IGNORED_SWITCHES: Final = """
     cluster-active-size cluster-remove-delay cluster-sync-interval compact-hash-check-enabled config debug
@@ -101,7 +107,9 @@ _IGNORED_VALUES: Final = """
 
 
 def _with_experimental(names: str) -> frozenset[str]:
-    """Many flags have this prefix in earlier releases."""
+    """Return these flags both with and without the prefix `experimental-`, which many have in earlier
+    releases of etcd.
+    """
     return frozenset(prefix + name for name in names.split() for prefix in ("", "experimental-"))
 
 

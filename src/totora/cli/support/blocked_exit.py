@@ -13,16 +13,21 @@ from contextlib import suppress
 from typing import Final
 
 THREADS_S: Final = 2.0
-"""The time in which idle workers end, also on a busy host."""
+"""How long the process waits at exit for other threads. Idle pool workers end within it, even on a busy host."""
 
 _MESSAGE: Final = b"totora: ends without waiting for the threads that still run\n"
 
 is_limited: Final = threading.Event()
-"""Set by a command that itself gives the threads of the user time to end."""
+"""Whether `note_exit` limits the wait for threads. A command sets it if it gives the user's threads time to
+end itself.
+"""
 
 
 def note_exit(code: int) -> None:
-    """The main thread is about to end with this exit code."""
+    """Start a timer that ends the process with this exit code, if other threads keep it alive for `THREADS_S`.
+
+    The main thread calls this just before it ends. It does nothing unless `is_limited` is set.
+    """
     if not is_limited.is_set():
         return
     from .blocked_loop import print_last_message  # It imports asyncio, which `totora --help` does not need.

@@ -11,10 +11,13 @@ from typing import Final
 from ...raft.system.native_threads import new_lock, unpatched
 
 BLOCKED_S: Final = 1.0
-"""A wrapper may forward a signal that the process has got itself, so a second one alone is no reason to skip the clean-up."""
+"""How long the event loop may be unresponsive after a second signal, before the process ends without its clean-up.
+
+The second signal alone is no reason for that, because a wrapper may forward one that this process has got itself.
+"""
 
 PRINT_S: Final = 0.5
-"""How long the message may delay the exit."""
+"""How long `print_last_message` may delay the exit of the process."""
 
 _MESSAGE: Final = b"totora: ends without clean-up after a second signal, because a call does not return\n"
 
@@ -22,7 +25,10 @@ _heard: Final = Counter[asyncio.AbstractEventLoop]()
 
 
 def count_signal(loop: asyncio.AbstractEventLoop, number: int) -> None:
-    """Call this in the handler of SIGINT and SIGTERM. From the second one on, the process ends if the loop is blocked."""
+    """Count a SIGINT or SIGTERM. From the second one on, the process ends if the event loop is blocked.
+
+    This is called in the signal handler.
+    """
     _heard[loop] += 1
     if _heard[loop] == 2:
         with suppress(RuntimeError):  # The process ends already.
@@ -43,7 +49,10 @@ def _leave_if_blocked(loop: asyncio.AbstractEventLoop, number: int) -> None:
 
 
 def print_last_message(message: bytes) -> None:
-    """The reader of stderr may be stalled, and Windows cannot tell that in advance. So another thread writes."""
+    """Write a message to stderr just before the exit, and wait at most `PRINT_S` for that.
+
+    Another thread writes it, because the reader of stderr may be stalled, and Windows cannot tell that in advance.
+    """
     written = new_lock()
     written.acquire()
 

@@ -22,13 +22,18 @@ from .running import first_welcome, run
 from .user_code import DEFAULT_DATABASE, import_named, machine_in
 
 SERVED: Final = "totora.cli.support.served_objects:served_objects"
-"""The objects of `totora serve` and `totora etcd`."""
+"""The MODULE:NAME of the objects that `totora serve` and `totora etcd` run."""
 
 _FOR_SQL: Final = "For a SQL database, use totora sql, or totora export --sqlite."
 
 
 def service_name(given: str | None, source: ClusterOptions | Path, *, accepts_machine: bool = False) -> str:
-    """The value of --objects, or else the built-in service of a cluster or of its files. Raises UsageError, Failed."""
+    """Return the MODULE:NAME of the service that a command should load.
+
+    That is `given`, the value of --objects, or else the built-in service that the cluster or its files belong to.
+
+    Raises UsageError or Failed if there is neither.
+    """
     if given is not None:
         return given
     objects = kind_of_objects(source)
@@ -42,9 +47,12 @@ def service_name(given: str | None, source: ClusterOptions | Path, *, accepts_ma
 
 
 def kind_of_objects(source: ClusterOptions | Path) -> Literal["none", "database", "served", "own"]:
-    """Data of a release that stored no types counts as the user's own.
+    """Find out which kind of state a running cluster, a data directory or a backup has.
 
-    none: a log or a state machine. database: a cluster whose machine has only the calls of connections.
+    none: a log or a state machine, without replicated objects.
+    database: a running cluster whose state machine has only the calls of SQL connections.
+    served: the objects of `totora serve`.
+    own: objects of the user. Data of a release that stored no types counts as this too.
     """
     if isinstance(source, Path):
         if not (stored := _catalog_in(source)).objects:
@@ -59,7 +67,10 @@ def kind_of_objects(source: ClusterOptions | Path) -> Literal["none", "database"
 
 
 def is_default_database(source: Path) -> bool:
-    """It also stands for Django's, because a replay uses the recorded results of SQL functions."""
+    """Whether a data directory or a backup belongs to the built-in service for SQL connections.
+
+    The data of Django's service counts too, because a replay uses the recorded results of its SQL functions.
+    """
     from ...sqlite.saving.plain_file import saved_rows  # Python may lack the module sqlite3.
     from ...sqlite.schema.scripts import Scripts
 
@@ -70,7 +81,11 @@ def is_default_database(source: Path) -> bool:
 
 
 def _has_calls_of_default_database(welcome: Welcome) -> bool:
-    """Logs and most machines have no interface. For them it is not imported, because Python may lack the module sqlite3."""
+    """Whether a node's handshake announces the same calls as the built-in service for SQL connections.
+
+    Logs and most state machines announce none. The service is not imported for them, because Python may lack the module
+    sqlite3.
+    """
     return welcome.interface != 0 and welcome.interface == _types_of(DEFAULT_DATABASE).interface_digest
 
 
@@ -85,7 +100,10 @@ def _is_of(name: str, stored: Catalog) -> bool:
 
 
 def _calls_of(catalog: Catalog) -> set[str]:
-    """Without those that later releases of totora have added, which earlier data lacks."""
+    """Return the names of a catalog's commands, without those that later releases of totora have added.
+
+    Earlier data lacks those, although it belongs to the same service.
+    """
     return {name for name, each in catalog.commands.items() if not library_of(each.since)}
 
 

@@ -13,7 +13,12 @@ from ...schema.json_values import JsonForm
 
 
 class Callee(NamedTuple):
-    """method: sends the call; that of an object has `using`. hints: the types of the parameters. returns: that of the result."""
+    """A command or query that `totora call` can run.
+
+    method: sends the call. For a replicated object, it also has the method `using`.
+    hints: the types of the parameters, by name.
+    returns: the type of the result.
+    """
 
     method: Any
     signature: Signature
@@ -26,7 +31,7 @@ _NUMBER: Final = re.compile(r"(?:0|[1-9][0-9]*)(?:\.[0-9]+)?(?:[eE][-+]?[0-9]+)?
 
 
 def arguments_of(callee: Callee, words: Sequence[str]) -> BoundArguments:
-    """The arguments for the words `JSON` and `NAME=JSON`. Raises ValueError."""
+    """Convert words of the command line, each `JSON` or `NAME=JSON`, to the arguments of a call. Raises ValueError."""
     positional: list[str] = []
     named: dict[str, str] = {}
     for word in words:
@@ -52,7 +57,10 @@ def arguments_of(callee: Callee, words: Sequence[str]) -> BoundArguments:
 
 
 def _value_of(text: str, form: JsonForm) -> Any:
-    """Text needs no quotes, unless it could be a mistake in JSON or in an option."""
+    """Parse one argument of the command line as JSON, or else as plain text. Raises ValueError.
+
+    Text needs no quotes, unless it could be a mistake in JSON or in an option.
+    """
     try:
         return form.from_json(parse(text), validate=True)
     except ValueError as error:

@@ -40,9 +40,12 @@ _Key: TypeAlias = ec.EllipticCurvePrivateKey | rsa.RSAPrivateKey
 
 
 def alternative_names(name: str, hosts: Iterable[str], *, is_new: bool) -> list[x509.GeneralName]:
-    """The names by which clients may reach the holder of a certificate. Raises Unusable.
+    """Return the hostnames and addresses by which clients may reach the holder of a certificate.
 
-    is_new: the name of a node adds its own hosts. A renewal must not make a node of another certificate with such a file name.
+    is_new: the certificate is created, not renewed. Only then does a name such as `node-1` add itself and the loopback
+        hosts. Otherwise a renewal could turn another certificate with such a file name into that of a node.
+
+    Raises Unusable for an invalid name or host.
     """
     if not _NAME.fullmatch(name):
         raise Unusable(f"{name!r} is not a name: use up to 64 letters, digits and the characters . _ @ -")
@@ -93,7 +96,7 @@ class Authority:
         return self._save(name, _with_key(builder, self._key_of(name)), self._key)
 
     def renewable(self, name: str, hosts: list[x509.GeneralName]) -> x509.Certificate:
-        """The current certificate, if it can be renewed with these additional hosts."""
+        """Return the current certificate. Raises Failed if it cannot be renewed with these additional hosts."""
         old = _read_certificate(self.path(name))
         try:
             old.verify_directly_issued_by(self.certificate)

@@ -42,9 +42,13 @@ _NOT_REPLACED: Final = (
 
 @contextmanager
 def copy_of_cluster(options: ClusterOptions, *, history: bool = False) -> Generator[Path]:
-    """A backup with every entry that was acknowledged before this call. Only this user can read it.
+    """Yield the path of a temporary backup with every entry that was acknowledged before this call.
 
-    history: see `BeginBackup`. Raises UsageError, Failed, RaftError, OSError.
+    Only this user can read the file.
+
+    history: begin with the earliest state that a node keeps, instead of its newest snapshot.
+
+    Raises UsageError, Failed, RaftError, OSError.
     """
     options.require_nodes()
     with temporary_directory("totora-copy-") as folder:
@@ -62,7 +66,11 @@ async def copy_cluster(
     history: bool,
     may_salvage: bool = False,
 ) -> BackupContents:
-    """Copy what a majority confirms, or else what the named node knows. may_salvage: also one without its directory."""
+    """Back up a running cluster. The data is what a majority confirms, or else what node `node_id` knows.
+
+    may_salvage: if the cluster is unavailable, copy from a running node whose data directory was deleted, even without
+        `node_id`.
+    """
     ids = await _nodes_to_copy(options, history=history) if node_id is None else [node_id]
     report = _new_progress_report()
     writer: BackupWriter | None = None
@@ -122,7 +130,10 @@ def _new_progress_report() -> Callable[[Address], None]:
 
 
 async def _without_directory(options: ClusterOptions, ids: list[NodeId]) -> list[NodeId]:
-    """Those of the nodes whose directory was deleted. The one with the most committed entries comes first."""
+    """Return the nodes among `ids` whose data directory was deleted, but which still run.
+
+    The node with the most committed entries comes first, and nodes in quarantine come last.
+    """
     async with new_client(options) as client:
         found = await client.statuses()
     statuses = [each for each in map(found.get, ids) if isinstance(each, NodeStatus) and each.directory_lost]
@@ -135,7 +146,10 @@ def warn_about(details: Details) -> None:
 
 
 async def _nodes_to_copy(options: ClusterOptions, *, history: bool) -> list[NodeId]:
-    """The nodes in the order in which a backup tries them. A member that has joined lately has a short history."""
+    """Return the nodes in the order in which a backup tries them.
+
+    With `history`, the longest history comes first, because a member that has joined lately has only a short one.
+    """
     if not history:
         return list(options.nodes)
     async with new_client(options) as client:
@@ -144,7 +158,10 @@ async def _nodes_to_copy(options: ClusterOptions, *, history: bool) -> list[Node
 
 @contextmanager
 def exiting_on_sigterm() -> Generator[None]:
-    """By default the signal ends the process at once, which would leave a copy of all data behind."""
+    """Turn SIGTERM into SystemExit within the block, so that temporary files are removed.
+
+    By default the signal ends the process at once, which would leave a copy of all data behind.
+    """
 
     def interrupt(number: int, frame: object) -> None:
         raise SystemExit(128 + number)  # A replay would take an Exception for that of a command.

@@ -32,7 +32,10 @@ _hosts_option = click.option(
 
 
 class ClusterOptions(msgspec.Struct, frozen=True):
-    """The values of these options. nodes: empty if --nodes is optional for the command and was not given."""
+    """The values of the options that every command for a running cluster has.
+
+    nodes: empty if --nodes is optional for the command and was not given.
+    """
 
     nodes: dict[NodeId, Address]
     security: Security
@@ -67,10 +70,12 @@ def cluster_options(
     nodes_required: bool = True,
     has_json: bool = True,
 ) -> Callable[[Callable[Concatenate[ClusterOptions, P], None]], Callable[..., None]]:
-    """Give a command these options, and pass them as its first argument.
+    """Return a decorator that gives a command the options for a running cluster, such as --nodes and --tls-cert.
 
-    timeout_help: None: the command has no --timeout, and requests have the default. nodes_required: False: the command calls
-        `require_nodes` when it needs them.
+    The command gets their values as its first argument, a `ClusterOptions`.
+
+    timeout_help: the help of --timeout. With None, there is no such option, and requests use `timeout_s`.
+    nodes_required: whether --nodes must be given. Otherwise the command calls `require_nodes` when it needs them.
     """
 
     def decorate(command: Callable[Concatenate[ClusterOptions, P], None]) -> Callable[..., None]:

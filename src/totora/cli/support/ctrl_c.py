@@ -14,7 +14,10 @@ WRAPPERS: Final = ("lock", "elect", "once", "run")
 INTERRUPTED: Final = 128 + signal.SIGINT
 
 received: Final[set[int]] = set()
-"""The signals that this process has handled. The wrapped command may exit with 130 without one."""
+"""The signals that this process has handled.
+
+The exit code does not tell that, because a wrapped command may exit with 130 without any signal.
+"""
 
 
 def was_asked_to_stop() -> bool:
@@ -31,10 +34,10 @@ def is_fatal(code: object) -> bool:
 
 
 def keep_fatal() -> None:
-    """Call this last before the process ends with an unhandled KeyboardInterrupt.
+    """Make sure that an unhandled KeyboardInterrupt still lets the process die of SIGINT. This must be called last.
 
-    Python 3.11 forgets that exception whenever it executes a text, as an exit handler of the user may do, and then exits with
-    1. It remembers the exception of the last text.
+    Python 3.11 forgets that exception whenever it executes source code from a string, as an exit handler of the user
+    may do, and then exits with 1. It remembers the exception of the last such string.
     """
     with suppress(KeyboardInterrupt):
         exec("raise KeyboardInterrupt")  # noqa: S102

@@ -1,4 +1,4 @@
-"""`destination`: decides where a command writes what the user has named, or refuses before the work begins."""
+"""`destination`: checks an output path that the user has given, before the work of a command begins."""
 
 from __future__ import annotations
 
@@ -13,19 +13,22 @@ from typing import Final, Literal, TypeAlias, assert_never
 from .exits import Failed
 
 Writing: TypeAlias = Literal["create", "replace", "update", "stream", "directory"]
-"""create: a complete file gets the name, which must be free.
+"""How a command writes to an output path, which decides what may exist there already.
 
-replace: the same, but --force allows an existing file.
+create: a complete file gets the name, which must be free.
+replace: a complete file gets the name, and may replace an existing one, as with --force.
 update: a regular file is read and changed.
-stream: it is written once, from its beginning, so it may also be a pipe or a terminal.
-directory: it gets files, and is created with its parents if necessary.
+stream: the output is written once, from its beginning, so it may also be a pipe or a terminal.
+directory: the path gets files, and is created with its parents if necessary.
 """
 
 _DESCRIPTORS: Final = re.compile(r"/dev/fd|/proc/.+/fd")
 
 
 def destination(name: str | Path, writing: Writing, *, others: Iterable[str | Path | None] = ()) -> Path:
-    """The path to write to. A link stays as it is, and its target gets the data. Raises Failed, OSError.
+    """Check an output path, and return the path to write to. Raises Failed, OSError.
+
+    A symbolic link stays as it is, and its target gets the data.
 
     name: as the user has typed it, because `Path` drops the `./` of `./-` and the slash of `new/`.
     others: the files and directories that the command reads, or writes for another purpose.
@@ -63,7 +66,10 @@ def destination(name: str | Path, writing: Writing, *, others: Iterable[str | Pa
 
 
 def _status(name: str) -> os.stat_result | None:
-    """None: nothing has this name yet. A loop of links, or a name that is too long, raises OSError."""
+    """Return `os.stat` of a path, or None if nothing has this name yet.
+
+    A loop of links, or a name that is too long, raises OSError.
+    """
     try:
         return os.stat(name)
     except (FileNotFoundError, NotADirectoryError):
@@ -79,7 +85,11 @@ def _gets_messages(found: os.stat_result) -> bool:
 
 
 def _target(name: str, *, may_be_descriptor: bool) -> Path:
-    """Follow the links one at a time, since `realpath` passes through descriptors and directories that do not exist."""
+    """Return the file that a path refers to after all symbolic links. Raises Failed if it cannot be written there.
+
+    The links are followed one at a time, since `realpath` would pass through descriptors such as /dev/fd/1, and through
+    directories that do not exist.
+    """
     step = name
     while True:
         folder, last = os.path.split(step)

@@ -22,15 +22,19 @@ from .served_objects import served_objects
 from .text import count
 
 _NEEDED_RULES: Final = Rule.ETCD_PEER_URLS.value
-"""The latest rules that have changed what a first state contains.
+"""The feature level with which an imported cluster begins: the latest that has changed the content of its state.
 
-With the latest rules of this release, members could neither form one cluster with those of the release before it, nor go back.
+With the highest level of this release, members could neither form one cluster with those of the previous release, nor
+go back to it.
 """
 
 
 @dataclass(frozen=True, slots=True)
 class Contents:
-    """What a snapshot contains. compacted: the first revision that can be read; None: there was no compaction."""
+    """A summary of what a snapshot of etcd contains.
+
+    compacted: the first revision that can be read, or None if there was no compaction.
+    """
 
     revision: int
     compacted: int | None
@@ -81,7 +85,7 @@ class Imported:
         )
 
     def lines(self) -> list[str]:
-        """Describe the content."""
+        """Return the lines that describe the content of the snapshot to the user."""
         found = self.contents
         history = "its whole history" if found.compacted is None else f"history from {found.compacted:,} on"
         counts = count(found.leases, "lease"), count(found.users, "user"), count(found.roles, "role")

@@ -16,7 +16,10 @@ from .node_options import NodeOptions
 def etcd_server(
     options: NodeOptions, port: ListenerOptions, objects: Sequence[object]
 ) -> AbstractAsyncContextManager[object]:
-    """Raises UsageError."""
+    """Return a context manager that serves etcd's API on this port, from the `Etcd` among the objects.
+
+    Raises UsageError unless there is exactly one.
+    """
     groups = (each.objects if isinstance(each, Since) else [each] for each in objects)
     stores = [each for group in groups for each in group if isinstance(each, Etcd)]
     if len(stores) != 1:

@@ -18,7 +18,10 @@ from . import ctrl_c
 from .text import escape, why
 
 MISCONFIGURED: Final = 78
-"""EX_CONFIG of sysexits.h. Unlike 1 and 2, it is not what a crashing library exits with."""
+"""The exit code for a wrong configuration, which is EX_CONFIG of sysexits.h.
+
+Unlike 1 and 2, it is not what a crashing library exits with.
+"""
 
 
 class Failed(Exception):
@@ -95,7 +98,10 @@ def _interrupted(ctx: click.Context, number: int, account: str) -> str:
 
 
 def leave(number: int) -> NoReturn:
-    """End the process at once, from a signal handler. An exception could be raised in code that discards it."""
+    """End the process at once, from the handler of this signal.
+
+    An exception would not be reliable, because the interrupted code might discard it.
+    """
     os.write(2, (_interrupted(click.get_current_context(), number, "") + "\n").encode())
     if ctrl_c.is_fatal(128 + number):
         signal.signal(number, signal.SIG_DFL)

@@ -27,7 +27,7 @@ class ToUtf8:
 
     def __init__(self) -> None:
         self._start: bytes | None = b""
-        """The bytes before the encoding is known. None: it is known."""
+        """The first bytes of the text, which are kept until they show its encoding. After that, this is None."""
         self._decoder: codecs.IncrementalDecoder | None = None
 
     def feed(self, chunk: bytes, *, is_last: bool = False) -> bytes:
@@ -62,7 +62,8 @@ class ToUtf8:
 class Splitter:
     """Splits a stream of bytes into lines, and returns each line as soon as it is complete.
 
-    number: the number of lines so far. limit_bytes: the maximum length of a line, which also limits the buffer.
+    number: the number of lines so far.
+    limit_bytes: the maximum length of a line, which also limits the buffer.
     remedy: the end of the message about a longer line.
     """
 

@@ -27,11 +27,11 @@ _FILES: Final = {
 
 @dataclass(frozen=True, slots=True)
 class ListenerOptions:
-    """An additional port.
+    """The options for an additional port of a node, such as that of --http.
 
-    name: its option, without dashes.
-    files: its own certificate, key and optional CA; None: it uses those of the node.
-    is_plaintext: it is not encrypted, even if the node has certificates.
+    name: the name of its option, without dashes.
+    files: its own certificate, key and optional CA, or None if it uses those of the node.
+    is_plaintext: the port is not encrypted, even if the node has certificates.
     """
 
     name: str
@@ -40,7 +40,10 @@ class ListenerOptions:
     is_plaintext: bool
 
     def context(self, security: Security) -> ssl.SSLContext | None:
-        """The TLS context; None: no encryption. Raises UsageError, OSError, ConfigurationError."""
+        """Return the TLS context of the port, or None if it is not encrypted.
+
+        Raises UsageError, OSError, ConfigurationError.
+        """
         if self.files is not None:
             return tls_server_context(*self.files)
         if not self.is_plaintext and (contexts := security.contexts()) is not None:
@@ -54,9 +57,11 @@ class ListenerOptions:
 
 
 def require_separate_ports(own: Address | None, listeners: Iterable[ListenerOptions | None]) -> None:
-    """Raises UsageError if two ports of a node collide. The system would report that like a port that may become free.
+    """Check that no two listeners of a node have the same port, and raise UsageError otherwise.
 
-    own: where the node itself listens; None: that is not known yet.
+    The system would report that as an address in use, like a port that may still become free.
+
+    own: where the node itself listens, or None if that is not known yet.
     """
     taken = {} if own is None else {"the node itself": own}
     for listener in filter(None, listeners):
@@ -78,7 +83,10 @@ def _collide(one: Address, other: Address) -> bool:
 
 
 def listener_options(name: str, purpose: str, *, encrypts_loopback: bool) -> Callable[[Command], Command]:
-    """Add --NAME, --NAME-cert, --NAME-key, --NAME-ca and --NAME-plaintext. The command gets `ListenerOptions` or None as `name`.
+    """Return a decorator that adds the options for an additional port of a node.
+
+    They are --NAME, --NAME-cert, --NAME-key, --NAME-ca and --NAME-plaintext. The command gets `ListenerOptions`, or
+    None, in the argument of that name.
 
     encrypts_loopback: whether the certificate of the node is also used on a loopback address.
     """

@@ -17,10 +17,10 @@ from .exits import discard
 from .text import to_json
 
 LINES_MAX: Final = 4_096
-"""While this many lines wait, further ones are dropped. The line before the next one gives their number."""
+"""The maximum number of log lines that wait to be printed. Further ones are dropped, and a later line counts them."""
 
 CLOSE_S: Final = 5.0
-"""How long the end of the process waits for the reader."""
+"""How long an ending process waits for the reader of its output to take the remaining log lines."""
 
 
 class LogPrinter(logging.Handler):
@@ -39,7 +39,7 @@ class LogPrinter(logging.Handler):
         self._dropped = 0
         self._replaced: list[logging.StreamHandler[TextIO]] = []
         self._printing = new_lock()
-        """Held until the last line is printed."""
+        """A lock that is held until the thread has printed the last line, so that `finish` can wait for that."""
         self._printing.acquire()
         self._join = start_thread(self._print_lines, "totora-log")
 

@@ -74,7 +74,7 @@ class NodeOptions:
         )
 
     def settings(self, defaults: Settings) -> Settings:
-        """These settings with the changes that the command line asks for."""
+        """Return the settings `defaults`, with the changes that the command line asks for."""
         names = filter(_is_given, ("transport", "priority", "snapshot_bytes", "accept_replay"))
         skipped = (*defaults.skip_entries, *self.skip_entries)
         return replace(
@@ -93,7 +93,7 @@ def _is_given(name: str) -> bool:
 
 
 def node_options(command: Callable[..., None]) -> Callable[..., None]:
-    """Add the options that all three commands have."""
+    """Add the options that `totora node`, `totora serve` and `totora run` share."""
     for option in reversed(
         (
             click.option("--id", "node_id", type=INDEX, metavar="N", help="ID of this node."),
@@ -182,7 +182,7 @@ def node_options(command: Callable[..., None]) -> Callable[..., None]:
                 "http",
                 "Serve metrics, health checks and a page with the state of the cluster on this address. "
                 "A loopback address is only encrypted with --http-cert.",
-                # Browsers and Prometheus would need certificates.
+                # With encryption, browsers and Prometheus on this host would need certificates.
                 encrypts_loopback=False,
             ),
             security_options,

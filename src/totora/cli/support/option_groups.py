@@ -45,7 +45,10 @@ NODE_OPTION_GROUPS: Final = {
 
 
 class GroupedCommand(click.Command):
-    """A command that runs a node. Options without a group come last, which is meant only for --help."""
+    """A command whose help lists its options in the groups of `NODE_OPTION_GROUPS`.
+
+    Options without a group come last. That should be only --help.
+    """
 
     def format_options(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         options = (each for each in self.get_params(ctx) if isinstance(each, click.Option))

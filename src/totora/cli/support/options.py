@@ -24,7 +24,10 @@ if TYPE_CHECKING:
 else:
 
     class ParamType(click.ParamType):
-        """Can be subscripted, which click's own class supports only from version 8.4 on. Type checkers see click's class."""
+        """A `click.ParamType` that can be subscripted, as in `ParamType[float]`.
+
+        click's own class supports that only from version 8.4 on. Type checkers see click's class.
+        """
 
         def __class_getitem__(cls, _):
             return cls
@@ -36,7 +39,10 @@ SECONDS_MAX: Final = 1e6
 
 
 class OutputPath(click.Path):
-    """A file or directory that the command may create. `destination` judges it."""
+    """The type of an option for a file or directory that the command may create.
+
+    It checks only the spelling. `destination` checks whether the path can be written.
+    """
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
         from ...raft.system.platforms import forbidden_character  # `--help` starts faster without `raft`.
@@ -53,11 +59,11 @@ class _Number(click.IntRange):
 
 
 INDEX: Final = _Number(min=1)
-"""An index of the log, or the ID of a node."""
+"""The type of an option for an index of the log, or for the ID of a node."""
 
 
 class Seconds(ParamType[float]):
-    """A duration, by default of at least a millisecond."""
+    """The type of an option for a duration in seconds, by default of at least a millisecond."""
 
     name = "seconds"
 
@@ -89,7 +95,10 @@ class Period(ParamType[int]):
 
 
 class Seeds(ParamType[range]):
-    """`A:B`, `A:` or `A`. The range of `A:` has no end: it ends at sys.maxsize."""
+    """The type of an option for a range of the simulator's seeds: `A:B` (without B), `A:` or the single seed `A`.
+
+    The open range `A:` ends at sys.maxsize.
+    """
 
     name = "seeds"
 
@@ -193,7 +202,7 @@ json_option: Final = click.option("--json", "as_json", is_flag=True, help="Print
 class Security(msgspec.Struct, frozen=True):
     """How to connect to other nodes.
 
-    files: the certificate, key and CA. None: connections are not encrypted.
+    files: the certificate, key and CA, or None if connections are not encrypted.
     checks_hosts: the certificates of nodes are for their hosts, instead of `node-<id>`.
     """
 

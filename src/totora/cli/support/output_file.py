@@ -16,7 +16,10 @@ from .exits import Failed
 
 
 def require_no_journal(file: str) -> None:
-    """Raises Failed if SQLite would apply the journal of an earlier file to the new one, and damage it."""
+    """Check that no journal or WAL of SQLite lies beside an output file, and raise Failed otherwise.
+
+    SQLite would apply the journal of the earlier file to the new one, and damage it.
+    """
     for journal in (Path(f"{os.path.realpath(file)}-{suffix}") for suffix in ("journal", "wal")):
         if journal.exists():
             raise Failed(f"{journal} exists: close the programs that use {file}, or choose another name")
@@ -24,9 +27,10 @@ def require_no_journal(file: str) -> None:
 
 @contextmanager
 def output_file(file: str, source: Path | None, *, may_replace: bool) -> Generator[IO[bytes]]:
-    """A file that only its owner can read. It gets its name when the block has succeeded.
+    """Open an output file that only its owner can read. It gets its name when the block has succeeded.
 
-    source: what the command reads.
+    file: its name, or `-` for the standard output.
+    source: the file or directory that the command reads, which the output must not change.
     """
     if file == "-":
         yield sys.stdout.buffer

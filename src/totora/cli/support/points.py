@@ -64,11 +64,15 @@ def _parse(context: click.Context, option: click.Parameter, text: Any) -> Wanted
 def source_with(
     options: ClusterOptions, source: Path | None, wanted: Wanted | None
 ) -> Generator[tuple[Path, Point]]:
-    """The source, or else a copy of the cluster, and the point in it. Raises Compacted if that is no longer kept."""
+    """Yield the path of data that contains the wanted index or time, and that point in it.
+
+    The data is `source`, or else a temporary copy of the running cluster. Raises Compacted if the point is no longer
+    kept.
+    """
     if source is not None:
         yield source, find_point(source, wanted)
         return
-    # The newest snapshot comes first, because an older one needs a longer replay, and possibly deleted code.
+    # Try the newest snapshot first, because an older one needs a longer replay, and possibly deleted code.
     for history in (False, True):
         with copy_of_cluster(options, history=history) as copy:
             try:

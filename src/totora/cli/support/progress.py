@@ -21,19 +21,21 @@ class Progress:
         self._lock = threading.Lock()
 
     def __call__(self, step: str, done: float) -> None:
-        """done: the fraction of the step."""
+        """Report that the fraction `done` of a step is complete."""
         self._report(step, percent(done))
 
     def size(self, step: str, size_bytes: int) -> None:
-        """For a step whose total is unknown."""
+        """Report how many bytes a step has processed, if its total is unknown."""
         self._report(step, mebibytes(size_bytes))
 
     @contextmanager
     def on_terminal(self, step: str = "", done: Callable[[], str] = str) -> Generator[None]:
-        """On a terminal, a thread prints the lines while the block cannot, for example during one long call of SQLite.
+        """Keep printing progress from another thread during the block, if stderr is a terminal.
 
-        step: lasts until the block reports another. It is printed only if it is long.
-        done: describes how far it is. That thread calls it.
+        This is for code that cannot report by itself, such as one long call of SQLite.
+
+        step: the name of the step, until the block reports another. It is printed only if the step takes long.
+        done: returns a text that says how far the step is. The other thread calls it.
         """
         if not sys.stderr.isatty():
             yield

@@ -49,9 +49,9 @@ _SIGNALS: Final = (signal.SIGINT, signal.SIGTERM)
 
 
 def _is_ignored(number: int) -> bool:
-    """Whether this signal must not get a handler. A shell starts its background jobs with SIGINT ignored.
+    """Whether this signal must stay ignored, because a shell starts its background jobs with SIGINT ignored.
 
-    Only the wrapper of a command follows that. Scripts stop a plain node with `kill -INT`.
+    That applies only if totora wraps a command of the user. Scripts stop a plain node with `kill -INT`.
     """
     context = click.get_current_context(silent=True)
     has_command = context is not None and bool(context.params.get("command"))
@@ -120,7 +120,7 @@ def run(
 
 
 def new_client(options: ClusterOptions, **contents: Any) -> Client[Any]:
-    """A client of the cluster. It is not started yet. Raises OSError, ConfigurationError.
+    """Create a client of the cluster, without starting it. Raises OSError, ConfigurationError.
 
     contents: `entry_type`, `machine` or `objects`. A client without them does not read or write entries.
     """

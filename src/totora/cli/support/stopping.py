@@ -12,7 +12,7 @@ from ...types import LogIndex, NodeId, NodeStatus
 
 
 class _Program(IntEnum):
-    """How well the command of `totora run` works on a host."""
+    """How well the user's command, which `totora run` starts beside the node, works on a host."""
 
     DOWN = 0
     SLOW = 1
@@ -26,9 +26,10 @@ def _program_of(status: NodeStatus) -> _Program:
 
 
 def why_not_stop(id: NodeId, found: Statuses, commit_index: LogIndex) -> Explanation | None:
-    """Why the cluster needs node `id` now; None: it does not.
+    """Return why the cluster needs node `id` now, or None if the node can be stopped.
 
-    commit_index: what the others must have applied. Read it before `found`, so that they can reach it under steady load.
+    commit_index: what the others must have applied. Read it before `found`, so that they can reach it under steady
+        load.
     """
     own = found.get(id)
     if isinstance(own, NodeStatus) and own.directory_lost:
@@ -47,7 +48,8 @@ def why_not_stop(id: NodeId, found: Statuses, commit_index: LogIndex) -> Explana
     answers = [each for voter in voters if isinstance(each := found.get(voter), NodeStatus)]
     if why := _why_last_original(id, answers):
         return why
-    # The commands of the others must work as well as its own. So a release that has failed everywhere can be replaced.
+    # The user's command of `totora run` must work on the other hosts only as well as on this one. So a release that has
+    # failed everywhere can still be replaced.
     program_min = _program_of(own) if isinstance(own, NodeStatus) else _Program.DOWN
     able: dict[NodeId, NodeStatus] = {}
     reasons: list[str] = []
@@ -76,7 +78,11 @@ def why_not_stop(id: NodeId, found: Statuses, commit_index: LogIndex) -> Explana
 
 
 def _why_last_original(id: NodeId, voters: list[NodeStatus]) -> Explanation | None:
-    """Without this node, a leader would continue with other values than the acknowledged ones."""
+    """Return an explanation if node `id` is the last voter whose SQLite rows are known to be the acknowledged ones.
+
+    That happens if the other voters have repeated statements with another version of SQLite than their leader's.
+    Without this node, a leader could continue with other values.
+    """
     originals = [
         each.id for each in voters if not (each.has_foreign_values or each.quarantined or each.unusable)
     ]
@@ -94,7 +100,10 @@ def _why_last_original(id: NodeId, voters: list[NodeStatus]) -> Explanation | No
 def _why_unable(
     id: NodeId, status: NodeStatus, leader: NodeStatus, commit_index: LogIndex, program_min: _Program
 ) -> Explanation | None:
-    """Why the voter `id` could not take over the work of another one. status: the answer from its address."""
+    """Return why the voter `id` could not take over the work of another one, or None if it could.
+
+    status: the answer from its address.
+    """
     if status.id != id or status.cluster_id != leader.cluster_id:
         return Explanation("another node answers at its address")
     if status.stopping is not None:

@@ -20,9 +20,15 @@ _HAS_STARTED: Final = "totora.has_started"
 
 _WRONG_FILE: Final = FileNotFoundError, NotADirectoryError, IsADirectoryError, PermissionError, ssl.SSLError
 _WRONG_PROGRAM: Final = ConfigurationError, ImportError, SyntaxError
-"""Any other error of an import, even a NameError, may follow from a database that is still starting."""
+"""The errors of importing the user's program that another start cannot cure.
+
+Any other error of an import, even a NameError, may follow from a database that is still starting.
+"""
 _SHORTAGES_OF_LOADER: Final = "failed to map segment", "cannot allocate memory", "too many open files"
-"""If an extension module cannot be loaded, only the text of the ImportError has the cause."""
+"""The phrases with which the dynamic loader reports a lack of memory or file descriptors.
+
+If an extension module cannot be loaded, only the text of the ImportError has the cause.
+"""
 
 
 class NodeCommand(GroupedCommand):
@@ -40,7 +46,7 @@ class NodeCommand(GroupedCommand):
 
 
 def note_start() -> None:
-    """The node has started, so its configuration works. Almost all that ends it later is worth another start."""
+    """Record that the node has started, so that later failures do not count as a wrong configuration."""
     click.get_current_context().meta[_HAS_STARTED] = True
 
 
@@ -53,7 +59,8 @@ def _reporting_mistakes(context: click.Context, *, is_supervised: bool) -> Gener
             vars(error)["exit_code"] = MISCONFIGURED  # click declares it as a variable of the class.
         raise
     except (Failed, RaftError, OSError) as error:
-        # A ReplayMismatch comes after the start. It passes as soon as a member is up that can supply the state.
+        # A ReplayMismatch comes after the start, so it is not permanent: it is resolved as soon as a member is up that
+        # can supply the state.
         if is_supervised and _HAS_STARTED not in context.meta and is_permanent(error):
             raise Misconfigured(why(error)) from error
         raise
@@ -62,7 +69,8 @@ def _reporting_mistakes(context: click.Context, *, is_supervised: bool) -> Gener
 def is_permanent(error: BaseException) -> bool:
     """Whether only an operator can remove this error of a start. In doubt it is not, because a further start costs little."""
     chain = list(_chain(error))
-    # For example, a name does not resolve yet, or the previous process still has the port or the directory.
+    # Most errors of the system are transient. For example, a name does not resolve yet, or the previous process still
+    # has the port or the directory.
     if any(isinstance(each, OSError) and not isinstance(each, _WRONG_FILE) for each in chain):
         return False
     if any(map(_is_of_host, chain)):
@@ -74,7 +82,10 @@ def is_permanent(error: BaseException) -> bool:
 
 
 def _is_of_host(error: BaseException) -> bool:
-    """Whether this very error is a lack of space, memory or descriptors, or a lock. All of them may pass."""
+    """Whether this error is a transient problem of the host: a lack of space, memory or descriptors, or a held lock.
+
+    The errors that have led to it are not examined.
+    """
     from ...raft.system.local_failures import is_locked, is_shortage
 
     if isinstance(error, ImportError):

@@ -10,7 +10,7 @@ from ...raft.system.log_messages import log_event
 
 
 def notify_ready() -> None:
-    """Does nothing unless systemd waits for it. A failure is logged."""
+    """Tell systemd that the service is ready. This does nothing unless systemd waits for it. A failure is logged."""
     if not (path := os.environ.get("NOTIFY_SOCKET")):
         return
     try:

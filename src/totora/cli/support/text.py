@@ -39,7 +39,10 @@ _ESCAPES: Final = (
 _JSON_ESCAPES: Final = {code: f"\\u{code:04x}" for code in (*range(127, 160), *_TURNS, *_BREAKS)}
 
 IS_JSON_ASCII: Final[bool] = sys.platform == "win32"
-"""PowerShell decodes the output of a program with a code page. This is not in `raft.system`, which `--help` does not load."""
+"""Whether JSON on the standard output must be ASCII, because PowerShell decodes that output with a code page.
+
+The constant is not in `raft.system`, because `--help` does not load that package.
+"""
 
 _NOT_ASCII: Final = re.compile(r"[^\x00-\x7f]+")
 

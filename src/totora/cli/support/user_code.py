@@ -19,7 +19,7 @@ from ...state.machine.listing import is_listed, is_state_machine
 from .exits import Failed
 
 DEFAULT_DATABASE: Final = "totora.sqlite.default:service"
-"""The service of an application that has only SQL connections."""
+"""The MODULE:NAME of the built-in service for an application that has only SQL connections."""
 
 _EXAMPLE: Final = "shop.state:service"
 _MISSING: Final = object()
@@ -33,7 +33,10 @@ objects_option = click.option(
 
 
 def import_named(name: str) -> Any:
-    """Import a value, also from the current directory. A function is called. Raises UsageError, Failed."""
+    """Import the value that MODULE:NAME names, also from the current directory.
+
+    If it is a function or a class, call it and return the result. Raises UsageError, Failed.
+    """
     module_name, _, attribute = name.partition(":")
     if not module_name or not attribute:
         raise click.UsageError(f"{name!r} is not MODULE:NAME, as in {_example_for(module_name)}")
@@ -65,9 +68,10 @@ def import_service(name: str) -> Service:
 
 
 def _warn_of_djangos_time_zone() -> None:
-    """Django sets the time zone of the process when it first reads its settings, which tests do before any command.
+    """Warn if a Django project's commands would use the host's time zone, because its settings are not loaded yet.
 
-    The node does not read them itself: that would change the effect of entries that it executes again.
+    Django sets the time zone of the process when it first reads its settings, which tests do before any command. The
+    node does not read them itself: that would change the effect of entries that it executes again.
     """
     if not os.environ.get("DJANGO_SETTINGS_MODULE") or os.environ.get("TZ"):
         return
@@ -86,14 +90,17 @@ def import_objects(name: str) -> list[Any]:
 
 
 def machine_in(found: Any) -> ServiceMachine | None:
-    """The state machine in a result of `import_named`; None: there is none. Raises ConfigurationError."""
+    """Return the state machine in a result of `import_named`, or None if it has none. Raises ConfigurationError."""
     if isinstance(found, Service):
         return found._machine
     return ServiceMachine(found, None) if is_state_machine(found) and not is_listed(found) else None
 
 
 def objects_in(found: Any, what: str = "this command") -> list[Any]:
-    """The objects in a result of `import_named`. Raises Failed for a state machine, to which `what` does not apply."""
+    """Return the replicated objects in a result of `import_named`. Raises Failed if it is a state machine.
+
+    what: the command or option that needs objects, for the message.
+    """
     if (machine := machine_in(found)) is not None:
         raise Failed(f"{what} is only for replicated objects, and {machine.name} is a state machine")
     if isinstance(found, Service):
@@ -109,7 +116,7 @@ def _local_module(text: str) -> str | None:
 
 
 def _example_for(text: str) -> str:
-    """What an argument without a colon may have meant."""
+    """Guess the MODULE:NAME that the user has meant by an argument without a colon, for an error message."""
     before, _, last = text.rpartition(".")
     if module := _local_module(text):
         return f"{module}:service"
@@ -164,7 +171,7 @@ def _describe(error: Exception) -> str:
 
 
 def _location(error: Exception) -> str:
-    """The last line of the traceback that is in the user's project; empty: there is none.
+    """Describe the last line of the traceback that is in the user's project, or return "" if there is none.
 
     totora and Python may be below the current directory too, as in a clone or a home directory.
     """
