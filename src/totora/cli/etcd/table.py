@@ -114,7 +114,7 @@ def _with_experimental(names: str) -> frozenset[str]:
 
 
 IGNORED: Final = _with_experimental(_IGNORED_SWITCHES + _IGNORED_VALUES)
-"""Flags without a meaning here. Ignoring them makes a cluster no less secure or durable."""
+"""The flags of etcd that have no meaning in totora. Ignoring them makes a cluster no less secure or durable."""
 
 SWITCHES: Final = frozenset(
     (

@@ -1,5 +1,8 @@
 """Decodes the state and the log of a cluster for people, for `totora state` and `totora log`.
 
+The *effects* of a call are what it did at the leader, such as the rows that it wrote. The log has them before the call,
+in one or more chunks, which the code calls *pieces*.
+
 - `attributes`: decodes the attributes of objects, with the values, jobs, timers and outcomes that they keep as bytes.
 - `calls`: decodes the calls of replicated objects in entries and timers.
 - `earlier_batches`: finds the batches that a reader needs if it begins in the middle of a log with effects.

@@ -32,11 +32,11 @@ from .values import UNTYPED, WantedKey, decode_untyped, decoded_by, key_text, sh
 
 
 class View(NamedTuple):
-    """An attribute, or the selected items of one.
+    """An attribute of a replicated object, or its selected items, as `totora state` shows it.
 
-    value: as the object has it.
+    value: the attribute as the object has it.
     show: gives the JSON form of the value, or of an item if there are rows.
-    rows: the items by their keys; None: the attribute is shown as a whole.
+    rows: the items by their keys, or None if the attribute is shown as a whole.
     show_key: gives the JSON form of a key.
     """
 
@@ -54,7 +54,9 @@ class View(NamedTuple):
         return {key_text(key): row for key, row in self.decoded_rows()}
 
     def stored(self) -> Any:
-        """The JSON form in which bytes are base64, and the records of totora are arrays."""
+        """Return the value as JSON without decoding its content: bytes are base64, and the records of totora are
+        arrays.
+        """
         value = self.value
         if isinstance(value, Table):
             value = _rows_of_table(value)
@@ -73,7 +75,7 @@ def _rows_of_table(rows: Mapping[Any, Any]) -> dict[str, Any]:
 
 
 def _item_of(rows: Mapping[Any, Any], key: Any) -> dict[Any, Any]:
-    """key: None: no item is wanted."""
+    """Return a dictionary with only the row that has this key. It is empty if there is none, or if `key` is None."""
     return {key: rows[key]} if key is not None and key in rows else {}
 
 
@@ -82,7 +84,10 @@ def _other(value: Any) -> object:
 
 
 class AttributeReader:
-    """Reads the attributes of these objects. wanted: selects items; None: all attributes are read completely."""
+    """Decodes the attributes of the user's objects for `totora state`.
+
+    wanted: the key that selects items. With None, all attributes are read completely.
+    """
 
     def __init__(self, whole: Objects, wanted: WantedKey | None) -> None:
         self._whole, self._wanted = whole, wanted
@@ -93,7 +98,7 @@ class AttributeReader:
         return TypedCallReader(self._whole)
 
     def view(self, replica: Replicated, attribute: Attribute) -> View | None:
-        """None: the attribute does not have the wanted key."""
+        """Return what to show of an object's attribute, or None if it does not have the wanted key."""
         value = getattr(replica, attribute.name)
         for log in event_logs_of(replica):
             if log.attribute == attribute.name:
@@ -178,7 +183,10 @@ class AttributeReader:
         return {"result": self._results[schema](bytes(value))}
 
     def _result_reader(self, schema: bytes) -> Callable[[bytes], Any]:
-        """An outcome names the schema of its result, not its command."""
+        """Return a function that decodes a result which is stored for an idempotency key.
+
+        Such a result names only its schema, not its command. So this uses the type of any command with that schema.
+        """
         stored = self._whole.program.stored
         for name, kind in stored.commands.items() if schema else ():
             if stored.result_type(name) == schema:

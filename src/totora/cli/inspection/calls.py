@@ -12,7 +12,7 @@ from .values import WantedKey, decode_untyped
 
 
 class Call(msgspec.Struct, omit_defaults=True):
-    """A call as JSON.
+    """A call of a command in the log, in the form that `totora log` prints as JSON.
 
     arguments: by name; in their order if the objects are not given, or cannot decode the call.
     key: its idempotency key.
@@ -26,7 +26,7 @@ class Call(msgspec.Struct, omit_defaults=True):
     timer: int | None = None
 
     def __str__(self) -> str:
-        """One line, without control characters."""
+        """Format the call as one line, without control characters."""
         if isinstance(self.arguments, dict):
             arguments = [f"{name}={to_json(value)}" for name, value in self.arguments.items()]
         else:
@@ -36,7 +36,9 @@ class Call(msgspec.Struct, omit_defaults=True):
         return escape(f"{self.object}.{self.command}({', '.join(arguments)}){key}{timer}")
 
     def has(self, wanted: WantedKey) -> bool:
-        """Whether this is its idempotency key or one of its arguments, or the key of a record that it imports."""
+        """Whether --key matches the call's idempotency key, one of its arguments, or the key of a record that it
+        imports.
+        """
         if self.object == RECORDS and isinstance(self.arguments, dict):
             return any(wanted.matches(each["key"]) for each in self.arguments["records"] if "key" in each)
         arguments = self.arguments.values() if isinstance(self.arguments, dict) else self.arguments or ()
@@ -55,7 +57,7 @@ class CallReader:
     """Decodes calls without their types."""
 
     def read(self, data: bytes) -> Call | None:
-        """The call in an entry or a timer; None: this is no call."""
+        """Decode the call in an entry or a timer. Return None if the data is no call."""
         try:
             wrapper = _DECODE_WRAPPER(data)
         except (ValueError, RecursionError):

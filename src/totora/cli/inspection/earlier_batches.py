@@ -12,7 +12,11 @@ from ...types import LogIndex
 
 
 async def batches_before(log: Backend, index: LogIndex) -> list[Batch]:
-    """The earlier batches from the first piece of the effects on which the calls from this index on may depend."""
+    """Return the earlier batches that a reader needs in order to find the effects of the calls from `index` on.
+
+    The effects of a call are logged before it, possibly in several chunks. The result begins with the first chunk, and
+    is empty if the log has none.
+    """
     earlier: list[Batch] = []
     calls = 0
     while index > 1 and calls <= GROUP_MAX:

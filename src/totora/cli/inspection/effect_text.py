@@ -7,11 +7,14 @@ from typing import Any, Final
 from ..support.text import to_json
 
 Effect = dict[str, Any]
-"""One effect as JSON. Its `kind` decides the other fields (docs/reference/commands.md)."""
+"""An effect of a call, such as a written row, as JSON.
+
+Its `kind` decides the other fields (docs/reference/commands.md).
+"""
 
 
 def outcome_text(outcome: dict[str, Any] | None) -> str | None:
-    """An outcome as a line that is not escaped yet. None: there is nothing to say."""
+    """Format the outcome of a call as a line that is not escaped yet. Return None if there is nothing to say."""
     match outcome:
         case {"repeated": True}:
             return "was not executed, because its key was used before"

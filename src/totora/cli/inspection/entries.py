@@ -20,7 +20,10 @@ from .statements import record_in
 from .values import WantedKey, decode_untyped
 
 EFFECTS_SHOWN_MAX: Final = 20
-"""The text shows so many effects of a call, and all rows that --key selects. JSON has all of them."""
+"""The maximum number of effects that the text shows for one call, besides the rows that --key selects.
+
+JSON has all of them.
+"""
 
 
 class CallEffects(Protocol):
@@ -31,7 +34,10 @@ class CallEffects(Protocol):
 
 
 class LogDecoder(Protocol):
-    """Decodes what only a log of replicated objects has. objects, commands: the names in the user's program."""
+    """Decodes the calls and effects in a log of replicated objects.
+
+    objects, commands: their names in the user's program.
+    """
 
     objects: list[str]
     commands: list[str]
@@ -42,7 +48,7 @@ class LogDecoder(Protocol):
 
 
 class EntryPrinter:
-    """Pass each batch to `add` before you print its entries.
+    """Selects and prints entries for `totora log`. Pass each batch to `add` before you print its entries.
 
     new_decoder: is called only if the user has given objects (`has_objects`), or the log has effects.
     owners, commands, key: with one of these, only the calls that match all are printed.
@@ -62,7 +68,10 @@ class EntryPrinter:
         self._decoder = decoder = new_decoder() if has_objects else None
         tags = (tag.rpartition(".") for tag in (decoder.commands if decoder else ()))
         self._names: Final = {(owner, name): None for owner, _, name in tags}
-        """The commands of the objects and of the entries, because another release may have written those."""
+        """The known pairs of an object and a command, against which --command is checked.
+
+        They include those in the entries read so far, because another release may have written them.
+        """
         self._objects: Final = dict.fromkeys(decoder.objects if decoder else ())
         self._calls: Final = decoder.calls if decoder else CallReader()
         self._has_objects, self._as_json = has_objects, as_json
@@ -72,7 +81,7 @@ class EntryPrinter:
         self._last_piece_index: LogIndex = 0
         self._key: Final = None if key is None else WantedKey(key)
         self.needs_calls: Final = bool(has_objects or owners or commands or self._key)
-        """Whether the options are for a log of calls."""
+        """Whether the user has given an option that works only on a log of calls."""
         self._prefix: Final = "\x1b[2m{:>8} {:>5}  \x1b[0m" if is_colorful(sys.stdout) else "{:>8} {:>5}  "
 
     def add(self, batch: Batch) -> None:
@@ -86,7 +95,10 @@ class EntryPrinter:
             self._decoder.add(batch)
 
     def require_known_names(self) -> None:
-        """Raises BadParameter if neither the objects nor the entries so far have a selected name."""
+        """Check --object and --command for typos.
+
+        Raises BadParameter if neither the user's objects nor the entries read so far have such a name.
+        """
         if self._has_objects:
             require_known("--object", self._owners, self._objects)
             known = {name: None for owner, name in self._names if is_selected(owner, self._owners)}

@@ -11,7 +11,10 @@ from ..support.text import escape
 
 
 def require_known(option: str, wanted: Iterable[str], known: Collection[str]) -> None:
-    """Raises BadParameter, with the closest name or else all of them."""
+    """Check that all names given for an option are known.
+
+    Raises BadParameter, which suggests the closest known name, or else lists all of them.
+    """
     for name in wanted:
         if name not in known:
             choices = ", ".join(map(repr, get_close_matches(name, known, 1) or known)) or "another object"

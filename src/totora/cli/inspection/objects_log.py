@@ -18,7 +18,10 @@ from .typed_calls import TypedCallReader
 
 
 class ObjectsLog(LogDecoder):
-    """objects: those of the user; None: values are decoded without their types."""
+    """Decodes the calls of replicated objects in a log, and finds the effects of each.
+
+    objects: the user's objects. With None, values are decoded without their types.
+    """
 
     def __init__(self, objects: Sequence[Any] | None) -> None:
         whole = None if objects is None else Objects(objects)

@@ -16,14 +16,17 @@ from ...types import LogIndex
 
 
 class EffectsOfCalls:
-    """Pass it each batch before you ask for its calls. A batch may come twice."""
+    """Finds the effects that the leader has logged for each call.
+
+    Pass each batch to `add` before you ask about its calls. A batch may come twice.
+    """
 
     def __init__(self) -> None:
         self._reader: Final = EffectsReader(decode_noted_items)
         self._last_index: LogIndex = 0
         self._effects: list[Effects | None] | None = None
         self.migrations: list[Effects] = []
-        """Those that take effect with the latest batch."""
+        """The effects of the migrations that take effect with the latest batch."""
 
     def add(self, batch: Batch) -> None:
         if batch.last_index <= self._last_index:
@@ -38,11 +41,14 @@ class EffectsOfCalls:
 
     @property
     def own_changes(self) -> list[Change]:
-        """Those that the leader has made with the latest batch, without a call."""
+        """The changes that the leader has made with the latest batch by itself, without a call."""
         return [
             change for each in self._reader.ranges if isinstance(each, OwnChanges) for change in each.changes
         ]
 
     def of(self, index: LogIndex) -> Effects | None:
-        """None: every node executes this call of the latest batch, or the log no longer has its effects."""
+        """Return the effects of the call at this index of the latest batch.
+
+        Returns None if every node executes the call, or if the log no longer has its effects.
+        """
         return None if self._effects is None else self._effects[index - self._last_index - 1]

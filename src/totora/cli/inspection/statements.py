@@ -16,7 +16,7 @@ from .values import decode_untyped
 
 
 class ShownRecord:
-    """The `CallEffects` of such a call."""
+    """The SQL statements and the outcome that the log has for a call of a SQLite method, as `CallEffects`."""
 
     def __init__(self, data: bytes) -> None:
         self._data: Final = data
@@ -47,7 +47,7 @@ class ShownRecord:
 
 
 def record_in(data: bytes) -> ShownRecord | None:
-    """None: it is another kind of entry."""
+    """Decode an entry with the recorded call of a SQLite method. Return None for another kind of entry."""
     try:
         return ShownRecord(data) if data else None
     except (ValueError, RecursionError):

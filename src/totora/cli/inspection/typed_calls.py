@@ -23,7 +23,7 @@ from .values import decoded_by, shown_as
 
 
 class TypedCallReader(CallReader):
-    """whole: the user's objects."""
+    """Decodes calls with the names and types of their arguments, which it takes from the user's objects in `whole`."""
 
     def __init__(self, whole: Objects) -> None:
         self._whole: Final = whole
@@ -76,6 +76,6 @@ def _imported(sources: dict[Name, Source], names: tuple[Name, ...], change: Reco
 
 
 def values_of(replica: Replicated) -> Callable[[bytes], Any] | None:
-    """Returns a function that decodes the values of a dictionary, a set or a queue; None: the object is none of these."""
+    """Return a function that decodes the values of a dictionary, a set or a queue, or None for any other object."""
     own = value_types_of(replica.queue if isinstance(replica, DeadLetters | Delays) else replica)
     return None if own.stored is None else decoded_by(EntryCodec(own.hint).decode, own.hint)

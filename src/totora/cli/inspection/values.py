@@ -58,7 +58,7 @@ def time_of(utc_ns: int) -> object:
 
 
 def key_text(key: Any) -> str:
-    """The JSON form of a key as the key of an object."""
+    """Convert the JSON form of a key to text, so that it can be the key of a JSON object."""
     return key if isinstance(key, str) else dump(key).decode()
 
 
@@ -73,7 +73,7 @@ class WantedKey:
             self._json = ""
 
     def of_type(self, hint: Any) -> Any:
-        """The one key of a table that `matches`, if its keys have this type; None: there is none."""
+        """Return the wanted key as a value of the key type `hint`, or None if no key of that type matches."""
         form = JsonForm(hint)
         for read in (str, msgspec.json.decode):
             with suppress(ValueError, RecursionError):
@@ -82,5 +82,5 @@ class WantedKey:
         return None
 
     def matches(self, key: Any) -> bool:
-        """key: in its JSON form."""
+        """Whether a key, given in its JSON form, is the wanted one."""
         return key == self._text if isinstance(key, str) else to_json(key) == self._json

@@ -1,4 +1,14 @@
-"""What `totora call`, `totora export` and `totora import` are built from (docs/guide/data.md).
+"""What `totora call`, `totora export`, `totora import` and `totora undo` are built from (docs/guide/data.md).
+
+The modules use these words:
+
+* A *source* is an attribute of a transactional object, or a `Dict`, `Set` or `Counter`. A *record* is one of its rows
+  or values.
+* The *mistake* is the set of log entries that the user wants to undo.
+* An entry *touches* a record if it assigns, deletes or fetches it. Fetching a mutable row counts, because the log
+  cannot tell it from setting a field to the value that it has.
+* A *line of the past* is one that `totora export --at` has written.
+* *Pieces* are the chunks of data that is too large for one entry or answer.
 
 - `batching`: divides records into batches that fit into an entry.
 - `cluster`: a connection to the records of a running cluster, whose types are those of the user's objects here.

@@ -15,13 +15,18 @@ T = TypeVar("T")
 
 _CHANGE_BYTES: Final = 32
 _ENTRY_BYTES: Final = 64
-"""The most that the encoding adds to each record, and to an entry."""
+"""The most bytes that the encoding adds to an entry. `_CHANGE_BYTES` is the same for each record in it."""
 
 
 def batches(
     items: Iterable[T], size: Callable[[T], int], limit_bytes: int, records: Callable[[T], int] = lambda _: 1
 ) -> Iterator[list[T]]:
-    """An item that exceeds the limit is a batch of its own. records: how many an item has."""
+    """Divide items into batches of at most `limit_bytes` and `CHANGES_MAX` records, in their order.
+
+    An item that exceeds a limit is a batch of its own.
+
+    records: returns the number of records in an item.
+    """
     batch: list[T] = []
     total_bytes = 0
     total_records = 0
@@ -40,7 +45,7 @@ def batches(
 
 
 def entry_limit(program: object) -> int:
-    """The largest entry of the cluster of a `Service`, or of objects with the default settings."""
+    """Return the maximum size of an entry by the settings of a `Service`, or by the defaults for a list of objects."""
     settings = program.settings if isinstance(program, Service) else Settings()
     return min(settings.entry_max_bytes, settings.batch_limit_bytes)
 
@@ -51,7 +56,7 @@ def room_bytes(sources: Iterable[Source], entry_max_bytes: int) -> int:
 
 
 def record_bytes(record: Record, expected: bytes | None) -> int:
-    """What a record takes of that room."""
+    """Return how many bytes of an entry a record needs, together with the value that it expects to replace."""
     return len(record[0]) + len(record[1]) + len(expected or b"") + _CHANGE_BYTES
 
 

@@ -32,7 +32,10 @@ from .line_memory import require_memory
 from .plan import Write
 
 UPLOAD_ATTEMPTS_MAX: Final = 5
-"""A new leader lacks the pieces that the previous one has got."""
+"""The maximum number of attempts to send a large record in chunks.
+
+An attempt fails if the leader changes, because the new one lacks the chunks that the previous one has got.
+"""
 
 PIECES_NEED: Final = "that needs a leader that executes the commands, and an upgrade that is finalized"
 
@@ -40,7 +43,7 @@ _END_S: Final = 1.0
 """The timeout for telling a node that an export has ended. Without that, the node frees it later."""
 
 _ANY_AGE: Final = Stale(SECONDS_MAX)
-"""The state of an export never changes, so reading it needs no leader."""
+"""The read option for the pages of an export. Its state never changes, so reading it needs no leader."""
 
 
 @asynccontextmanager
@@ -52,7 +55,10 @@ async def client_of(options: ClusterOptions, whole: Objects) -> AsyncGenerator[C
 
 @asynccontextmanager
 async def connected(options: ClusterOptions, whole: Objects) -> AsyncGenerator[Cluster]:
-    """Raises Failed like `client_of`."""
+    """Connect to the cluster, and yield a `Cluster` for reading and writing the records of these objects.
+
+    Raises Failed, with the reason, for the errors of totora within the block.
+    """
     async with client_of(options, whole) as client:
         try:
             description = await whole.program.records.describe()
@@ -65,7 +71,7 @@ async def connected(options: ClusterOptions, whole: Objects) -> AsyncGenerator[C
 
 
 async def statuses_of(options: ClusterOptions, client: Client[Any]) -> dict[NodeId, NodeStatus]:
-    """Those of the members that answer, by their IDs in --nodes. Raises Failed if none does."""
+    """Return the status of each member that answers, by its ID in --nodes. Raises Failed if none does."""
     for timeout in {}, {"timeout_s": options.timeout_s}:
         found = (await client.statuses(**timeout)).items()
         if statuses := {id: each for id, each in found if isinstance(each, NodeStatus) and each.cluster_id}:
@@ -74,14 +80,17 @@ async def statuses_of(options: ClusterOptions, client: Client[Any]) -> dict[Node
 
 
 def cluster_id_of(statuses: Iterable[NodeStatus]) -> str:
-    """That of most nodes, because an address may have been given to a node of another cluster."""
+    """Return the cluster ID that most nodes report, because an address may now belong to a node of another cluster."""
     return str(Counter(each.cluster_id for each in statuses).most_common(1)[0][0])
 
 
 class Cluster:
-    """id: that of the cluster. version: of the program, in force. sources: those of the objects here.
+    """Reads and writes the records of a running cluster, and checks that the objects in this process fit its types.
 
-    names: those of the sources that the node has in this version.
+    id: the ID of the cluster.
+    version: the version of the program that is in force.
+    sources: the tables and other collections of records that the objects in this process have.
+    names: the names of the sources that the node has in this version.
     """
 
     def __init__(
@@ -122,7 +131,7 @@ class Cluster:
 
     @property
     def has_holders(self) -> bool:
-        """That query came with the same release as the undo."""
+        """Whether the members know the query behind `holders`, which came with the same release as the undo."""
         return self._has_undo
 
     def _may_take_pieces(self) -> bool:
@@ -140,7 +149,10 @@ class Cluster:
             )
 
     def require_readable(self, source: Source) -> None:
-        """Raises Failed unless the node has the same types. Otherwise fields might be left out without an error."""
+        """Check that the node has this source with the same types as this process, and raise Failed otherwise.
+
+        With other types, fields might be left out without an error.
+        """
         described = self._described.get(source.name)
         if described is None:
             raise Failed(f"the cluster has no {source.label} in version {self.version} of the program")
@@ -150,7 +162,7 @@ class Cluster:
             )
 
     def require_writable(self, source: Source) -> None:
-        """Raises Failed unless all members can store new records of this source."""
+        """Check that all members can store new records of this source, and raise Failed otherwise."""
         self.require_readable(source)
         if len(self._releases) > 1:
             versions = " and ".join(map(str, self._releases))
@@ -168,14 +180,19 @@ class Cluster:
             )
 
     async def require_known_to_all(self, source: Source) -> None:
-        """Raises Failed if some members may lack this source. One that the log has written needs no such check."""
+        """Check that the releases of all members have this source, and raise Failed if some may lack it.
+
+        A source that the log has written already needs no such check.
+        """
         if self._described[source.name].is_unused and (why := await self._why_members_may_differ()):
             raise Failed(f"{source.label} is unused, so some members may not have it yet, and {why}")
 
     def migration_since(self, version: int) -> str | None:
-        """The start of a sentence if a migration may lie between this version and the one in force.
+        """Describe a migration that may lie between this version and the one in force, or return None if there is none.
+        The text is the start of an error message.
 
-        Any migration counts, because it may also change other objects, and one of a missing row leaves no trace in the log.
+        Any migration counts, because it may also change other objects, and one of a missing row leaves no trace in the
+        log.
         """
         first, last = sorted((version, self.version))
         for due, name in self._migrations.items():
@@ -184,7 +201,7 @@ class Cluster:
         return "deleted migrations may lie" if first < min(self._baseline, last) else None
 
     def require_migrated(self, version: int) -> None:
-        """Raises Failed if a line of this version may have missed a migration."""
+        """Refuse a line from this version of the program, with Failed, if its value may have missed a migration."""
         if between := self.migration_since(version):
             raise Failed(
                 f"it is of version {version} of the program, and {between} between that and version {self.version}. "
@@ -192,7 +209,7 @@ class Cluster:
             )
 
     def require_fitting(self, source: Source, value: bytes) -> None:
-        """Raises Failed if the release of the version in force could not read this value."""
+        """Check that the release of the version in force could read this value, and raise Failed otherwise."""
         if not (encoded := self._described[source.name].type_in_force):
             return
         if source not in self._fittings:
@@ -206,7 +223,10 @@ class Cluster:
             ) from None
 
     async def _why_members_may_differ(self) -> str | None:
-        """None: all members have the same sources. The version does not show that, because a new attribute needs none."""
+        """Return why the members may have different attributes with records, or None if all have the same.
+
+        Their versions do not show that, because a new attribute needs no new version.
+        """
         known = {id: each for id, each in self._statuses.items() if each.cluster_id == self.id}
         newest = max(known.values(), key=lambda each: each.commit_index)
         missing = {
@@ -233,7 +253,7 @@ class Cluster:
     async def export(
         self, sources: Sequence[Source]
     ) -> AsyncGenerator[tuple[int, AsyncIterator[list[tuple[Source, Record]]]]]:
-        """The number of records in one state of these sources, and their pages."""
+        """Begin an export of one consistent state of these sources. Yield the number of records, and their pages."""
         id = token_bytes(16)
         stay_at_node(self.client)  # Only the node that has begun an export has its pages.
         total = await self._records.begin_export(id, tuple(each.name for each in sources))
@@ -270,7 +290,7 @@ class Cluster:
                     await self._records.end_export.using(timeout_s=_END_S, read=_ANY_AGE)(id)
 
     async def read(self, keys: Sequence[tuple[Source, bytes]]) -> list[bytes | None]:
-        """The present values of these records; None: it does not exist."""
+        """Return the present values of these records, with None for each that does not exist."""
         positions = _positions([source for source, _ in keys])
         names, asked = tuple(positions), tuple((positions[source.name], key) for source, key in keys)
         values: list[bytes | None] = []
@@ -287,7 +307,10 @@ class Cluster:
             return next((record[1] for _, record in await self._page(id, 1)), None)
 
     async def ttls_ns(self, keys: Sequence[tuple[Source, bytes]]) -> dict[tuple[Source, bytes], int]:
-        """The time until each of these records expires, if it is one of a `Dict`; 0: never. See `require_undo`."""
+        """Return the time until each of these records expires, or 0 for never. Only records of a `Dict` are included.
+
+        Call `require_undo` first, because earlier releases lack this query.
+        """
         found: dict[tuple[Source, bytes], int] = {}
         for source in {source for source, _ in keys if isinstance(source, DictSource)}:
             own = [each for each in keys if each[0] is source]
@@ -296,14 +319,21 @@ class Cluster:
         return found
 
     async def holders(self, source: Source, values: Sequence[tuple[str, bytes]]) -> list[tuple[bytes, ...]]:
-        """The keys of the rows that have each of these `Source.unique_values`. It needs `has_holders`."""
+        """Return the keys of the rows that have each of these values in a unique index. This needs `has_holders`.
+
+        values: pairs of the name of an index and a value, as `Source.unique_values` gives them.
+        """
         found: list[tuple[bytes, ...]] = []
         while len(found) < len(values):
             found += await self._records.holders(source.name, tuple(values[len(found) :]))
         return found
 
     async def why_no_pieces(self, *, is_dry_run: bool) -> str | None:
-        """None: the cluster takes records in pieces. A dry run appends no entry, so only `has_catalog` makes that certain."""
+        """Return why the cluster cannot take a large record in chunks, or None if it can.
+
+        This is tested with an empty chunk. A dry run must append no entry, so its None is certain only with
+        `has_catalog`.
+        """
         if is_dry_run:
             return None if self._may_take_pieces() else PIECES_NEED
         try:
@@ -315,7 +345,12 @@ class Cluster:
     async def write(
         self, changes: Sequence[tuple[Source, Record, bytes | None]], *, is_forced: bool, piece_bytes: int = 0
     ) -> list[int]:
-        """Write records if they have the expected values. See `Records.write`. piece_bytes: 0: they fit into an entry."""
+        """Write records in one transaction if all have their expected values, with `Records.write`.
+
+        piece_bytes: the size of the chunks in which they are sent, or 0 if they fit into one entry.
+
+        Returns the positions of the records that have other values. If there are any, nothing was written.
+        """
         positions = _positions([source for source, _, _ in changes])
         sent = tuple(
             RecordChange(positions[source.name], *record, expected) for source, record, expected in changes
@@ -328,7 +363,10 @@ class Cluster:
         return await _in_pieces(self._records.write_piece, token_bytes(16), data, piece_bytes)
 
     async def undo(self, id: bytes, writes: Sequence[Write], piece_bytes: int) -> list[int]:
-        """Like `write`, for `Records.undo`."""
+        """Write or delete the records of an undo in one transaction if all have their expected values.
+
+        Returns the positions of the records that have other values. If there are any, nothing was written.
+        """
         positions = _positions([each.source for each in writes])
         records = [
             ReturnedRecord(

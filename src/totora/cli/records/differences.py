@@ -20,7 +20,9 @@ def shown_value(source: Source, value: bytes) -> Any:
 
 
 def change_lines(label: str, source: Source, before: bytes | None, after: bytes | None) -> list[str]:
-    """The lines that show how a record changes. None: it does not exist."""
+    """Return the lines that show how a record changes. `before` is None if it is added, and `after` if it
+    is deleted.
+    """
     values = [shown_value(source, each) for each in (before, after) if each is not None]
     if len(values) == 1:
         return [f"{label}: {to_json(values[0])}"]
@@ -28,7 +30,9 @@ def change_lines(label: str, source: Source, before: bytes | None, after: bytes 
 
 
 def differences(before: Any, after: Any, path: str = "") -> Iterator[str]:
-    """Lines such as `.owner.name: "Ann" -> "Anne"`. Text from the data is escaped."""
+    """Yield a line for each field that differs, such as `.owner.name: "Ann" -> "Anne"`. Text from the data
+    is escaped.
+    """
     if type(before) is dict and type(after) is dict and not _is_marked(before) and not _is_marked(after):
         for name in before | after:
             step = f".{name}" if name.isascii() and name.isidentifier() else f"[{to_json(name)}]"

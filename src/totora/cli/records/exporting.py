@@ -46,7 +46,10 @@ def export_records(
     sqlite: bool,
     force: bool,
 ) -> None:
-    """The arguments are the options of the command. sqlite: whether `file` gets that format."""
+    """Write the records of the user's objects to a file. The arguments are the options of `totora export`.
+
+    sqlite: write a SQLite database instead of JSON Lines.
+    """
     whole, notes = Objects(objects), list[str]()
     _require_known(labels, list(sources_of(whole.listed.values())))
 

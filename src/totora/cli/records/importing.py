@@ -35,15 +35,20 @@ from .plan import Outcome, Plan, Write
 from .uniqueness import Uniqueness
 
 BATCH_BYTES_MAX: Final = 256 << 10
-"""A larger record is a batch of its own."""
+"""The maximum size of the records that an import checks or writes together. A larger record is a batch of its own."""
 
 ATTEMPTS_MAX: Final = 5
-"""How often a record is sent while others write it again with equal values."""
+"""The maximum number of attempts to write a record that others keep rewriting with an equal value."""
 
 
 @dataclass(frozen=True)
 class Choices:
-    """entry_max_bytes: the limit of the cluster. until: the last entry to undo. backup: it has earlier history."""
+    """The options of one `totora import`.
+
+    entry_max_bytes: the cluster's limit for the size of an entry.
+    until: the last entry whose changes the import takes back (--until).
+    backup: a backup with the history that the members no longer have (--data).
+    """
 
     is_forced: bool
     only_edited: bool
@@ -54,12 +59,14 @@ class Choices:
 
 
 class Import:
-    """One import.
+    """Checks the lines of one `totora import` against the cluster, and then writes their records.
 
-    counts: the checked lines by their outcome.
-    written: the records that are known to be written. is_writing: the outcome of a further batch is unknown.
-    past: None: no line is from the past of this cluster. Otherwise a conflict leaves out only its own line.
-    on_conflict: gets a sentence about each line of the past that is left out after its own check.
+    counts: the number of checked lines with each outcome.
+    written: the number of records that are known to be written.
+    is_writing: the outcome of a further batch is unknown.
+    past: decides about lines that `totora export --at` has written from this cluster, or is None if there are none.
+        With such lines, a conflict leaves out only its own line.
+    on_conflict: gets a sentence about each such line that is left out after it has passed its own check.
     """
 
     def __init__(self, cluster: Cluster, plan: Plan, choices: Choices) -> None:
@@ -113,7 +120,10 @@ class Import:
             await asyncio.sleep(0)  # Signals are handled even if no line needs the cluster.
 
     async def end_check(self) -> None:
-        """Raises Failed if two of the checked lines are for the same record, or the cluster would refuse one."""
+        """Run the checks that need all lines of the file.
+
+        Raises Failed if two lines are for the same record, or if the cluster would refuse one.
+        """
         if repeated := self._plan.repeated():
             first, last, source, key = repeated
             raise Failed(
@@ -215,9 +225,10 @@ class Import:
             raise Failed(f"line {line.number:,}: {error}") from error
 
     def _require_complete(self, line: Line, current: bytes | None) -> None:
-        """Only an existing row keeps the fields that a line lacks, and only while the nodes lack them too.
+        """Refuse a line, with Failed, if importing it would lose the fields that its export could not read.
 
-        That does not hold for the records inside it, which may have been deleted.
+        Only an existing row keeps the fields that a line lacks, and only while the nodes lack them too. That does not
+        hold for the records inside the row, which may have been deleted.
         """
         kept = () if current is None else self._cluster.lacked.get(line.source.name, ())
         schema = line.source.schema
@@ -269,7 +280,11 @@ class Import:
             progress(self.written / (self.planned or 1))
 
     async def _write_groups(self, groups: list[list[Write]]) -> None:
-        """A command may have taken a unique value since the check. That fails the whole entry, so halving finds the row."""
+        """Write these groups of records, if possible in one transaction.
+
+        A command may have taken a unique value since the check, which fails the whole transaction. For lines of `export
+        --at`, the groups are then halved until the row is found and left out. Otherwise this raises NotUnique.
+        """
         try:
             await self._write_batch(list(chain.from_iterable(groups)))
         except NotUnique as error:
@@ -316,7 +331,10 @@ class Import:
         return (digest := digest_of(current)) is not None and digest in known
 
     def _leave_out(self, write: Write, why: str = "has changed during the import") -> None:
-        """Raises Failed unless the lines are from the past."""
+        """Skip a planned record because of a conflict, and report it.
+
+        Only an import of lines from `export --at` continues after that. Any other raises Failed.
+        """
         text = f"line {write.number:,}: {self.formats[write.source].label(write.record[0])} {why}"
         if self.past is None:
             raise Failed(text)

@@ -70,7 +70,13 @@ _NO_CONFLICTS: Final = encode([])
 
 
 class _Touched(NamedTuple):
-    """key: None: all keys. The other fields are those of `Touch`."""
+    """A record that an entry has assigned, deleted or fetched.
+
+    name: the object and the attribute that have the record.
+    key: its key, or None for all keys.
+
+    The other fields are those of `Touch`.
+    """
 
     name: Name
     key: bytes | None
@@ -80,7 +86,7 @@ class _Touched(NamedTuple):
 
 
 class Tally(dict[str, Calls]):
-    """Calls by their command."""
+    """Counts the calls of each command, and keeps the entries of the first and the last one."""
 
     def add(self, command: str, entry: LogIndex) -> None:
         self.add_calls(Calls(command, 1, entry, entry))
@@ -104,13 +110,17 @@ def calls_text(calls: Calls) -> str:
 
 
 class LaterChanges:
-    """Reads the log after the entry `at` into `touches`. mistake: None: the user has not named one.
+    """Reads the log after the entry `at`, and stores in `touches` which records each entry has written or fetched.
 
-    index: the last entry that it has read. gap: why it may have missed changes; None: it has seen all.
-    is_incomplete: the reason is that entries are missing.
-    undone: the calls of the mistake. lasting: what they have done besides writing records, with how often.
-    unnoted_until: the last later command whose rules do not note unchanged keys; 0: none.
-    undos: the entries that end an undo, by the ID of their pieces.
+    mistake: the entries to undo, or None if the user has named none.
+
+    index: the last entry that was read.
+    gap: why changes may have been missed, or None if all were seen.
+    is_incomplete: the reason for `gap` is that entries are missing.
+    undone: the calls to undo.
+    lasting: what those calls have done besides writing records, and how often. That cannot be undone.
+    unnoted_until: the last later command whose feature level does not log unchanged keys, or 0 if there is none.
+    undos: the last entry of each undo, by the ID that its chunks share.
     """
 
     def __init__(self, whole: Objects, touches: Touches, at: LogIndex, mistake: Mistake | None) -> None:
@@ -137,7 +147,11 @@ class LaterChanges:
 
     @property
     def undone_version(self) -> int:
-        """The version after the mistake if that consists only of migrations, so that unmigrated values are wanted; else 0."""
+        """The version of the program after the undone entries if only migrations among them wrote records, and
+        otherwise 0.
+
+        The user then wants the unmigrated values back, so those count as values of this version.
+        """
         return self._version_at_end if self._undone_writers == {MIGRATION} else 0
 
     def warnings(self) -> Iterator[str]:
@@ -151,7 +165,10 @@ class LaterChanges:
             yield f"this undoes the migration to version {version}, which does not run again"
 
     async def follow(self, history: History) -> None:
-        """Read all entries that are committed now. The mistake ends with those of the first call."""
+        """Read the entries that have been committed since the last call of this method.
+
+        Only entries that the first call reads can belong to those that are undone.
+        """
         end = await history.end()
         async for batch in history.batches(self.index + 1, end, has_begun=bool(self._last_batch)):
             if batch.last_index > self._last_batch:
@@ -225,7 +242,7 @@ class LaterChanges:
         is_undone: bool,
         is_certain: bool = True,
     ) -> bool:
-        """Returns whether the entry has touched a record."""
+        """Store the records that an entry has written or fetched in `touches`, and return whether there were any."""
         has_touched = False
 
         def known() -> Iterator[tuple[Source, bytes | None, Touch]]:
@@ -259,14 +276,17 @@ class LaterChanges:
         return has_touched
 
     def _row_key(self, name: Name, key: bytes) -> bytes:
-        """A key of the log as that of a record."""
+        """Convert a row's key from its encoding in the log to the encoding that identifies a record here."""
         source = self._sources.get(name)
         if source is None or source.key_hint is None:
             return NO_KEY
         return encode(source.decode_key(key))
 
     def _noted_keys(self, name: Name, keys: Iterable[bytes]) -> Iterator[bytes]:
-        """A command may try to delete a key that the type of the table refuses. No record has that, so it is left out."""
+        """Convert the keys that a command has assigned, deleted or fetched without a change, as `_row_key` does.
+
+        A command may try to delete a key that the type of the table refuses. No record has that, so it is left out.
+        """
         for key in keys:
             with suppress(ValueError, TypeError):
                 yield self._row_key(name, key)
@@ -301,7 +321,10 @@ class LaterChanges:
                     yield _Touched(name, self._row_key(name, bytes(key)), row is None)
 
     def _of_undo(self, index: LogIndex, call: bytes, effects: Effects | None) -> Iterator[_Touched]:
-        """The pieces of an undo say what it takes back. Without them, it counts like any other write."""
+        """Collect a chunk of an undo. After the last, yield its records, each with the entry that it takes back.
+
+        If the log lacks some of the chunks, the undo counts like any other write.
+        """
         _, id, offset, piece, is_last = _DECODE(call)
         whole = self._uploads.joined(id, offset, piece, is_last)
         if not whole or (effects is not None and effects.result != _NO_CONFLICTS):
@@ -314,7 +337,10 @@ class LaterChanges:
             yield _Touched(names[each.source], each.key, each.is_deleted, returns_to)
 
     def _of_call(self, call: bytes) -> Iterator[_Touched]:
-        """A call that every node executes counts even if its condition has failed, because the log lacks its outcome."""
+        """Yield the records that a call without logged effects, which every node executes, may have written.
+
+        The call counts even if its condition has failed, because the log lacks its outcome.
+        """
         owner, _, command = name_of_call(call).rpartition(".")
         source = self._sources.get((owner, ""))
         values: list[Any] = _DECODE(call)[1:] if source or owner in (KEYS, RECORDS) else []
@@ -333,7 +359,10 @@ class LaterChanges:
 
 
 def _has_outcome(effects: Effects | None) -> bool:
-    """For an import or an undo. The records of ready-made objects are checked only when the entry is applied."""
+    """Whether the log shows if an import or an undo has succeeded.
+
+    It does not for the records of ready-made objects, which are checked only when the entry is applied.
+    """
     return effects is not None and not any(
         isinstance(each, RecordsImported | RecordsReturned) for each in effects.changes
     )

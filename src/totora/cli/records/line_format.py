@@ -30,18 +30,22 @@ from ..support.text import escape, to_json, to_portable_json
 from .line_memory import COPIES, require_memory
 
 _STAMP: Final = re.compile(r"([0-9a-f]{8})([0-9a-f]{8})([0-9a-f]{16})")
-"""`exported` has hashes of the cluster, of the place of the record, and of its value."""
+"""Matches the field `exported` of a line: hashes of the cluster's ID, of the record's place and key, and of
+its value.
+"""
 
 _SHOWN_CHARS_MAX: Final = 80
 
 
 class Line(NamedTuple):
-    """A line that has passed the checks of its types.
+    """A line of an import file that has passed the checks of its types.
 
-    digest: of its value. exported: the digest of the value at its export; None: it was not exported under this key.
+    digest: the digest of its value.
+    exported: the digest of the value at its export, or None if it was not exported under this key.
     is_from_here: it was exported from the cluster that imports it.
-    at: the entry after which it had its value; None: it is no line of the past. is_expired: its time has passed since.
-    version: that of the program for which its value is meant; None: the line does not say.
+    at: the entry after which it had its value, or None unless it was exported from a past state.
+    is_expired: the record has expired since.
+    version: the version of the program for which its value is meant, or None if the line does not say.
     lacks: the fields whose values the release of its export has left out.
     was_stored: it has the value of its export. `digest` may still differ, if each decoding changes that value.
     """
@@ -60,13 +64,17 @@ class Line(NamedTuple):
 
 
 class LineFormat:
-    """The lines of one source. version: of the program, in force. point: that of the exported state, if it is past."""
+    """Converts the records of one table or other source to lines of JSON, and back.
+
+    version: the version of the program that is in force.
+    point: the point in the history that is exported, or None for the present state.
+    """
 
     def __init__(self, source: Source, cluster_id: str, version: int, point: Point | None = None) -> None:
         self.source: Final = source
         self._version, self._point = version, point
         self.lacked_in: Callable[[bytes], list[str]] = lambda _: []
-        """Gives `Line.lacks` for a stored value of the past."""
+        """Returns the fields of a stored value that this release cannot read. An export of a past state sets it."""
         self._cluster = _hashed(cluster_id.encode())
         self._place = encode(source.name)
         self._is_set = isinstance(source, SetSource)
@@ -101,7 +109,7 @@ class LineFormat:
             ) from error
 
     def write(self, record: Record) -> str:
-        """Raises Failed if the value has another type."""
+        """Return a record as a line of JSON. Raises Failed if its value does not have the declared type."""
         key, stored, ttl_ns = record
         source, data, value = self.source, self.located(key), self.decoded(key, stored)
         data["value"] = source.form.to_json(value)
@@ -128,7 +136,7 @@ class LineFormat:
             return None
 
     def digest(self, stored: bytes) -> str | None:
-        """The digest of a stored value; None: it has another type."""
+        """Return the digest of a stored value, or None if it does not have the declared type."""
         require_memory(COPIES * len(stored))
         try:
             return self.source.form.digest(self.source.decode(stored))
@@ -136,7 +144,12 @@ class LineFormat:
             return None
 
     def read(self, number: int, text: str, data: dict[str, Any]) -> Line:
-        """data: the parsed text, from which this takes the value. Raises ValueError, and the errors of `Source.encode`."""
+        """Check a line of an import file, and convert it to a record.
+
+        data: the parsed `text`. Its key and its value are removed from it.
+
+        Raises ValueError, and the errors of `Source.encode`.
+        """
         source, form = self.source, self.source.form
         if unknown := [name for name in data.keys() - self._fields if not _is_absent(name, data[name])]:
             raise ValueError(
@@ -161,13 +174,15 @@ class LineFormat:
             _converted("value", partial(form.require_same, parse(text)["value"]), written)
         del written
         if self._is_set:
-            # The first differs if each decoding changes the value, and the second if its class has gained a field.
+            # Accept both digests. `digest` differs from that of the stored member if each decoding changes the value,
+            # and `unedited_digest` differs if its class has gained a field.
             digests = {digest, unedited_digest or digest}
             key = stored = self._member(data.get("encoded"), digests) or stored
         exported, is_from_here = self._stamp(data.get("exported"), key)
         was_stored = exported is not None and (is_unedited or digest == exported)
         if self._has_models and not was_stored:
-            # Only as a check: a validator may change a value each time, and stored models have passed it already.
+            # The validated models are discarded, because a validator may change a value each time. Stored models have
+            # passed their validators already.
             _converted("value", form.check_models, packed)
         at, version = _number(data, "at"), _number(data, "version")
         lacks = (
@@ -184,7 +199,10 @@ class LineFormat:
         )
 
     def _digest_if_unedited(self, given: Any, stamp: Any) -> str | None:
-        """None: the data of the value is not what the export wrote. `_stamp` reports a damaged stamp."""
+        """Return the digest of a line's value if it is still what the export wrote, and otherwise None.
+
+        stamp: the line's field `exported`. If it is damaged, `_stamp` reports that.
+        """
         if not isinstance(stamp, str) or not (found := _STAMP.fullmatch(stamp)):
             return None
         _, _, digest = found.groups()
@@ -192,7 +210,10 @@ class LineFormat:
         return given_digest if given_digest == digest else None
 
     def _member(self, text: Any, digests: set[str]) -> bytes | None:
-        """The bytes of a member as it was exported; None: there are none, or its value was edited."""
+        """Return the exported bytes of a set's member, from the line's field `encoded`.
+
+        Returns None if the line has no such field, or if its value was edited.
+        """
         if text is None:
             return None
         with suppress(TypeError, ValueError):
@@ -210,7 +231,10 @@ class LineFormat:
 
 
 def _is_absent(name: str, value: Any) -> bool:
-    """Programs for tables, such as pandas, give each line the fields of all others, with the value null."""
+    """Whether an optional field of a line is null, and so counts as absent.
+
+    Programs for tables, such as pandas, give each line the fields of all others, with the value null.
+    """
     return value is None and name in ("attribute", "key", "ttl_s", "expires_at", "encoded")
 
 
@@ -253,7 +277,7 @@ def _ns(data: dict[str, Any], field: str) -> int:
 
 
 class Formats(dict[Source, LineFormat]):
-    """The formats of all sources of a cluster."""
+    """The `LineFormat` for each table or other source of records in a cluster."""
 
     def __init__(
         self, sources: Iterable[Source], cluster_id: str, version: int, point: Point | None = None
@@ -264,7 +288,7 @@ class Formats(dict[Source, LineFormat]):
         }
 
     def read(self, number: int, text: str) -> Line:
-        """Raises Failed with the number of the line."""
+        """Parse and check a line of an import file. Raises Failed, with the number of the line, if it is invalid."""
         try:
             require_memory(COPIES * len(text))
             data = parse(text)

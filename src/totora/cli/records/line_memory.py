@@ -11,10 +11,13 @@ LINE_MEMORY_MIB: Final = 512
 """The default of --line-memory."""
 
 COPIES: Final = 8
-"""The text of a line is in memory about so many times: read, parsed, decoded, and encoded."""
+"""About how many copies of a line an import has in memory, as it reads, parses, decodes and encodes it."""
 
 _OBJECT_BYTES: Final = {"[": 200, "{": 200, ":": 250, ",": 160}
-"""For each collection, field and item. A valid value exists twice, because its digest needs a copy."""
+"""The estimated memory for each collection, field and item of a line, by the character of JSON that marks it.
+
+A valid value exists twice, because its digest needs a copy.
+"""
 
 _BEFORE_STRING: Final = re.compile(r'([^"]*)(?:"(?:[^"\\]+|\\.)*+"?)?')
 
@@ -22,7 +25,10 @@ _PROBED_BYTES_MIN: Final = 1 << 20
 
 
 def require_memory(size_bytes: int) -> None:
-    """Raises MemoryError unless the process can get this much more. msgspec's encoder crashes if its buffer cannot grow."""
+    """Check that the process can get this much more memory, and raise MemoryError otherwise.
+
+    This is checked in advance, because msgspec's encoder crashes if its buffer cannot grow.
+    """
     if size_bytes >= _PROBED_BYTES_MIN:
         try:
             mmap.mmap(-1, size_bytes, access=mmap.ACCESS_COPY).close()  # It touches no page.
@@ -31,7 +37,7 @@ def require_memory(size_bytes: int) -> None:
 
 
 def excess_mib(line: str, limit_mib: int) -> int:
-    """The estimate for a line that needs more than the limit, and otherwise 0."""
+    """Return the estimated MiB of memory for importing a line if that exceeds the limit, and otherwise 0."""
     need_bytes = COPIES * (len(line) if line.isascii() else len(line.encode()))
     if need_bytes + _objects_bytes(line) <= limit_mib << 20:
         return 0

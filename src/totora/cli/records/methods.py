@@ -21,7 +21,7 @@ from ...state.methods.parameters import function_signature
 from ..support.callee import Callee
 
 _VALUE: Final = object()
-"""Stands for the type of the values of an object."""
+"""A placeholder in `_READY_MADE` for the type of the values in a `Dict`, a `Set` or a `Queue`."""
 
 _READY_MADE: Final[dict[type, dict[str, tuple[dict[str, Any], Any]]]] = {
     Dict: {
@@ -38,11 +38,16 @@ _READY_MADE: Final[dict[type, dict[str, tuple[dict[str, Any], Any]]]] = {
     },
     Queue: {"put": ({"value": _VALUE, "delay_s": float}, int)},
 }
-"""The methods that need no process that stays, with their parameters and results. Times in seconds are optional."""
+"""The methods of ready-made objects that `totora call` offers, with the types of their parameters and results.
+
+Methods that need a process which keeps running are left out. Times in seconds are optional.
+"""
 
 
 def callees(objects: Iterable[Replicated | Handle], whole: Objects) -> dict[str, Callable[[], Callee]]:
-    """By `object.method`, a function that describes it."""
+    """Return the methods that `totora call` can run, by `object.method`. Each is a function that creates
+    its `Callee`.
+    """
     found: dict[str, Callable[[], Callee]] = {}
     for name, replica in whole.listed.items():
         if type(replica) is Counter or not is_ready_made(type(replica)):

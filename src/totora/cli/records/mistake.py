@@ -13,10 +13,11 @@ from ..inspection.names import is_selected
 
 @dataclass
 class Mistake:
-    """The calls and migrations in some ranges of the log.
+    """The entries that the user wants to undo: the calls and migrations in some ranges of the log.
 
-    ranges: the first and the last entry of each; None: it has no end of its own. until: the end of all ranges.
-    objects, commands: only calls with these names count; empty: all do.
+    ranges: the first and the last entry of each range. The last is None if the range has no end of its own.
+    until: the index or the time at which all ranges end.
+    objects, commands: only calls with these names count. If they are empty, all do.
     """
 
     ranges: Sequence[tuple[LogIndex, LogIndex | None]]
@@ -32,11 +33,14 @@ class Mistake:
         return min(first for first, _ in self.ranges)
 
     def end_at(self, index: LogIndex) -> None:
-        """No later entry counts, whatever its time or its command is."""
+        """Exclude all entries after this index, whatever their times or commands are."""
         self.until = min(index, self.until) if isinstance(self.until, int) else index
 
     def pass_batch(self, batch: Batch) -> None:
-        """Call this before `includes`. A time stands for the last entry before the first one that is later."""
+        """End the ranges before this batch if it lies after `until`. Call this for each batch before `includes`.
+
+        So a time stands for the last entry before the first one with a later time.
+        """
         if self.until is not None and is_after(batch, self.until):
             self.end_at(batch.first_index - 1)
 
@@ -60,5 +64,5 @@ class Mistake:
         return objects + [name for name in self.commands if name not in self._used_commands]
 
     def unused_ranges(self) -> list[tuple[LogIndex, LogIndex | None]]:
-        """Those for which `includes` has found no entry, as with a mistyped index."""
+        """Return the ranges in which `includes` has found no entry, as with a mistyped index."""
         return [each for each in self.ranges if each not in self._used]

@@ -29,7 +29,11 @@ def omitted(whole: Objects, cluster: Cluster, exported: Sequence[Source]) -> lis
 def lacked_note(
     lacked: Mapping[Name, list[str]], exported: Sequence[Source], labels: Sequence[str]
 ) -> Iterator[str]:
-    """The fields of the exported sources, and the objects and attributes that `labels` would select in another release."""
+    """Yield a note about stored data that is not exported because this release does not declare it, if there is any.
+
+    It names the fields of the exported sources, and the objects and attributes that `labels` would select in another
+    release.
+    """
     found = {name for each in exported for name in lacked.get(each.name, ())}
     for place, names in lacked.items():
         if not labels or place[0] in labels:
@@ -39,7 +43,10 @@ def lacked_note(
 
 
 def omitted_state(whole: Objects, exported: Sequence[Source]) -> list[str]:
-    """The same for objects that have their state here: all else that `totora state` shows, unless it is unused."""
+    """Return the names of what an export of a replayed state leaves out.
+
+    That is everything else that `totora state` would show, unless it is unused.
+    """
     owners = {each.owner for each in exported}
     found = [name for name, each in whole.in_use().items() if name not in owners and is_used(each)]
     for name in sorted(owners):

@@ -1,6 +1,7 @@
-"""`PartialEntries`: the entries of a mistake of which an undo keeps some records, and returns others.
+"""`PartialEntries`: the entries that an undo takes back only in part, because it keeps some of their records.
 
-Such an entry was one transaction, so its records may depend on each other, like a counter of IDs and the row that it has added.
+Such an entry was one transaction, so its records may depend on each other, like a counter of IDs and the row that it
+has added.
 """
 
 from __future__ import annotations
@@ -16,7 +17,10 @@ _OF_ENTRIES: Final = "FROM former JOIN decided USING (source, key)"
 
 
 class PartialEntries:
-    """It reads the table of `FormerValues`, which has the records of each entry."""
+    """Finds the entries of which an undo restores some records and keeps others, so that the user can be warned.
+
+    It reads the table of `FormerValues`, which has the records of each entry.
+    """
 
     def __init__(self, plan: Plan) -> None:
         self._plan = plan
@@ -27,7 +31,10 @@ class PartialEntries:
         self._database.execute("CREATE INDEX former_by_entry ON former (entry)")
 
     def decide(self, source: Source, key: bytes, *, is_kept: bool, is_late: bool = False) -> None:
-        """Note that a record is kept, or returns. This replaces an earlier decision. is_late: the plan is printed already."""
+        """Record whether the undo keeps a record as it is, or restores it. This replaces an earlier decision.
+
+        is_late: the decision was made after the plan was printed.
+        """
         row = self._plan.position_of(source), key, is_kept, is_late
         self._database.execute("REPLACE INTO decided VALUES (?, ?, ?, ?)", row)
 

@@ -13,7 +13,11 @@ from .touches import Touch
 
 
 class PastLines:
-    """has_end: the user has named the last entry of the mistake. Otherwise only deletions are undone, but all of them."""
+    """Decides which lines of `totora export --at` an import may write back, given what the log has changed since.
+
+    has_end: the user has named the last entry to undo, with --until. Otherwise only deletions are undone, but all of
+        them.
+    """
 
     def __init__(self, later: LaterChanges, plan: Plan, *, has_end: bool, is_forced: bool) -> None:
         self.later: Final = later
@@ -26,7 +30,9 @@ class PastLines:
         self._fetches: Final = Tally()
 
     def outcome(self, line: Line, *, exists: bool) -> Outcome | None:
-        """For a line that differs from the cluster. None: the usual rules apply."""
+        """Decide what happens to a line that differs from the cluster. Return None if the usual rules of an import
+        apply.
+        """
         touches = self._touches_of(line)
         if self._has_end and not any(each.is_undone for each in touches):
             return Outcome.NOT_CONCERNED
@@ -42,7 +48,11 @@ class PastLines:
         return Outcome.ADD
 
     def _touches_of(self, line: Line) -> list[Touch]:
-        """A fetch is no conflict here: an import cannot ask, and a single report would keep all rows from returning."""
+        """Return the later assignments and deletions of a line's record, the latest first.
+
+        A command that has only fetched the row is no conflict here: an import cannot ask the user, and a single report
+        that reads the table would keep all rows from being restored.
+        """
         touches = self._plan.touches.in_effect(line.source, line.record[0])
         return [each for each in touches if not each.is_fetch]
 
@@ -59,7 +69,7 @@ class PastLines:
         )
 
     def why_conflict(self, line: Line) -> str | None:
-        """The later change of its record; None: the log shows none."""
+        """Describe the later change that conflicts with a line, or return None if the log shows none."""
         if (found := self._obstacle(self._touches_of(line))) is None:
             return None
         return f"was {found.verb} later, by {escape(found.command)} in entry {found.entry:,}"

@@ -14,7 +14,9 @@ from .touches import Touches
 
 
 class Outcome(Enum):
-    """What an import does with a line. The last two are only for lines of the past."""
+    """What an import does with a line. EXPIRED and NOT_CONCERNED are only for lines that were exported from a past
+    state.
+    """
 
     ADD = "add"
     CHANGE = "change"
@@ -26,9 +28,12 @@ class Outcome(Enum):
 
 
 class Write(NamedTuple):
-    """number: that of the line. expected: the value that the record had when it was checked.
+    """A record that an import or an undo plans to write.
 
-    The last two fields are for an undo, as in `ReturnedRecord`.
+    number: the number of its line in an import, or its position in the plan of an undo.
+    expected: the value that the record had when it was checked.
+    is_deleted: the undo deletes the record.
+    before_entry: the undo gives the record its state before this entry.
     """
 
     number: int
@@ -41,7 +46,10 @@ class Write(NamedTuple):
 
 
 class Plan:
-    """database: other parts of the command keep their own tables in it."""
+    """The checked lines and the planned writes of an import or an undo, kept on disk so that they need no memory.
+
+    database: a temporary database. Other parts of the command keep their own tables in it.
+    """
 
     def __init__(self, database: sqlite3.Connection, sources: Sequence[Source]) -> None:
         self.database: Final = database
@@ -56,7 +64,7 @@ class Plan:
         self.touches: Final = Touches(database, sources)
 
     def position_of(self, source: Source) -> int:
-        """What the tables have in place of a source."""
+        """Return the number that stands for a source in the tables of the temporary database."""
         return self._positions[source]
 
     def count_unlisted(self) -> int:
@@ -78,18 +86,23 @@ class Plan:
         self.database.executemany("INSERT INTO writes VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?)", rows)
 
     def repeated(self) -> tuple[int, int, Source, bytes] | None:
-        """The numbers of two lines for the same record, its source and its key; None: there are none."""
+        """Find two lines for the same record. Return their numbers, its source and its key, or None if
+        there are none.
+        """
         found = self.database.execute(
             "SELECT min(number), max(number), source, key FROM lines GROUP BY source, key HAVING count(*) > 1 LIMIT 1"
         ).fetchone()
         return None if found is None else (found[0], found[1], self.sources[found[2]], found[3])
 
     def writes(self) -> Iterator[Write]:
-        """In the order of their numbers."""
+        """Yield the planned writes in the order of their numbers."""
         return map(self._as_write, self.database.execute("SELECT * FROM writes ORDER BY number"))
 
     def writes_by_kind(self) -> Iterator[Write]:
-        """Deletions, then changes, then additions. So a counter of IDs is never below a row between two transactions."""
+        """Yield the planned deletions, then the changes, then the additions.
+
+        In this order, a counter of IDs is never below the ID of an existing row between two transactions.
+        """
         for kind in "is_deleted", "NOT is_deleted AND NOT is_new", "NOT is_deleted AND is_new":
             rows = self.database.execute(f"SELECT * FROM writes WHERE {kind} ORDER BY number")
             yield from map(self._as_write, rows)
@@ -114,7 +127,10 @@ class Plan:
 
 @contextmanager
 def new_plan(sources: Sequence[Source]) -> Generator[Plan]:
-    """Raises Failed if the temporary directory is full. SQLite removes the file, also if the process is killed."""
+    """Yield an empty `Plan` in a temporary file, which SQLite removes even if the process is killed.
+
+    Raises Failed if the temporary directory is full.
+    """
     try:
         with closing(sqlite3.connect("")) as database:
             yield Plan(database, sources)

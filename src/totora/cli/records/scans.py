@@ -19,17 +19,24 @@ class Calls(NamedTuple):
 
 
 class Scans:
-    """Each scan concerns all rows. So a row gets only a summary, or a plan would need time for each pair of them."""
+    """The entries that have fetched so many rows of a table that the log names only the table.
+
+    Each such scan concerns all rows. So a row gets only a summary for each command, or a plan would need time for each
+    pair of a row and a scan.
+    """
 
     def __init__(self) -> None:
         self._entries: dict[Source, dict[str, list[LogIndex]]] = {}
 
     def add(self, source: Source, command: str, entry: LogIndex) -> None:
-        """The entries must come in their order."""
+        """Record that a command has scanned a table in this entry. Entries must be added in their order."""
         self._entries.setdefault(source, {}).setdefault(command, []).append(entry)
 
     def between(self, source: Source, after: LogIndex, before: LogIndex | None) -> list[Calls]:
-        """One item for each command, the one that has begun last first. before: None: up to the end."""
+        """Summarize the scans of a table between two entries, both excluded, with one item for each command.
+
+        The command whose first scan is the latest comes first. If `before` is None, the range has no end.
+        """
         found: list[Calls] = []
         for command, entries in self._entries.get(source, {}).items():
             start = bisect_right(entries, after)

@@ -24,13 +24,16 @@ _SQL_TYPES: Final[dict[type, str]] = {
     **dict.fromkeys((mi.BytesType, mi.ByteArrayType, mi.MemoryViewType), "BLOB"),
     **dict.fromkeys((*_TEXTS, str), "TEXT"),
 }
-"""By the class of a type, or of a constant in an enum or a literal."""
+"""The type of a SQL column, by msgspec's class for a Python type, or by the class of a value in an enum or
+a literal.
+"""
 
 
 class Column(NamedTuple):
-    """name: it may be any text, and need not be unique.
+    """A column of a table in an exported SQLite file.
 
-    sql_type: empty: the values have several types, which SQLite keeps as they are.
+    name: any text. It need not be unique.
+    sql_type: its declared type. This is empty if the values have several types, which SQLite keeps as they are.
     is_json: its cells are JSON, also those with a single value, so that `"1"` differs from `1`.
     """
 
@@ -46,7 +49,10 @@ class Column(NamedTuple):
         return cls(name, types.pop() if len(types) == 1 else "")
 
     def cell(self, value: Any, shown: Any) -> Cell:
-        """shown: the value in its JSON form. An integer may have more bits than SQLite has."""
+        """Convert a value to a cell of this column. An integer may still have more bits than SQLite can store.
+
+        shown: the value in its JSON form.
+        """
         if shown is None:
             return None
         if self.is_json:
@@ -74,7 +80,7 @@ def _sql_types(info: mi.Type) -> Iterator[str]:
 
 
 class KeyColumns:
-    """One column for a key, or for each item of a tuple."""
+    """The SQL columns for the keys of a table: a single column, or one for each item if the keys are tuples."""
 
     def __init__(self, hint: Any) -> None:
         self._form: Final = JsonForm(hint)
@@ -94,7 +100,7 @@ class KeyColumns:
 
 
 class ValueColumns:
-    """One column for each field if the values are records, and otherwise the column `value`."""
+    """The SQL columns for the values of a table: one for each field of a record, or else the single column `value`."""
 
     def __init__(self, hint: Any) -> None:
         self._form: Final = JsonForm(hint)
@@ -117,7 +123,10 @@ class ValueColumns:
 
 
 def _fields_of(info: mi.Type) -> dict[tuple[str, str], list[mi.Type]]:
-    """The types of each field, by its names in Python and in JSON. Empty: not all values are records with names."""
+    """Return the types that each field of a record can have, by its names in Python and in JSON.
+
+    The result is empty unless all values of the type are records with named fields.
+    """
     members = [each for each in members_of(info) if not isinstance(each, mi.NoneType)]
     records = [each for each in members if isinstance(each, RecordInfo)]
     if len(records) < len(members) or len(set(map(is_array, records))) > 1:

@@ -28,7 +28,8 @@ _INTEGERS: Final = range(-(2**63), 2**63)
 def sqlite_file(
     path: str, formats: Formats
 ) -> Generator[Callable[[Sequence[tuple[Source, Record]]], object]]:
-    """Yields the function that writes a page. Raises Failed.
+    """Create the tables of an export in a SQLite file, and yield a function that writes a page of records. Raises
+    Failed.
 
     path: an empty file. The caller syncs it after the block, or deletes it after an error. So it needs no journal.
     """
@@ -54,13 +55,16 @@ def sqlite_file(
 
 
 class _Names:
-    """The names of the tables of a file, or of the columns of a table."""
+    """Gives out unique names for the tables of a file, or for the columns of a table."""
 
     def __init__(self) -> None:
         self._used: Final[set[bytes]] = set()
 
     def new(self, wanted: str) -> str:
-        """A quoted name that SQLite accepts. It ignores the case of ASCII letters, and reserves `sqlite_`."""
+        """Return an unused, quoted name that is close to the wanted one.
+
+        SQLite ignores the case of ASCII letters in names, and reserves the prefix `sqlite_`.
+        """
         stem = wanted.replace("\0", "_")
         name = stem = f"_{stem}" if stem.lower().startswith("sqlite_") else stem
         number = 1
@@ -113,7 +117,10 @@ class _Table:
         return row
 
     def _change_to_text(self, position: int) -> None:
-        """An INTEGER column would round a larger number. SQLite cannot change a type, so this copies the rows so far."""
+        """Change an INTEGER column to TEXT, because it would round a number of more than 64 bits.
+
+        SQLite cannot change the type of a column, so this copies the rows so far to a new table.
+        """
         self._types[position] = "TEXT"
         self._create(copy := self._table_names.new("copy"))
         self._database.execute(f"INSERT INTO {copy} SELECT * FROM {self._name}")

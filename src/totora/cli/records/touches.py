@@ -15,12 +15,14 @@ _ALL_KEYS: Final = 0
 
 
 class Touch(NamedTuple):
-    """An entry has assigned or deleted a record. is_undone: it belongs to the mistake that the user has named.
+    """The fact that an entry has assigned, deleted or fetched a record.
 
-    returns_to: it is an undo, which has given the record its state before this entry; 0: it is none.
-    is_certain: False: it is an import or an undo, and the log does not show whether it has succeeded.
-    is_fetch: it has only fetched the mutable row. That looks the same as setting a field to the value that it has.
-    scans: it stands for all these fetches of the whole table, and `entry` is the first one.
+    is_undone: the entry is among those that the user wants to undo.
+    returns_to: if the entry is itself an undo, it has given the record its state before this entry. Otherwise 0.
+    is_certain: False for an import or an undo of which the log does not show whether it has succeeded.
+    is_fetch: the entry has only fetched the mutable row. That looks the same as setting a field to the value that it
+        has.
+    scans: the fetches of the whole table that this object stands for, if any. `entry` is then the first of them.
     """
 
     entry: LogIndex
@@ -58,7 +60,9 @@ class Touches:
         database.execute("CREATE INDEX uncertain_touches ON touches (entry) WHERE NOT certain")
 
     def add(self, touches: Iterable[tuple[Source, bytes | None, Touch]]) -> None:
-        """None stands for all keys."""
+        """Store what entries have done to records, each given by its source and key. The key None stands
+        for all keys.
+        """
         self._database.executemany(
             "REPLACE INTO touches VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?)", self._rows_without_scans(touches)
         )
@@ -75,11 +79,14 @@ class Touches:
     # -- one record
 
     def in_effect(self, source: Source, key: bytes) -> Iterator[Touch]:
-        """The touches of a record, the latest first. An undo and all that it has taken back cancel each other."""
+        """Yield the assignments, deletions and fetches of a record that still count, the latest first.
+
+        An undo and all that it has taken back cancel each other.
+        """
         # An entry may clear a table and then write the key, so the key's own touch comes first.
         query = "SELECT * FROM touches WHERE source = ? AND key IN (?, ?) ORDER BY entry DESC, key DESC"
         limit: LogIndex | None = None
-        # Scans count only if the record existed then, which the touch before them shows.
+        # A fetch of the whole table counts only if the record existed then, which the write before it shows.
         scans: list[Touch] = []
         for row in self._database.execute(query, (self._positions[source], key, _ALL_KEYS)):
             touch = Touch(*row[2:])
@@ -98,7 +105,9 @@ class Touches:
         yield from self._scans_between(source, 0, limit)
 
     def after(self, source: Source, key: bytes, entry: LogIndex, *, with_fetches: bool) -> list[Touch]:
-        """All touches of a record after this entry, in their order."""
+        """Return the assignments and deletions of a record after this entry, and optionally its fetches, in their
+        order.
+        """
         query = "SELECT * FROM touches WHERE source = ? AND key IN (?, ?) AND entry > ? ORDER BY entry"
         found = self._database.execute(query, (self._positions[source], key, _ALL_KEYS, entry))
         touches = [Touch(*row[2:]) for row in found]
@@ -112,10 +121,14 @@ class Touches:
             for each in self._scans.between(source, after, before)
         ]
 
-    # -- the mistake
+    # -- the entries to undo
 
     def entries_to_replay(self, after: LogIndex) -> Iterator[LogIndex]:
-        """The later entries of the mistake that have touched records, and the uncertain ones since its start, in their order."""
+        """Yield the entries after `after` at which a replay must stop, in their order.
+
+        These are the entries to undo that have written records, and the imports and undos with an unknown outcome since
+        the first of them.
+        """
         undone = "SELECT min(entry) AS entry FROM touches WHERE undone AND entry > ?1"
         start = "SELECT min(entry) FROM touches WHERE undone"
         uncertain = f"SELECT min(entry) FROM touches WHERE NOT certain AND entry > max(?1, ({start}))"
@@ -129,18 +142,22 @@ class Touches:
         return self._database.execute(query, (entry,)).fetchone() is not None
 
     def settle(self, entry: LogIndex, *, has_succeeded: bool) -> None:
-        """Note the outcome of an uncertain entry. One that has failed has touched nothing."""
+        """Record whether an import or an undo with an unknown outcome has succeeded. A failed one has
+        written nothing.
+        """
         change = "UPDATE touches SET certain = 1" if has_succeeded else "DELETE FROM touches"
         self._database.execute(f"{change} WHERE NOT certain AND entry = ?", (entry,))
 
     def keys_of(self, entry: LogIndex) -> Iterator[tuple[Source, bytes | None]]:
-        """What an entry of the mistake has touched. None stands for all keys."""
+        """Yield the source and the key of each record that an entry to undo has written. None stands for all keys."""
         query = "SELECT source, key FROM touches WHERE undone AND entry = ?"
         for position, key in self._database.execute(query, (entry,)):
             yield self._sources[position], None if key == _ALL_KEYS else key
 
     def later_writers(self) -> Iterator[tuple[Source, Calls]]:
-        """The other commands that have written a source after the mistake did."""
+        """Yield the calls that have written a source after an entry to undo did, and that stay in effect,
+        by command.
+        """
         query = (
             "SELECT source, command, count(DISTINCT entry), min(entry), max(entry) FROM touches "
             "JOIN (SELECT source, min(entry) AS first FROM touches WHERE undone GROUP BY source) USING (source) "

@@ -16,10 +16,13 @@ from .touches import Touch, Touches
 from .undoing import Action, Step, Undo
 
 SHOWN_MAX: Final = 50
-"""The text has so many changes, and so many entries that are partly undone. It has all conflicts, and JSON has everything."""
+"""The maximum number of changes, and of partly undone entries, in the text of a plan.
+
+The text has all conflicts, and JSON has everything.
+"""
 
 NAMED_MAX: Final = 5
-"""A warning names so many records."""
+"""The maximum number of records that a warning lists by name."""
 
 _MARKS: Final = {Action.ADD: "+", Action.CHANGE: "~", Action.DELETE: "-"}
 
@@ -85,7 +88,7 @@ class UndoReport:
             self.warning(text)
 
     def late_warnings(self) -> None:
-        """Those for the conflicts that came after the plan."""
+        """Warn of the entries that are only partly undone because of conflicts that came after the plan."""
         for text in self._partial_warnings(only_late=True):
             self.warning(text)
 
@@ -126,7 +129,10 @@ class UndoReport:
         return f"{names} and {rest:,} more" if rest else names
 
     def summary(self, transactions: int, take_back: str, *, is_written: bool) -> None:
-        """take_back: the command that undoes what was written."""
+        """Print how many records the undo has added, changed and deleted, or would do so.
+
+        take_back: the command line that undoes what was written.
+        """
         undo = self._undo
         counts = undo.counts
         data: dict[str, Any] = {"kind": "summary", **{each.value: counts[each] for each in Action}}

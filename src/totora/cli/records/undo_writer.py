@@ -33,11 +33,17 @@ PROTECTING_FETCHES: Final = (None, "keep")
 STOP_WRITERS: Final = "--conflicts overwrite writes only what its plan has shown, so stop the writers first"
 
 ATTEMPTS_MAX: Final = 3
-"""A transaction that fails so often is divided, because a smaller one meets fewer writes."""
+"""The number of failed attempts after which a transaction is halved, because a smaller one meets fewer other writes."""
 
 
 class LateConflict(NamedTuple):
-    """A planned record that is kept. The other fields are those of `Step`. One that has expired has neither."""
+    """A record that an undo has planned to write, but keeps because of a conflict that came after the plan.
+
+    later: the entries that have written or fetched it since.
+    duplicate: why a unique index refuses it.
+
+    A record that has expired has neither of these.
+    """
 
     write: Write
     later: list[Touch]
@@ -45,10 +51,15 @@ class LateConflict(NamedTuple):
 
 
 class UndoWriter:
-    """Create it before the plan reads any record.
+    """Writes the planned records of an undo, while other clients may write the same records.
 
-    written: the records that are known to be written. is_writing: the outcome of a further transaction is unknown.
-    entries: those of its own transactions. on_conflict, on_warning: they get what the plan could not show.
+    Create it before the plan reads any record, because it looks for conflicts only in the entries that are read after
+    that.
+
+    written: the number of records that are known to be written.
+    is_writing: the outcome of a further transaction is unknown.
+    entries: the entries of its own transactions.
+    on_conflict, on_warning: get the conflicts and warnings that the plan could not show.
     """
 
     def __init__(
@@ -79,7 +90,10 @@ class UndoWriter:
         self.entries: Final[list[LogIndex]] = []
 
     async def write(self, groups: list[list[Write]]) -> None:
-        """Write these `Uniqueness.groups`, if possible in one transaction. Raises Failed."""
+        """Write groups of records, if possible in one transaction. Raises Failed.
+
+        groups: from `Uniqueness.groups`. The rows of a group exchange unique values, so it is never divided.
+        """
         self._pending = {each.number: each for group in groups for each in group}
         attempts = 0
         # This ends for a single group too, because each failure takes a record out of it.
@@ -94,7 +108,10 @@ class UndoWriter:
         await self.write(rest[len(rest) // 2 :])
 
     def require_nothing_overwritten(self) -> None:
-        """Raises Failed if a write within a round trip could not be kept."""
+        """Fail the command if the undo has overwritten a concurrent write, and has not put it back.
+
+        That can happen to a write between the undo's last look at the log and its own entry. Raises Failed.
+        """
         if self._overwritten:
             raise Failed(
                 "this undo has overwritten what was written just before it, so correct that: "
@@ -102,7 +119,7 @@ class UndoWriter:
             )
 
     async def _attempt(self, *, is_divisible: bool) -> None:
-        """Remove the records from `_pending` that are written or kept."""
+        """Try once to write the records in `_pending`. Remove those that are written, or kept because of a conflict."""
         await self._follow()
         for write in list(self._pending.values()):
             if touches := self._touches_of(write, self._planned_index):
@@ -126,7 +143,10 @@ class UndoWriter:
             self._pending.clear()
 
     def _keep(self, conflict: LateConflict) -> None:
-        """Raises Failed unless the user has chosen to keep conflicts."""
+        """Leave a record with a new conflict as it is, and report it.
+
+        Raises Failed unless the user has chosen to keep conflicts.
+        """
         if self._resolution not in KEEPING:
             what = conflict.duplicate or "has changed since the plan"
             if conflict.later:
@@ -139,7 +159,10 @@ class UndoWriter:
     # -- writes within a round trip
 
     async def _keep_equal_writes(self, writes: list[Write], entry: LogIndex) -> None:
-        """The cluster compares only values, so this entry may have overwritten a write of the expected value."""
+        """Find the concurrent writes that the undo's `entry` has overwritten, and put them back or report them.
+
+        The cluster compares only values, so it does not notice a write that has stored the expected value again.
+        """
         missed = [
             LateConflict(write, touches)
             for write in writes
@@ -177,7 +200,10 @@ class UndoWriter:
                 )
 
     def _can_put_back(self, write: Write) -> bool:
-        """A deleted row would come back without the fields that this release lacks."""
+        """Whether a write of the undo can be reversed without a loss.
+
+        A deleted row would come back without the fields that this release lacks.
+        """
         return not (write.is_deleted and self._cluster.lacked.get(write.source.name))
 
     def _reversal_of(self, write: Write, entry: LogIndex) -> Write:
@@ -193,13 +219,16 @@ class UndoWriter:
     def _note_overwritten(self, write: Write, touch: Touch) -> None:
         text = f"{self._label(write)} by {_by(touch)}"
         self._overwritten.append(text)
-        # The undo goes on, and may be interrupted before its final error.
+        # Warn at once, because the undo continues, and may be interrupted before its final error.
         self.on_warning(f"this undo has overwritten what was {touch.verb} just before it: {text}")
 
     # -- the cluster and its log
 
     async def _send(self, writes: list[Write], count: int) -> list[Write]:
-        """Write all records, or return those that lack their expected values. count: what a success adds to `written`."""
+        """Write all records in one transaction, or write none and return those that lack their expected values.
+
+        count: what a success adds to `written`.
+        """
         id = token_bytes(16)
         self.is_writing = True
         try:

@@ -1,4 +1,6 @@
-"""`Undo`: decides what happens to each record of a mistake, and then writes that (docs/design/transactions.md#undo).
+"""`Undo`: plans what happens to each record that the undone entries have written, and then writes that plan.
+
+See docs/design/transactions.md#undo.
 
 One replay gives the former values. An undo writes deletions, then changes, then additions, so that a counter of IDs is
 never below an existing row. Each of its records names the entry that it takes back. Later plans therefore ignore both,
@@ -31,13 +33,13 @@ from .undo_writer import PROTECTING_FETCHES, LateConflict, Resolution, UndoWrite
 from .uniqueness import Uniqueness
 
 _PIECE_BYTES: Final = 64
-"""The most that the call of a piece adds to an entry."""
+"""The most bytes that an entry needs for the call around one chunk of an undo."""
 
 _RETURNED_BYTES: Final = 10
-"""The most that a `ReturnedRecord` has beyond the record of an import."""
+"""The most bytes that a record of an undo (`ReturnedRecord`) needs beyond those of a record of an import."""
 
 _EXPIRY_ERROR_NS: Final = 1_000_000_000
-"""The clocks of the log and of this process differ, so a smaller difference is no change of an expiry."""
+"""The smallest difference that counts as a change of an expiry, since the clocks of the log and this process differ."""
 
 
 class Action(Enum):
@@ -47,23 +49,25 @@ class Action(Enum):
     CHANGE = "change"
     DELETE = "delete"
     UNCHANGED = "unchanged"
-    """It has its former value, or an earlier undo has taken the mistake back."""
+    """The record has its former value already, or an earlier undo has taken the change back."""
     KEEP = "keep"
-    """It has a conflict, and is not overwritten."""
+    """The record has a conflict, and is not overwritten."""
 
 
 class Expiry(NamedTuple):
-    """The seconds until a record expires, before and after the undo; None: never."""
+    """The seconds until a record expires, before and after the undo. None means that it never expires."""
 
     before_s: int | None
     after_s: int | None
 
 
 class Step(NamedTuple):
-    """The plan for one record. None: it does not exist.
+    """What an undo plans for one record.
 
-    later: the other entries that have touched it since, in their order. duplicate: why a unique index refuses it.
-    expiry: None: that stays as it is.
+    present, former: its values now and before the undone entries. None means that it does not exist.
+    later: the other entries that have written or fetched it since, in their order.
+    duplicate: why a unique index refuses it.
+    expiry: how its expiry changes, or None if that stays as it is.
     is_late: the conflict came after the plan. The record then has this second step, which has no values.
     """
 
@@ -79,7 +83,10 @@ class Step(NamedTuple):
 
 
 class _Record(NamedTuple):
-    """entry: the first one of the mistake that still counts for this record."""
+    """A record that the entries to undo have written, with its former state and its later changes.
+
+    entry: the first of those entries that no earlier undo has taken back for this record.
+    """
 
     source: Source
     key: bytes
@@ -89,11 +96,15 @@ class _Record(NamedTuple):
 
 
 class Undo:
-    """resolution: what the user wants for conflicts; None: nothing may be written if there is one.
-    seen: the last entry of the plan that the user has read; None: it is unknown.
+    """Plans and carries out one `totora undo`.
 
-    counts: the records by their action. conflicts: those that were touched later. duplicates: those that an index refuses.
-    unseen: those that it would overwrite although they were assigned or deleted after that entry.
+    resolution: what the user wants for conflicts. With None, nothing may be written if there is one.
+    seen: the last entry that the plan which the user has read covers, or None if that is unknown.
+
+    counts: the number of records with each action.
+    conflicts: the number of records that other entries have written or fetched later.
+    duplicates: the number of records that a unique index refuses.
+    unseen: the number of records that would be overwritten although they were assigned or deleted after `seen`.
     """
 
     def __init__(
@@ -134,7 +145,10 @@ class Undo:
     # -- planning
 
     async def steps(self) -> AsyncIterator[Step]:
-        """Plan all records. Raises Failed if one cannot return. A duplicate comes a second time, at the end."""
+        """Plan the undo, and yield a step for each record. Raises Failed if a record cannot be restored.
+
+        A record that a unique index refuses is yielded a second time, at the end.
+        """
         for batch in batches(self._records(), lambda each: len(each.former.value or b""), self._room_bytes):
             for source in {each.source for each in batch} - self.sources:
                 self._cluster.require_writable(source)
@@ -177,7 +191,10 @@ class Undo:
         self.partial.decide(write.source, write.record[0], is_kept=True, is_late=is_late)
 
     async def require_room(self, *, is_dry_run: bool) -> None:
-        """After `steps`. Raises Failed if a record needs several entries, and the cluster cannot join them."""
+        """Check that the cluster can take the largest planned records. Call this after `steps`.
+
+        Raises Failed if a record needs several entries, and the cluster cannot join them.
+        """
         write = self._too_large
         if write is not None and (why := await self._cluster.why_no_pieces(is_dry_run=is_dry_run)):
             raise Failed(
@@ -194,7 +211,9 @@ class Undo:
                 yield record
 
     def _record(self, source: Source, key: bytes) -> _Record | None:
-        """None: an earlier undo has taken back what the mistake did to it."""
+        """Return the former state and the later changes of a record, or None if an earlier undo has restored it
+        already.
+        """
         others: list[Touch] = []
         earliest: tuple[LogIndex, Former] | None = None
         for touch in self._plan.touches.in_effect(source, key):
@@ -227,12 +246,16 @@ class Undo:
         return Step(record.source, record.key, action, present, former, later, expiry=expiry)
 
     def _is_unseen(self, later: list[Touch]) -> bool:
-        """A fetch does not count. The user has chosen to overwrite those, and a table that is often read could never return."""
+        """Whether a record was assigned or deleted after the plan that the user has seen.
+
+        A fetch does not count. The user has chosen to overwrite fetched rows, and otherwise a table that is often read
+        could never be restored.
+        """
         seen = self._seen
         return seen is not None and any(each.entry > seen and not each.is_fetch for each in later)
 
     def _is_protected(self, touch: Touch) -> bool:
-        """Whether this later touch keeps its record from being written."""
+        """Whether this later write or fetch keeps the undo from writing its record, given the choice of --conflicts."""
         return self._protects_fetches if touch.is_fetch else self._resolution != "overwrite"
 
     def _are_equal(self, source: Source, one: bytes | None, other: bytes | None) -> bool:
@@ -242,7 +265,11 @@ class Undo:
         return digest is not None and digest == self.formats[source].digest(other)
 
     def _write_for(self, record: _Record, step: Step) -> Write:
-        """Also for an unchanged record. So the undo checks that it stays so, and the log shows that it was taken back."""
+        """Return the write that restores a record. Raises Failed if that is impossible.
+
+        An unchanged record gets a write too. So the undo checks that it stays unchanged, and the log shows that it was
+        taken back.
+        """
         source = record.source
         try:
             value = self._checked_value(record, step.former)
@@ -262,7 +289,10 @@ class Undo:
         )
 
     def _checked_value(self, record: _Record, value: bytes | None) -> bytes:
-        """The former value as the version in force stores it; empty: there is none. Raises Failed."""
+        """Encode a former value as the version in force stores it. A missing value gives empty bytes.
+
+        Raises Failed if a migration may lie in between, or if this release cannot store the value completely.
+        """
         source = record.source
         version = max(record.former.version, self._later.undone_version)
         if between := self._cluster.migration_since(version):
@@ -286,7 +316,7 @@ class Undo:
     # -- writing
 
     def transactions(self) -> Iterator[list[list[Write]]]:
-        """The `Uniqueness.groups` of each one."""
+        """Divide the planned writes into transactions. Each is a list of groups from `Uniqueness.groups`."""
         return batches(self.unique.groups(self._plan.writes_by_kind()), _size_of, self._room_bytes, len)
 
     async def write(self, progress: Callable[[float], None], show: Callable[[Step], None]) -> None:
@@ -310,7 +340,10 @@ class Undo:
 
 
 def _expiry_change(before_ns: int, after_ns: int) -> Expiry | None:
-    """For the times until a record expires; 0: never."""
+    """Compare the times until a record expires, before and after the undo, where 0 means never.
+
+    Returns None if they are about equal.
+    """
     if bool(before_ns) == bool(after_ns) and abs(before_ns - after_ns) < _EXPIRY_ERROR_NS:
         return None
     return Expiry(math.ceil(before_ns / 1e9) or None, math.ceil(after_ns / 1e9) or None)

@@ -16,13 +16,14 @@ from .plan import Plan, Write
 _SAME_VALUE: Final = "FROM uniques AS own JOIN uniques AS other USING (source, name, head)"
 
 _Claim: TypeAlias = tuple[int, tuple[str, bytes]]
-"""The number of a write, and an index with the value that it wants there."""
+"""A value that a planned row needs in a unique index: the number of its write, the name of the index, and the value."""
 
 
 class Uniqueness:
-    """Its table `uniques` has the values of each planned row in each unique index: those that it had, and those that it gets.
+    """Finds the planned rows that unique indexes would refuse, and an order in which they accept the others.
 
-    `holders` has the rows of the cluster that have a value which a planned row wants.
+    The temporary table `uniques` has the values of each planned row in each unique index: those that it had, and those
+    that it gets. `holders` has the rows of the cluster that have a value which a planned row wants.
     """
 
     def __init__(self, cluster: Cluster, plan: Plan, formats: Formats, room_bytes: int) -> None:
@@ -62,7 +63,10 @@ class Uniqueness:
     async def _holders(
         self, source: Source, claims: list[_Claim]
     ) -> AsyncIterator[tuple[int, str, tuple[bytes, ...]]]:
-        """The number and the index of each claim, with the keys of the rows that have its value now."""
+        """Ask the cluster which rows now have the unique values that planned rows want.
+
+        Yields the number of each write, the name of the index, and the keys of those rows.
+        """
         if not self._cluster.has_holders:
             self._unchecked[source] = "a member runs a totora before 0.7.0"
             return
@@ -85,12 +89,12 @@ class Uniqueness:
         """Take the rows that cannot be written out of the plan. Yields each with the reason. Call it once, after `add`."""
         execute = self._database.execute
         execute("CREATE INDEX writes_by_key ON writes (source, key)")
-        # The holder is not written, so it keeps its value.
+        # Refuse a row that wants the value of a row outside the plan, which keeps that value.
         execute(
             "INSERT OR IGNORE INTO duplicates SELECT number, name, key FROM holders AS own "
             "WHERE NOT EXISTS (SELECT * FROM writes WHERE source = own.source AND key = own.key)"
         )
-        # A planned row keeps the value, or gets it first.
+        # Refuse a row that wants a value which another planned row keeps, or gets first.
         execute(
             "INSERT OR IGNORE INTO duplicates SELECT own.number, name, key FROM uniques AS own JOIN "
             "(SELECT source, name, head, number, min(number * NOT had) FROM uniques WHERE gets GROUP BY 1, 2, 3) AS first "
@@ -117,7 +121,9 @@ class Uniqueness:
         return f"would be a duplicate in {escape(index)} of {self._formats[source].label(holder)}"
 
     def _spread(self) -> None:
-        """A row that is not written keeps its values, so no other row can get them."""
+        """Also refuse the rows that want a value of a refused row, because a row that is not written keeps
+        its values.
+        """
         self._database.execute(
             "WITH RECURSIVE refused (number, name, other) AS (SELECT * FROM duplicates UNION "
             "SELECT wants.number, wants.name, writes.key FROM refused JOIN writes USING (number) "
@@ -127,7 +133,10 @@ class Uniqueness:
         )
 
     def _in_order(self) -> Iterator[list[int]]:
-        """The rows that want the values of other planned rows. Each group follows the ones whose values it needs."""
+        """Yield groups of the rows that want the unique values of other planned rows, by the numbers of their writes.
+
+        Each group follows the ones whose values it needs.
+        """
         needs: dict[int, list[int]] = {}
         for number, other in self._database.execute(
             f"SELECT own.number, other.number {_SAME_VALUE} WHERE own.gets AND NOT own.had AND other.had "
@@ -141,7 +150,9 @@ class Uniqueness:
                 yield group
 
     def groups(self, writes: Iterable[Write]) -> Iterator[list[Write]]:
-        """The writes in an order that is accepted. The rows of a group exchange values, so they need one transaction.
+        """Yield the writes in groups, in an order that the unique indexes accept.
+
+        The rows of a group exchange values, so they need one transaction.
 
         writes: all planned ones, in the preferred order.
         """
@@ -152,7 +163,10 @@ class Uniqueness:
     # -- conflicts that come after the plan
 
     async def refused_now(self, writes: Sequence[Write]) -> list[tuple[Write, str]]:
-        """The rows of a transaction that want the value of a row outside it, and their `dependents`, with the reasons."""
+        """Ask the cluster which rows of a transaction the unique indexes refuse now, and return them with the reasons.
+
+        These are the rows that want the value of a row outside the transaction, and their `dependents`.
+        """
         query = "SELECT name, head FROM uniques WHERE number = ? AND gets AND NOT had"
         refused: dict[Write, str] = {}
         for source in dict.fromkeys(each.source for each in writes):
@@ -185,7 +199,11 @@ def _size_of(claim: _Claim) -> int:
 
 
 def _needed(first: Iterable[int], needs: Mapping[int, Sequence[int]], placed: Container[int]) -> list[int]:
-    """These rows and all waiting ones that they need, unless they are placed. Apart from cycles, each follows what it needs."""
+    """Return the rows in `first` and all that they depend on, each after its dependencies unless there is a cycle.
+
+    needs: for each waiting row, the rows whose unique values it wants. Rows that wait for none are left out.
+    placed: further rows to leave out, because they are in a group already.
+    """
     found: list[int] = []
     seen: set[int] = set()
     path = [(-1, iter(first))]

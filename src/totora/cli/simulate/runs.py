@@ -202,7 +202,10 @@ def read_case(file: Path) -> Case:
 
 
 class ReplayFiles(NamedTuple):
-    """page: it shows the trace, and is written only if the run violates a property."""
+    """The output files of `totora simulate --replay`. Each is None if it is not wanted.
+
+    page: the HTML page that shows the trace. It is written only if the run violates a property.
+    """
 
     trace: Path | None
     page: Path | None
@@ -210,7 +213,10 @@ class ReplayFiles(NamedTuple):
 
 
 def replay_files(trace: str | None, history: str | None, case: str | None) -> ReplayFiles:
-    """Judge the names that the user has given. case: the file of the run. Raises Failed, OSError."""
+    """Check the output paths that the user has given for a replay, and return them. Raises Failed, OSError.
+
+    case: the file that defines the run, which no output may overwrite.
+    """
     trace_file = page = history_file = None
     if trace is not None:
         trace_file = destination(trace, "stream", others=[case])
@@ -239,7 +245,7 @@ def _write_page_of(files: ReplayFiles, report: Report, world: World) -> Path | N
 def replay(plan: Plan, case: Case | None, files: ReplayFiles, *, as_json: bool) -> None:
     """Play one run in this process, and write its trace and history. Raises Failed if it violated a property, OSError.
 
-    case: the content of the file that the plan was read from. None: the plan was not read from a file.
+    case: the content of the file that the plan was read from, or None if there is no such file.
     """
     with contextlib.ExitStack() as stack:
         out = None if files.trace is None else stack.enter_context(files.trace.open("wb"))

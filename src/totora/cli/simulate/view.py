@@ -128,9 +128,10 @@ class ProgressLine:
 
 
 class CampaignView:
-    """Shows the progress and the results of a campaign.
+    """Shows the progress and the results of a campaign, which is a series of simulated runs.
 
-    runs: the total number of runs. None: it is not known. hours: the simulated time to reach. None: there is no such limit.
+    runs: the total number of runs, or None if it is not known.
+    hours: the simulated time to reach, or None if there is no such limit.
     """
 
     def __init__(self, summary: Summary, *, runs: int | None, hours: float | None, as_json: bool) -> None:
@@ -197,7 +198,10 @@ class CampaignView:
         self.progress.text = f"shrinking {_named(plan)}: {count(runs, 'run')}, {faults} left"
 
     def shrunk(self, plan: Plan, case: Case, file: Path, page: Path | None) -> None:
-        """A run was reduced to a smaller one, in `file`. page: shows this run. None: there is no page."""
+        """Report that a failing run was reduced to a smaller one, which is saved in `file`.
+
+        page: the HTML page that shows that run, or None if there is none.
+        """
         kinds = ", ".join(fault.kind for fault in case.faults) or "none"
         lines = [
             (

@@ -20,14 +20,18 @@ INDIRECT_TABLES: Final = """
     UNION SELECT keys."table", 'table' FROM sqlite_master AS tables, temp.pragma_foreign_key_list(tables.name) AS keys
     WHERE {:d} AND (keys.on_update GLOB '[CS]*' OR keys.on_delete GLOB '[CS]*')
 """
-"""Where a change may reach other rows: views, virtual tables, and tables with a trigger, REPLACE, CASCADE or SET.
+"""A query for the tables in which a change may reach rows that SQLite does not count.
+
+These are views, virtual tables, and tables with a trigger, REPLACE, CASCADE or SET.
 
 Its placeholder is whether foreign keys are on.
 """
 
 
 def counted(parts: list[Part], results: list[Result], indirect: list[Any]) -> tuple[list[Result], int | None]:
-    """The results without the counts of views, which are always 0, and the total; None: it is unknown.
+    """Return the results of a script, and the total of its changed rows, which is None unless it is known exactly.
+
+    The counts of statements that change views are removed from the results, because they are always 0.
 
     indirect: the rows of `INDIRECT_TABLES` after the last statement.
     """

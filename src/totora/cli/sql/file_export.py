@@ -30,7 +30,11 @@ def export_tables(
     *,
     may_replace: bool,
 ) -> None:
-    """machine: executes the entries that the saved rows lack. source: None: the running cluster."""
+    """Write the tables of a `SqliteMachine` to a plain SQLite file.
+
+    machine: executes the entries that the saved rows lack.
+    source: a data directory or a backup, or None for the running cluster.
+    """
     if machine is not None and not isinstance(machine.instance, SqliteMachine):
         raise Failed(f"{machine.name} is no SqliteMachine, so it has no tables to export")
     progress = Progress()

@@ -28,9 +28,11 @@ _WAL_MODE_AT: Final = 18
 def import_file(
     file: Path, name: str, data: Path | None, id: NodeId, nodes: Mapping[NodeId, Address]
 ) -> Report:
-    """Check the file for the service with this name. Unless there are problems, create the data directory of a member.
+    """Check a SQLite file for the service with this name. Unless there are problems, create a member's data directory.
 
-    data: None: only check. Members form one cluster if they have the same rows, scripts and nodes.
+    Members form one cluster if they have the same rows, scripts and nodes.
+
+    data: the directory to create. With None, the file is only checked.
     """
     found = machine_in(import_named(name))
     if found is None or not isinstance(machine := found.instance, SqliteMachine):
@@ -54,7 +56,10 @@ def import_file(
 
 
 def _report_no_rows(file: Path, report: Report) -> None:
-    """A new project may begin with such a file. But one in WAL mode without any table has lost its WAL."""
+    """Warn that a SQLite file has no rows, which is no error, because a new project may begin with such a file.
+
+    A file in WAL mode without any table is reported as a problem instead, because it has lost its WAL.
+    """
     words = f"{file} has no rows: check that it is the right file, and that any {file.name}-wal was copied with it"
     with file.open("rb") as source:
         source.seek(_WAL_MODE_AT)

@@ -15,7 +15,7 @@ from ..support.exits import Failed, Unusable
 from ..support.lines import ToUtf8
 
 INPUT_BYTES_MAX: Final = RECORD_BYTES_MAX
-"""As UTF-8. A record holds no more."""
+"""The maximum size of a script as UTF-8. The log cannot record a larger transaction."""
 
 FIRST_WORDS: Final = COUNTS_ROWS | {
     *("alter", "analyze", "attach", "begin", "commit", "create", "detach", "drop", "end", "explain"),
@@ -27,11 +27,14 @@ THROUGH_FILE: Final = "run the script with `sqlite3 new.db < FILE`, and give new
 
 _CHUNK_BYTES: Final = 1 << 20
 _BEGINNING_BYTES: Final = 64 << 10
-"""Enough for the comments before a first statement."""
+"""How much of a file `is_script` reads. That is enough for the comments before a first statement."""
 
 
 def text_of(argument: str | None) -> str:
-    """argument: None: read the standard input. Raises UsageError, Unusable, OSError."""
+    """Return the script of `totora sql`, from its argument, or from the standard input if that is None.
+
+    Raises UsageError, Unusable, OSError.
+    """
     # An argument has surrogates in place of wrong bytes.
     data = _standard_input() if argument is None else argument.encode(errors="surrogatepass")
     try:
@@ -41,7 +44,8 @@ def text_of(argument: str | None) -> str:
         raise Unusable(f"line {line:,} is not UTF-8: save the statements in that encoding") from error
     if "\0" in text:
         raise Unusable("the statements contain a null character: write char(0) in its place")
-    # Only this part shows how a file was saved, because `iterdump` writes each CR of a text as it is.
+    # Only the text outside of quotes shows which line ends a file was saved with, because `iterdump` writes each CR
+    # within a string as it is.
     outside = without_quoted(text) if "\r" in text else ""
     if any("\r" in line.partition("--")[2].rstrip() for line in outside.split("\n")):
         raise Unusable("a comment ends in CR alone, so it would hide the next line: save the lines with LF")
@@ -49,7 +53,13 @@ def text_of(argument: str | None) -> str:
 
 
 def _lines_with_lf(text: str, outside: str) -> Iterator[str]:
-    """Only a line that ends in CRLF has it replaced in its texts, because a dump with LF may have definitions with CRLF."""
+    """Yield the lines of a script, with CRLF converted to LF. A line end within quotes does not count as one.
+
+    CRLF within quotes is converted only if its line also ends in CRLF, because a dump with LF may have definitions with
+    CRLF.
+
+    outside: the script with its quoted parts masked.
+    """
     start, has_crlf = 0, False
     for masked in outside.split("\n"):
         line = text[start : start + len(masked) + 1]
@@ -82,7 +92,7 @@ def _standard_input() -> bytearray:
 
 
 def is_script(file: Path) -> bool:
-    """Whether it begins with a statement. Raises OSError."""
+    """Whether a file begins with a statement of SQL. Raises OSError."""
     with file.open("rb") as source:
         try:
             data = ToUtf8().feed(source.read(_BEGINNING_BYTES))

@@ -11,13 +11,14 @@ from ...sqlite.connections.statements import Answer
 from ..support.text import escape, is_colorful, table, to_json
 
 COLUMN_WIDTH_MAX: Final = 60
-"""A longer value is printed completely, but the other rows are not padded to its width."""
+"""The maximum width to which a column is padded. A longer value is still printed completely."""
 
 
 class Result(NamedTuple):
-    """changes: the number of rows that the statement itself has changed; None: it is of another kind.
+    """What one statement of `totora sql` has returned.
 
-    groups: see `Answer`. Only one of them is in memory while the rows are printed.
+    groups: returns the rows in groups. Only one group is in memory while they are printed.
+    changes: the number of rows that the statement itself has changed, or None if SQLite counts none for its kind.
     """
 
     columns: list[str]
@@ -39,7 +40,7 @@ class Result(NamedTuple):
             self._print_table()
 
     def _print_json(self) -> None:
-        """The rows are lists, because two columns may have one name."""
+        """Print the result as one line of JSON. The rows are lists, because two columns may have the same name."""
         print(f'{{"columns":{to_json(self.columns)},"rows":[', end="")
         for number, group in enumerate(self.groups()):
             listed = to_json([list(map(_as_json, row)) for row in group])
@@ -47,7 +48,9 @@ class Result(NamedTuple):
         print(f'],"changes":{to_json(self.changes)}}}')
 
     def _print_table(self) -> None:
-        """The titles are padded to the width of all rows, so that the groups line up."""
+        """Print the rows as a table. A first pass finds the widths of the columns, so that all groups of
+        rows line up.
+        """
         titles = list(map(escape, self.columns))
         for group in self.groups():
             widths = (max(map(_width_of, column)) for column in zip(*group, strict=True))
@@ -71,7 +74,7 @@ def _as_json(value: object) -> object:
 
 
 def _as_literal(value: object) -> str:
-    """As in SQL, so that the text 'NULL' or '1' cannot be taken for another type."""
+    """Format a value as a literal of SQL, so that the text 'NULL' or '1' cannot be taken for another type."""
     if isinstance(value, str):
         return "'" + escape(value.replace("\\", "\\\\").replace("'", "''")) + "'"
     if isinstance(value, bytes):

@@ -31,7 +31,10 @@ from ..support.exits import Unusable
 from .input import FIRST_WORDS, THROUGH_FILE
 
 _WITHOUT_EFFECT: Final = frozenset(("defer_foreign_keys", "synchronous", "temp_store"))
-"""The transaction could not set these PRAGMAs. They change no result of a script that succeeds without them."""
+"""The PRAGMAs that are left out of a script, because its transaction could not set them.
+
+They change no result of a script that succeeds without them.
+"""
 
 _DOT_COMMAND: Final = (
     "only the shell of SQLite has dot commands: read sqlite_master in place of .tables and .schema, "
@@ -41,9 +44,11 @@ _UNKNOWN_WORD: Final = "no statement begins like this: check the spelling, or wr
 
 
 class Part(NamedTuple):
-    """A statement of the script.
+    """A statement in the script of `totora sql`.
 
-    number: counts from 1; 0: totora has added it. table: the one whose rows it changes, if its first word is in `COUNTS_ROWS`.
+    number: its position, counted from 1, or 0 if totora has added the statement.
+    word: its first word.
+    table: the table whose rows it changes, if that word is in `COUNTS_ROWS`.
     """
 
     number: int
@@ -66,7 +71,7 @@ class Part(NamedTuple):
 
 
 def parts_of(script: str) -> list[Part]:
-    """Raises Unusable."""
+    """Split a script into its statements. Raises Unusable if it has none, or if one begins with an unknown word."""
     parts: list[Part] = []
     for text in texts_of(script):
         if word := first_word_of(text):
@@ -81,7 +86,7 @@ def parts_of(script: str) -> list[Part]:
 
 
 def require_reads(parts: list[Part]) -> None:
-    """Raises Unusable."""
+    """Check that no statement changes anything, for a run without --write. Raises Unusable otherwise."""
     for part in parts:
         if (control := part.control()).action == "pragma":  # Only this one outlasts the connection.
             changes = control.name == "user_version" and control.value is not None
@@ -92,7 +97,10 @@ def require_reads(parts: list[Part]) -> None:
 
 
 def transaction_of(parts: list[Part], *, needs_foreign_keys: bool) -> tuple[list[Part], bool]:
-    """The statements to send, and whether foreign keys are on for them. Raises Unusable."""
+    """Turn a script into the statements of one transaction. Also return whether foreign keys are on for it.
+
+    Raises Unusable if one transaction cannot have the same effect as the script.
+    """
     pragmas = Pragmas(0, needs_foreign_keys=needs_foreign_keys)
     kept: list[Part] = []
     has_keys: bool | None = None
@@ -122,10 +130,12 @@ def transaction_of(parts: list[Part], *, needs_foreign_keys: bool) -> tuple[list
 
 
 def _without_bookkeeping(parts: list[Part]) -> Iterator[Part]:
-    """Dumps also have statistics, which nodes do not keep, and the tables that SQLite creates by itself."""
+    """Leave out the statements of a dump for statistics, which nodes do not keep, and for tables that
+    SQLite creates.
+    """
     implicit = implicit_among(part.text for part in parts if part.word == "create")
     for part, following in pairwise([*parts, parts[0]]):
-        # Newer shells turn it on merely to create the table of the counters.
+        # Newer shells of SQLite turn `writable_schema` on merely to create the table of the AUTOINCREMENT counters.
         is_for_counters = (
             following.text in implicit
             and SEQUENCES in following.text
@@ -136,7 +146,11 @@ def _without_bookkeeping(parts: list[Part]) -> Iterator[Part]:
 
 
 def _with_own_transactions(parts: Iterator[Part]) -> Iterator[tuple[Part, bool]]:
-    """Each, and whether the script has a transaction open then. An empty database knows how savepoints nest."""
+    """Yield each statement, and whether the script has a transaction of its own open before it.
+
+    Statements such as BEGIN and SAVEPOINT are tried on an empty database, so that SQLite decides how they nest. Raises
+    Unusable if one fails, or if a BEGIN has no COMMIT.
+    """
     begin: Part | None = None
     with closing(sqlite3.connect(":memory:", isolation_level=None)) as empty:
         for part in parts:

@@ -1,5 +1,8 @@
 """Starts, watches and stops the user's child processes and leader task.
 
+A *command* here is a program that the user gives after `--`, not a command of a state machine. It is a *server* under
+`totora run`, and a *job* under `totora lock`, `elect` and `once`.
+
 - `children`: runs the commands of the user as child processes, under `supervisor.py`.
 - `inherited`: what this process has inherited from its caller.
 - `leader_task`: runs the `leader_task` of a service while its node leads, and again after a failure.

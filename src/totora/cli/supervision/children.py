@@ -35,7 +35,7 @@ class Outcome:
     """How a command has ended.
 
     code: the exit code of its first process, as a shell gives it.
-    stop_signal: the signal because of which it was stopped; 0: there was none.
+    stop_signal: the signal because of which it was stopped, or 0 if there was none.
     was_killed: whether one of its processes needed SIGKILL.
     """
 
@@ -66,7 +66,7 @@ class Child:
         return self._over.is_set()
 
     def report_signal(self, number: int) -> None:
-        """Pass on that this process has got a signal. A signal handler may call this."""
+        """Tell the supervisor that this process has got a signal. A signal handler may call this."""
         self._got_sigterm |= number == signal.SIGTERM
         self._send(f"signal {number}")
 
@@ -91,7 +91,8 @@ class Child:
     async def follow(self, process: subprocess.Popen[bytes], others: set[int] | None) -> None:
         """Read the reports of the supervisor until it ends, and take over if it dies.
 
-        others: the processes that this one had before. None: the system cannot list them.
+        others: the descendants that this process had before it started the command, or None if the system cannot list
+            them.
         """
         loop, rest = asyncio.get_running_loop(), b""
         try:
@@ -129,7 +130,7 @@ class Child:
             click.echo(f"{command}: no permission to stop process {pid}: waiting until it ends", err=True)
 
     async def _stop_orphans(self, others: set[int] | None) -> None:
-        """Stop the processes of the command, which this process has adopted."""
+        """Stop the processes of a command whose supervisor has died, and wait until they have ended."""
 
         def find() -> list[int]:
             if others is not None:
@@ -149,7 +150,7 @@ class Child:
 
 
 def _collect(pids: Iterable[int]) -> None:
-    """Remove those of the processes that are children and have ended."""
+    """Reap those of the processes that are children of this one and have ended, so that no zombies remain."""
     for pid in pids:
         with suppress(ChildProcessError):
             os.waitpid(pid, os.WNOHANG)
@@ -176,7 +177,7 @@ async def supervised(
     last_grace_s: that time if this process dies. Default: `grace_s`.
     drain_s: a server gets the SIGTERM of this process so much later.
     directory: where it starts. Default: where this process has started.
-    gets_signals: False: it gets neither the signals of this process nor those of the terminal.
+    gets_signals: whether it gets the signals of this process and those of the terminal.
     on_stop: is called when a signal begins the stop of a server. Ctrl-C does not, because the server may continue.
     """
     ours, theirs = socket.socketpair()
@@ -212,7 +213,10 @@ def _start_supervisor(
     *,
     new_session: bool,
 ) -> subprocess.Popen[bytes]:
-    """Event loops are not used for this, because they differ in the descriptors and signals that they pass on."""
+    """Start `supervisor.py` for a command, with the environment and limits that this process has inherited.
+
+    The event loop is not used for this, because event loops differ in the descriptors and signals that they pass on.
+    """
     start = inherited()
     limits = ",".join(f"{which}:{soft}:{hard}" for which, (soft, hard) in start.changed_limits().items())
     ignored, blocked = (
@@ -314,7 +318,10 @@ async def run_server(
 
 @contextmanager
 def handling_signals(numbers: Iterable[int], handle: Callable[[int], object]) -> Generator[None]:
-    """Unlike `loop.add_signal_handler`, this restores the former handlers, and does not wait until the loop is free."""
+    """Call `handle` for each of these signals that arrives within the block.
+
+    Unlike `loop.add_signal_handler`, this restores the former handlers, and does not wait until the loop is free.
+    """
 
     loop = asyncio.get_running_loop()
 

@@ -26,7 +26,7 @@ DESCRIPTORS_MAX: Final = 1_024
 class Inherited:
     """The state of this process at its start.
 
-    directory: None: it was deleted.
+    directory: the working directory, or None if it was deleted.
     limits: the soft and the hard limit of each resource.
     """
 
@@ -48,11 +48,17 @@ class Inherited:
         return {os.fsdecode(name): os.fsdecode(value) for name, value in environ.items()} | dict(variables)
 
     def open_descriptors(self) -> list[int]:
-        """The inherited descriptors. If one was closed, its number may belong to a file of the node now."""
+        """Return the inherited file descriptors that are still open and inheritable.
+
+        If one was closed, its number may now belong to a file of the node, which a command must not get.
+        """
         return list(filter(_is_inheritable, self.descriptors))
 
     def changed_directory(self) -> str | None:
-        """The inherited directory if this process has left it. A process may be in one that it cannot enter."""
+        """Return the inherited working directory if this process has left it, and otherwise None.
+
+        A command does not change its directory without need, because a process may be in one that it cannot enter.
+        """
         return None if self.directory == _directory() else self.directory
 
     def changed_limits(self) -> dict[int, tuple[int, int]]:
@@ -63,7 +69,10 @@ class Inherited:
 
 @cache
 def inherited() -> Inherited:
-    """The state at the first call. Make it before signals are handled, limits raised or the user's code imported."""
+    """Return the environment, limits and signal settings that this process had at the first call of this function.
+
+    Make that call before signals are handled, limits are raised, or the user's code is imported.
+    """
     import resource  # Windows imports this module, but does not call this.
 
     umask = os.umask(0o077)

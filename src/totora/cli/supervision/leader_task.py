@@ -23,11 +23,13 @@ from ...raft.wire.texts import escaped
 from .server_watch import PAUSE_S_MAX, PAUSE_S_MIN
 
 CAUSE_CHARACTERS_MAX: Final = 300
-"""Every status has the cause of a recent failure. The log has all of it."""
+"""The maximum length of the leader task's error in the status of a node. The log has the whole traceback."""
 
 
 class LeaderTask:
-    """The task has its own thread and event loop, so that a blocking call does not delay the node.
+    """Runs the `leader_task` of a service whenever its node leads, and again after a failure.
+
+    The task has its own thread and event loop, so that a blocking call does not delay the node.
 
     connect: lets that thread call the service.
     """
@@ -36,7 +38,9 @@ class LeaderTask:
         self._task: Final = task
         self._connect: Final = connect
         self._runner: Final = asyncio.Runner()
-        """All runs share it, because the queues and connection pools of a module work on only one event loop."""
+        """The event loop for all runs of the task. The queues and connection pools of a module work on only
+        one loop.
+        """
         self._pause_s = PAUSE_S_MIN
         self._ended: Future[None] | None = None
 
@@ -57,7 +61,10 @@ class LeaderTask:
         ended.set_result(None)
 
     def _run_and_pause(self, node: Node[Any]) -> None:
-        """Raises LeaseLost when the leadership ends, and NodeStopped."""
+        """Wait until the node leads, run the task once, end what it has left running, and pause before the next run.
+
+        Raises LeaseLost when the leadership ends, and NodeStopped.
+        """
         with node.leading() as leadership:
             try:
                 with node.leading() as lead:
@@ -70,7 +77,9 @@ class LeaderTask:
             leadership.lost.wait(pause_s)
 
     def _run_once(self, node: Node[Any], lead: Leading) -> float:
-        """Returns the pause before the next run, when the task has failed or the leadership has ended."""
+        """Call the user's task, and wait until it fails or the leadership ends. Return the pause before the
+        next run.
+        """
         started_s = time.monotonic()
         try:
             self._connect(node)
@@ -92,7 +101,10 @@ class LeaderTask:
 
 
 async def _while_leading(node: Node[Any], lead: Leading, body: Awaitable[object]) -> None:
-    """Only a block of `async with` cancels its body."""
+    """Run an asynchronous leader task, and cancel it when the leadership ends.
+
+    This enters `leading()` once more, because only a block of `async with` cancels its body.
+    """
     async with node.leading():
         lead.check()  # Otherwise this block could belong to a later term than the task's token.
         require_finished("leader_task", await body)
@@ -100,7 +112,10 @@ async def _while_leading(node: Node[Any], lead: Leading, body: Awaitable[object]
 
 
 async def _end_other_tasks() -> None:
-    """The tasks that a run has left would otherwise continue beside the next run, with their old token."""
+    """Cancel the asyncio tasks that a run of the leader task has left, and wait until they have ended.
+
+    They would otherwise continue beside the next run, with their old fencing token.
+    """
     while others := asyncio.all_tasks() - {asyncio.current_task()}:
         for task in others:
             task.cancel()

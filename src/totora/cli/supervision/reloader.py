@@ -41,7 +41,7 @@ NODE_GRACE_S: Final = 30.0
 
 @dataclass(frozen=True, slots=True)
 class DevDirectory:
-    """The temporary directory that both processes share."""
+    """The temporary directory through which the node of `totora run --dev` reports to the process that restarts it."""
 
     path: Path
 
@@ -97,7 +97,8 @@ class DevDirectory:
 async def run_with_reloads(command: Sequence[str], grace_s: float, variables: Mapping[str, str]) -> int:
     """Run the node, and the command if there is one. Returns the exit code.
 
-    variables: those that a client needs. They are printed with that of the clock, when the node has started.
+    variables: the environment variables that a client needs. They are printed for use in another terminal, when the
+        node has started.
 
     Raises Failed.
     """
@@ -125,7 +126,7 @@ class _Reloader:
         self._directory = directory
         self._process = AsyncExitStack()
         self._node: Child | None = None
-        """None: the last start has failed."""
+        """The process of the node, or None if its last start has failed."""
         self._versions: dict[str, tuple[int, int] | None] = {}
 
     async def aclose(self) -> None:
@@ -173,7 +174,7 @@ class _Reloader:
                 raise Failed(f"the node has ended with the exit code {(await self._node.wait()).code}")
 
     async def _reset(self) -> bool:
-        """Start without the temporary data. It is kept if that fails too."""
+        """Restart the node without its temporary data, and return whether it runs. If it does not, the data is kept."""
         data = self._directory.data
         if not data.exists():
             return False

@@ -25,7 +25,10 @@ RESPONSE_BYTES_MAX: Final = 1 << 16
 _STATUS_LINE: Final = re.compile(rb"HTTP/1\.[01] (\d{3})\b")
 _LOCATION: Final = re.compile(rb"\r\nLocation: *([!-~]{1,200})", re.IGNORECASE)
 _SUCCESS: Final = range(200, 300)
-"""A redirect proves nothing: Django sends that of SECURE_SSL_REDIRECT before it imports the URLs of the project."""
+"""The HTTP statuses with which a probe succeeds.
+
+A redirect proves nothing: Django sends that of SECURE_SSL_REDIRECT before it imports the URLs of the project.
+"""
 _REDIRECT: Final = range(300, 400)
 
 
@@ -38,14 +41,17 @@ class Failure(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class ServerProbe:
-    """target: the path and the query."""
+    """The HTTP request of --probe, which shows whether the user's web server works.
+
+    target: the path and the query of its URL.
+    """
 
     address: Address
     target: str
 
     @classmethod
     def parse(cls, url: str) -> ServerProbe:
-        """Raises BadParameter."""
+        """Create the probe for an `http://` URL. Raises BadParameter for any other text."""
         wrong = click.BadParameter(f"{url!r} is not a URL like http://127.0.0.1:8000/healthz")
         try:
             parts = urlsplit(url)
@@ -59,7 +65,7 @@ class ServerProbe:
         return cls((parts.hostname, port), (parts.path or "/") + query)
 
     async def failure(self) -> Failure | None:
-        """Send one request. None: it has succeeded."""
+        """Send one request. Return why it has failed, or None if it has succeeded."""
         try:
             async with asyncio.timeout(TIMEOUT_S):
                 response = await self._response()
@@ -81,7 +87,10 @@ class ServerProbe:
                 return ended.partial
 
     async def _connect(self) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
-        """A name such as localhost can have several addresses, of which the server may use only one."""
+        """Connect to the first address of the server's name that accepts the connection.
+
+        A name such as localhost can have several addresses, of which the server may use only one.
+        """
         *earlier, last = [sockaddr[:2] for *_, sockaddr in await look_up(self.address, socket.SOCK_STREAM)]
         for address in earlier:
             with suppress(OSError):

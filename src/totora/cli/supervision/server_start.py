@@ -20,19 +20,22 @@ from ...types import Address, Membership, NodeId
 from .children import handling_signals
 
 ASK_S: Final = 2.0
-"""How long the leader may take to answer."""
+"""How long each check of the node's readiness waits for the leader, before the user's command starts."""
 
 RETRY_S: Final = 0.1
 
 SILENT_S: Final = 1.0
-"""A shorter wait is a normal start, and is not logged."""
+"""How long the user's command may wait for the node before that is logged. A shorter wait is a normal start."""
 
 REPEAT_S: Final = 5.0
-"""The shortest time between two lines about the wait. A reason that stays the same is logged once."""
+"""The shortest time between two log lines about why the command waits. An unchanged reason is logged only once."""
 
 
 def ignoring_server_signals() -> AbstractContextManager[None]:
-    """These signals ask a server to reload or to reopen its logs. They must not end the node while no server runs."""
+    """Ignore SIGUSR1 and SIGUSR2 within the block, and also SIGHUP unless this process runs at a terminal.
+
+    These signals ask a server to reload or to reopen its logs. They must not end the node while no server runs.
+    """
     is_at_terminal = any(map(os.isatty, range(3)))  # There, SIGHUP means that the user has left.
     numbers = [signal.SIGUSR1, signal.SIGUSR2, *([] if is_at_terminal else [signal.SIGHUP])]
     return handling_signals(numbers, lambda _: None)

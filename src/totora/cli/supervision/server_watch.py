@@ -19,22 +19,24 @@ from .server_start import ignoring_server_signals, until_ready, until_restart_re
 
 PAUSE_S_MIN: Final = 1.0
 PAUSE_S_MAX: Final = 30.0
-"""The pause before the next start doubles while the command does not stay up."""
+"""The longest pause before a failed command is started again. The pause doubles while it does not stay up."""
 
 PROBE_EVERY_S: Final = 2.0
 PROBE_FAILURES_MAX: Final = 2
-"""A server that has worked may fail so many probes in a row, so that a single error does not make the host unready."""
+"""How many probes in a row a server that has worked may fail, so that a single error does not make the host unready."""
 
 
 class ServerWatch:
-    """One command beside one node.
+    """Runs the user's command beside the node of `totora run`, and publishes in `state` whether the command works.
 
     run: runs the command to its end, and returns its exit code.
     settle_s: the command works once it has run for this time. A wrong import ends a web server only after its start.
-    probe: it must also answer this request; None: there is none. A failure ends neither the command nor the node.
-    restarts: the node outlives the command, so that a broken release costs the cluster no voter.
-    restart_drain_s: after SIGURG, the host is unready for this time, and then the command restarts. None: it is ignored.
-        The usual signals belong to the command, and this one does not end an earlier release of totora.
+    probe: a request that the command must also answer, if any. A failure ends neither the command nor the node.
+    restarts: start the command again when it ends. The node outlives it, so a broken release costs the cluster no
+        voter.
+    restart_drain_s: after SIGURG, the host is unready for this time, and then the command restarts. With None, that
+        signal is ignored. SIGURG is used because the usual signals belong to the command, and because it does not end
+        an earlier release of totora.
     """
 
     def __init__(
@@ -55,7 +57,10 @@ class ServerWatch:
         self.state: Final = ProgramState()
 
     async def __call__(self, node: Node[Any]) -> int:
-        """Returns the exit code of the command when totora should end. Raises Failed, OSError."""
+        """Run the command once the node is ready, and restart it as needed.
+
+        Returns its exit code when totora should end. Raises Failed, OSError.
+        """
         with ignoring_server_signals():
             while True:
                 await until_ready(node)
@@ -74,14 +79,17 @@ class ServerWatch:
                 await self._pause(node, cause)
 
     async def _run_once(self, node: Node[Any]) -> int | None:
-        """Returns the exit code. None: the command was stopped for a restart."""
+        """Run the command once, and watch whether it works. Return its exit code, or None if it was stopped for a
+        restart.
+        """
         if not self.state.failures:  # Otherwise the last failure tells an operator more.
             self.state.problem = f"its command has not run for {self._settle_s:g} s yet (--settle)"
         watching = asyncio.create_task(self._watch())
         try:
             if self._restart_drain_s is None:
                 return await self._run(node)
-            # In this order, so that no signal is lost after the command has entered its directory.
+            # Listen for SIGURG before the command starts, so that no request for a restart is lost after the command
+            # has entered its directory.
             return await first_of(self._drain_on_request(watching, self._restart_drain_s), self._run(node))
         finally:
             watching.cancel()
@@ -121,7 +129,10 @@ class ServerWatch:
             await asyncio.sleep(PROBE_EVERY_S)
 
     def _is_last_run(self) -> bool:
-        """While the command runs, the signals that stop totora are only passed on to it."""
+        """Whether totora should end with the command, instead of starting it again.
+
+        This checks for SIGTERM and SIGINT, because those are only passed on to the command while it runs.
+        """
         return ctrl_c.was_asked_to_stop() or not self._restarts
 
     async def _pause(self, node: Node[Any], cause: str) -> None:

@@ -50,7 +50,7 @@ TITLE = b"supervisor.py"
 
 
 def signals_named(*names: str) -> tuple[signal.Signals, ...]:
-    """Those that this system has. Windows imports this module, but never runs it."""
+    """Return the signals with these names that this system has. Windows imports this module, but never runs it."""
     return tuple(getattr(signal, name) for name in names if hasattr(signal, name))
 
 
@@ -63,7 +63,10 @@ REPORT_S = 5.0
 """A signal went to the whole process group if totora reports it within this time after this process got it."""
 
 REPEAT_S = 0.2
-"""The system merges pending signals, so totora may report two where this process got one. This is their longest distance."""
+"""How long after this process got a signal a second report of it by totora still counts as sent to the process group.
+
+The system merges pending signals, so totora may report two where this process got one.
+"""
 
 LISTINGS_MAX = 100
 """How often to look for new processes while suspending all of them."""
@@ -108,7 +111,7 @@ def adopt_orphans() -> bool:
 
 
 def _status(pid: int | str) -> list[bytes]:
-    """Return the fields of a process. Empty: it has ended, or the system has no /proc."""
+    """Return the fields of /proc/PID/stat after the name, or none if the process has ended or there is no /proc."""
     try:
         with open(f"/proc/{pid}/stat", "rb") as file:
             return file.read().rpartition(b")")[2].split()
@@ -132,7 +135,7 @@ def descendants(excluded: Collection[int] = ()) -> list[int]:
 
 
 def group_of(first: int) -> list[int]:
-    """Return what `os.kill` needs to reach a command on a system without `descendants`. Empty: it has ended.
+    """Return the target for `os.kill` that reaches a command on a system without `descendants`, or [] if it has ended.
 
     At a terminal, that is only the first process: with a group of its own, it could not read from there.
     """
@@ -158,7 +161,7 @@ def send(pids: Iterable[int], number: int) -> list[int]:
 
 
 def _may_run(pid: int) -> bool:
-    """Whether a thread of this process is neither suspended nor has ended. False: the system has no /proc."""
+    """Whether the process `pid` has a thread that is neither suspended nor has ended. Without /proc, this is False."""
     try:
         threads = os.listdir(f"/proc/{pid}/task")
     except OSError:
@@ -207,12 +210,12 @@ class Supervisor:
         self._grace_s = grace_s
         self._drain_s = drain_s
         self._drain_end: float | None = None
-        """When the server gets the delayed SIGTERM; None: none is pending."""
+        """The time at which the server gets the delayed SIGTERM, or None if none is pending."""
         self._ignored = ignored
         self._adopts = adopt_orphans()
         self._first = 0
         self._code: int | None = None
-        """The exit code of the first process."""
+        """The exit code of the command's first process, or None while that runs."""
         self._received: dict[int, float] = {}
         """When this process has last got each signal."""
         self._unreported: set[int] = set()
@@ -227,7 +230,7 @@ class Supervisor:
     def start(self, execute: Callable[[], None]) -> None:
         """Call `execute` in a new process. All signals must be blocked."""
         for number in (*FORWARDED, signal.SIGCHLD):
-            # This discards pending ones, which the command has not got.
+            # Ignoring a signal for a moment discards a pending one, which the command has not got.
             signal.signal(number, signal.SIG_IGN)
             signal.signal(number, self._on_signal)
         try:
@@ -242,7 +245,7 @@ class Supervisor:
             os._exit(1)
 
     def run(self, last_grace_s: float) -> None:
-        """Return when the command is over."""
+        """Handle signals and the requests of totora until the command is over, and then report how it has ended."""
         woken, wake = os.pipe()
         os.set_blocking(wake, False)
         signal.set_wakeup_fd(wake, warn_on_full_buffer=False)
@@ -291,7 +294,8 @@ class Supervisor:
         if number in self._unreported:
             self._unreported.remove(number)
             return age_s < REPORT_S
-        # A mistake would stop a job. A server would only get the signal once more.
+        # The system may have merged two signals. Assume that only for a job, which would otherwise be stopped by
+        # mistake. A server would only get the signal once more.
         return age_s < REPEAT_S and number in ENDING and not self._is_server
 
     def _on_reported(self, number: int) -> None:
@@ -327,7 +331,10 @@ class Supervisor:
         return descendants() if self._adopts else group_of(self._first)
 
     def _stop(self, grace_s: float) -> None:
-        """Only the first process of a server gets SIGTERM, because servers end their workers in their own ways."""
+        """Ask the command to end with SIGTERM, and schedule SIGKILL for `grace_s` later.
+
+        Only the first process of a server gets SIGTERM, because servers end their workers in their own ways.
+        """
         if not self._is_server:
             self._terminate(grace_s)
             return
@@ -337,7 +344,7 @@ class Supervisor:
             self._forward(signal.SIGTERM, to_group=False)
 
     def _begin_stop(self, grace_s: float) -> float:
-        """Returns the time of SIGKILL."""
+        """Schedule SIGKILL for `grace_s` from now, unless it is due earlier, and return its time."""
         deadline = time.monotonic() + grace_s
         if self._deadline is None and self._is_server and self._code is None:
             self._before_stop = set(self._processes())
@@ -374,7 +381,11 @@ class Supervisor:
             self._report(f"refused {abs(pid)}")
 
     def _is_over(self) -> bool:
-        """Collect the children that have ended. Without a child, a process that adopts orphans has no descendant."""
+        """Reap the children that have ended, and return whether the command is over.
+
+        During a stop, all its processes must have ended. A supervisor that adopts orphans knows that when it has no
+        child left.
+        """
         has_children = True
         try:
             while (ended := os.waitpid(-1, os.WNOHANG))[0]:
@@ -388,7 +399,9 @@ class Supervisor:
         return self._deadline is None or not (has_children if self._adopts else self._processes())
 
     def _on_exit(self, code: int) -> None:
-        """The first process has ended. The others continue only if it was a job that ended by itself."""
+        """Handle the end of the command's first process. The others are stopped, unless it was a job that ended by
+        itself.
+        """
         self._code = code
         if self._went_to_group(signal.SIGTERM):  # The report of totora may be too late.
             self._stop_signal = self._stop_signal or signal.SIGTERM
@@ -401,7 +414,10 @@ class Supervisor:
 
 
 def _readable(descriptors: list[int], timeout_s: float | None) -> list[int]:
-    """`select.select` refuses descriptors above 1,023."""
+    """Wait until some of the descriptors are readable, and return those.
+
+    This uses `poll`, because `select.select` refuses descriptors above 1,023.
+    """
     poll = select.poll()
     for descriptor in descriptors:
         poll.register(descriptor, select.POLLIN)

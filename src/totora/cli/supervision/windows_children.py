@@ -51,7 +51,7 @@ async def supervised(
     """Start a command. All its processes are stopped at the end of the block. Raises Failed.
 
     grace_s: how long a node may take to end. Another command cannot be asked to end, so it is killed at once.
-    gets_signals: True: it gets Ctrl-C from the console. False: it is a node that has called `stop_when_asked`.
+    gets_signals: whether it gets Ctrl-C from the console. If not, it must be a node that has called `stop_when_asked`.
     """
     try:
         processes = ProcessTree(command, variables, gets_ctrl_c=gets_signals)
