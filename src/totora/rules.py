@@ -1,19 +1,17 @@
 """`Rule`: each behaviour that depends on the feature level of a batch, and the level with which it begins.
 
 A release cannot simply change the effect of an entry, because replicas with an earlier release would get another state,
-and so
-would a replay of an old log. So each batch has a number, its rules, and code chooses by it (docs/design/rules.md):
+and so would a replay of an old log. So each batch has a feature level, which the code calls its *rules*, and code
+chooses by it (docs/design/rules.md):
 
     if running.rules >= Rule.TIMERS:
 
 Several names have the same number, because a release changes several things. Rules 0 are those of release 0.1.0, 1 to 3
-came with
-0.2.0, 4 and 5 with 0.3.0, 6 with 0.4.0, 7 with 0.5.0, 8 with 0.6.0, 9 with 0.7.0, 10 with 0.8.0, 11 with
+came with 0.2.0, 4 and 5 with 0.3.0, 6 with 0.4.0, 7 with 0.5.0, 8 with 0.6.0, 9 with 0.7.0, 10 with 0.8.0, 11 with
 0.9.0, 12 with 0.10.0, and 13 with 0.11.0. The meaning of a released number never changes.
 
 A correction needs a rule even if it only changes an error, like `FINISHED_CALLS`, because the state keeps the outcomes
-of
-timers and idempotency keys. A change to `restore` needs none, because that is no entry.
+of timers and idempotency keys. A change to `restore` needs none, because that is no entry.
 """
 
 from __future__ import annotations

@@ -76,7 +76,9 @@ class Frozen:
         return self._files.parts(snapshot)
 
     def checkpoints(self) -> dict[LogIndex, Callable[[], Iterator[bytes]]]:
-        """For each intact checkpoint of this log, a function that reads its state like `parts`."""
+        """Return a function for each intact checkpoint of this log, by its last index, that reads its state like
+        `parts`.
+        """
 
         def read(checkpoint: Snapshot) -> Iterator[bytes]:
             return state_of(self._checkpoints.parts(checkpoint))

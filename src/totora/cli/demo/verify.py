@@ -52,8 +52,7 @@ def compare(
     """Compare the logs with the acknowledged lines, and return the first differences of each log, if there are any.
 
     A log is correct if every acknowledged line is at its index and in the order of the input, and if all logs are
-    equal. Other
-    entries must be lines with an unknown outcome, each at most once.
+    equal. Other entries must be lines with an unknown outcome, each at most once.
     """
     findings: list[Finding] = []
     (first_node, first), *_ = logs.items()
