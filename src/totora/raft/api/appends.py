@@ -22,7 +22,10 @@ T = TypeVar("T")
 
 
 class EncodedAppend(msgspec.Struct, Generic[T], frozen=True):
-    """A request that its caller can no longer change. values: those of the entries in the response."""
+    """A request to append entries, encoded so that its caller can no longer change it.
+
+    values: the values that the entries in the response will have.
+    """
 
     values: Sequence[T]
     payloads: Sequence[bytes]
@@ -30,7 +33,7 @@ class EncodedAppend(msgspec.Struct, Generic[T], frozen=True):
 
 
 def entries_in(request: AppendRequest[T]) -> Iterable[T]:
-    """Raises InvalidRequest if the request has no list of entries, or its caller has emptied that."""
+    """Return the entries of a request. Raises InvalidRequest if they are empty or not iterable."""
     if not request.entries:
         raise _no_entries()
     if type(request.entries) in (list, tuple):
@@ -44,7 +47,10 @@ def entries_in(request: AppendRequest[T]) -> Iterable[T]:
 
 
 def copied_entries(entries: Sequence[T]) -> list[T]:
-    """For a request that is encoded after its call. Raises InvalidRequest and EntryTooLarge."""
+    """Copy entries that will be encoded only later, so that their caller cannot change them meanwhile.
+
+    Raises InvalidRequest and EntryTooLarge.
+    """
     copies: list[T] = []
     size_bytes = HEADER_BYTES
     for entry in entries_in(AppendRequest(entries)):
@@ -74,10 +80,13 @@ class AppendEncoder(Generic[T]):
         self.single_max_bytes: Final = min(
             self._entry_max_bytes, self._batch_max_bytes - HEADER_BYTES - LENGTH_BYTES
         )
-        """The largest entry that `check_size` accepts."""
+        """The size of the largest entry that `check_size` accepts."""
 
     def encode(self, entries: Iterable[T], condition: tuple[LogIndex, Term] | None) -> EncodedAppend[T]:
-        """Raises InvalidRequest, EntryTooLarge, and the other errors of the codec."""
+        """Encode the entries of one request, and check their size.
+
+        Raises InvalidRequest, EntryTooLarge, and the other errors of the codec.
+        """
         values: Sequence[Any]
         payloads: Sequence[bytes]
         # The loops below would cost more than one entry does.
@@ -99,7 +108,11 @@ class AppendEncoder(Generic[T]):
         return EncodedAppend(values, payloads, condition)
 
     def _encode_each(self, entries: Iterable[T]) -> tuple[Sequence[T], Sequence[bytes]]:
-        """It stops early, because the entries may be endless, or many references to one large value."""
+        """Encode the entries one by one, and return their values and their encodings.
+
+        The total size is checked after each entry, because the entries may be endless, or many references to one large
+        value.
+        """
         values: list[T] = []
         payloads: list[bytes] = []
         encode = self._codec.encode
@@ -116,7 +129,10 @@ class AppendEncoder(Generic[T]):
         return values, tuple(payloads)
 
     def check_size(self, payloads: Sequence[bytes], what: str = "a request") -> None:
-        """Raises EntryTooLarge. what: the name of all these entries in the error."""
+        """Check the size of each encoded entry and of their batch, and raise EntryTooLarge if one exceeds its limit.
+
+        what: how the error message refers to all these entries together.
+        """
         sizes = list(map(len, payloads))
         if (largest := max(sizes)) > self._entry_max_bytes:
             raise EntryTooLarge(largest, self._entry_max_bytes)

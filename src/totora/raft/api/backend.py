@@ -16,13 +16,19 @@ from ..session.requests import LINEARIZABLE, Level
 from .ranges import RangeGroup, ResolveRanges
 
 Deliver: TypeAlias = Callable[[Sequence[object] | RaftError], None]
-"""Gets the results of commands in their order (`msgspec.Raw`: encoded) or RaftErrors; or one error for all."""
+"""A callback that gets a result or a RaftError for each of several commands, in their order, or one error for all.
+
+A result that is still encoded is a `msgspec.Raw`.
+"""
 
 Decode: TypeAlias = Callable[[Any, object, LogIndex], object]
-"""Gets a command, its outcome and its index. Returns the result for the caller, or the error to raise."""
+"""A function that turns a command, its outcome and its index into the caller's result, or the error to raise."""
 
 RENEWAL_RESULT_NS: Final = 50_000_000
-"""A committed renewal waits this long for its result. The node may be applying large effects, which can outlast a lease."""
+"""How long a committed renewal of leases waits for its result.
+
+The wait is short, because the node may be applying large changes, which can take longer than a lease lasts.
+"""
 
 
 class ResultQueue(Protocol):
@@ -35,7 +41,7 @@ class ResultQueue(Protocol):
 
     @property
     def passive_commands(self) -> set[type]:
-        """The commands whose result types are known so far to have no code of the user."""
+        """The types of commands whose results are known so far to be decoded without running any code of the user."""
         ...
 
     def add(
@@ -47,15 +53,20 @@ class ResultQueue(Protocol):
         decode: Decode,
         deliver: Deliver,
     ) -> None:
-        """`decode` may be called in any thread. `deliver` is called once, on the event loop, possibly at once."""
+        """Decode the outcomes of these commands, and deliver them after all results that were added earlier.
+
+        `decode` may be called in any thread. `deliver` is called once, on the event loop, possibly at once.
+        """
         ...
 
 
 class Backend(Protocol):
-    """`timeout_s` is in seconds; None: the setting `request_timeout_s`.
+    """The interface through which `Node` and `Client` make their requests.
 
-    Errors that are known at once are raised: NodeStopped, Overloaded, ConfigurationError. Later ones are the outcome, which each
-    callback gets exactly once.
+    Each `timeout_s` is in seconds. Unless a method says otherwise, None means the setting `request_timeout_s`.
+
+    Errors that are known at once are raised: NodeStopped, Overloaded, ConfigurationError. Later ones are the outcome,
+    which each callback gets exactly once.
     """
 
     @property
@@ -81,33 +92,45 @@ class Backend(Protocol):
     def open_group(
         self, need_bytes: int, limit_bytes: int, timeout_s: float | None, resolve: ResolvePart
     ) -> RequestGroup:
-        """A group for requests with one entry each, until it is full or this iteration of the event loop ends."""
+        """Open a group that collects requests with one entry each, to send them together.
+
+        The group closes when it is full, or when this iteration of the event loop ends.
+        """
         ...
 
     def open_reads(
         self, timeout_s: float | None, resolve: ResolveRanges, level: Level = LINEARIZABLE
     ) -> RangeGroup:
-        """A group for ranges to read, likewise. The outcome is the committed batches that contain the range."""
+        """Open a group that collects the ranges of the log that are read in this iteration of the event loop.
+
+        resolve: gets the committed batches that contain the ranges.
+        """
         ...
 
     async def read_index(self, timeout_s: float | None) -> LogIndex:
-        """A linearizable read index that is committed here."""
+        """Return a committed index that includes every entry that was committed before this call (a read index)."""
         ...
 
     async def load_page(
         self, start: LogIndex, end: LogIndex, timeout_s: float | None
     ) -> tuple[Sequence[Batch], LogIndex]:
-        """Batches with the committed entries from `start`, up to `end` or the end of a page, and the index to continue at."""
+        """Load committed batches from `start` up to `end`, or as many as fit into one page.
+
+        Returns the batches, and the index at which the next page begins.
+        """
         ...
 
     async def await_commit(self, after: LogIndex, timeout_s: float | None = None) -> LogIndex:
-        """Wait until more than `after` is committed here, or the timeout; None: without a limit. Returns the commit index."""
+        """Wait until the commit index that is known here exceeds `after` or the timeout ends, and return that index.
+
+        timeout_s: None waits without a limit.
+        """
         ...
 
     # -- the state machine
 
     def admit(self) -> None:
-        """Called before each command or query. Raises ConfigurationError if there is no state machine."""
+        """Check that a command or query may be made. Raises ConfigurationError if there is no state machine."""
         ...
 
     def renew(self, payload: bytes, timeout_s: float, resolve: Resolve) -> None:
@@ -115,29 +138,32 @@ class Backend(Protocol):
         ...
 
     def await_results(self, index: LogIndex, count: int, deadline_ns: int, deliver: Deliver) -> None:
-        """The results of `count` commands that were appended together, the first at `index`."""
+        """Pass the results of `count` commands to `deliver`. They were appended together, the first at `index`."""
         ...
 
     def ask_machine(
         self, query: Any, timeout_s: float | None, respond: Callable[[Any], None], level: Level
     ) -> None:
-        """The answer to a query; `msgspec.Raw` if it is encoded."""
+        """Query the state machine. `respond` gets the answer, as a `msgspec.Raw` if it is still encoded."""
         ...
 
     def ask_version(self, timeout_s: float | None, respond: Callable[[Any], None]) -> None:
-        """The version of the state machine, a `VersionAnswer`."""
+        """Ask for the version of the state machine. `respond` gets a `VersionAnswer`."""
         ...
 
     def run_statement(
         self, body: bytes, timeout_s: float | None, respond: Callable[[bytes | RaftError], None]
     ) -> None:
-        """The leader's answer to a `RunStatement`. It may get the body several times."""
+        """Send the body of a `RunStatement` to the leader, and pass its answer to `respond`.
+
+        The leader may get the body several times.
+        """
         ...
 
     # -- the members
 
     def transfer(self, target: NodeId | None, timeout_s: float | None) -> asyncio.Future[NodeId]:
-        """Transfer leadership; None: to the most up-to-date voter. The outcome is the new leader."""
+        """Transfer leadership to `target`, or to the most up-to-date voter for None. The outcome is the new leader."""
         ...
 
     def members(self, timeout_s: float | None) -> asyncio.Future[Membership]: ...

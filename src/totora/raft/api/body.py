@@ -10,9 +10,11 @@ from ..system.running_loop import current_loop
 
 
 class Body:
-    """Create it in `__aenter__`, in the task that runs the body.
+    """A handle with which an `async with` block can cancel its own body.
 
-    repeat_s: cancel the body again after each such time, until it has ended. None: cancel it once.
+    Create it in `__aenter__`, in the task that runs the body.
+
+    repeat_s: the interval at which the body is cancelled again until it has ended. None cancels it only once.
     """
 
     def __init__(self, *, repeat_s: float | None = None) -> None:
@@ -49,7 +51,11 @@ class Body:
                 loop.call_later(self._repeat_s, self.cancel)
 
     def ended_by_cancel(self, error: BaseException | None) -> bool:
-        """Call it once in `__aexit__`. Whether the body ended because of `cancel`, and the task was not cancelled too."""
+        """Record that the body has ended, and return whether `cancel` alone has ended it. Call this once, in
+        `__aexit__`.
+
+        The result is False if other code has cancelled the task too, because that cancellation must propagate.
+        """
         self._has_ended = True
         if not self.is_cancelled or self._task is not asyncio.current_task():
             return False

@@ -37,11 +37,14 @@ EXPECTED: Final = frozenset(
         ("COMPARE_OP", "=="),
     )
 )
-"""The instructions that callers look for, with their arguments in the sample."""
+"""The instructions that the users of this module look for, with the arguments that they have in `_SAMPLE`."""
 
 
 def instructions(code: CodeType | Callable[..., Any]) -> Iterator[dis.Instruction]:
-    """`dis.get_instructions`. Raises RuntimeError if this Python has other instructions than callers expect."""
+    """Return the bytecode instructions of a function, as `dis.get_instructions` does.
+
+    Raises RuntimeError if this Python lacks one of the `EXPECTED` instructions.
+    """
     require_known_instructions()
     return dis.get_instructions(code)
 
@@ -62,8 +65,9 @@ def is_comparison(code: CodeType, offset: int) -> bool:
 class DiscardedCall(NamedTuple):
     """A statement such as `self.jobs.put(job)`, whose result nothing uses.
 
-    function: the instructions that give the function, in their order.
-    loading, calling: the offsets at which it executes the last of these, and calls the function.
+    function: the instructions that put the called function on the stack, in their order.
+    loading: the offsets that a frame may have while it executes the last of those instructions.
+    calling: the offsets that it may have during the call.
     """
 
     function: Sequence[dis.Instruction]
@@ -72,13 +76,17 @@ class DiscardedCall(NamedTuple):
 
     @property
     def names(self) -> list[object]:
-        """What the statement calls the function: its last attribute, or else any name or constant in its expression."""
+        """The names by which the statement refers to the function: its last attribute, or else every name and constant
+        in its expression.
+        """
         last = self.function[-1]
         return [last.argval] if last.opname in _ATTRIBUTES else [step.argval for step in self.function]
 
     @property
     def dotted_name(self) -> list[str]:
-        """The variable and the attributes that give the function. Empty: it is computed in another way."""
+        """The variable and the attributes that lead to the function, or an empty list if it is computed in another
+        way.
+        """
         attributes: list[str] = []
         for step in reversed(self.function):
             if step.opname in _ATTRIBUTES:
@@ -96,13 +104,13 @@ _CALLS: Final = ("CALL", "CALL_KW", "CALL_FUNCTION_EX")
 _VARIABLES: Final = ("LOAD_NAME", "LOAD_GLOBAL", "LOAD_DEREF", "LOAD_FAST")
 _ATTRIBUTES: Final = ("LOAD_ATTR", "LOAD_METHOD")
 _STORE_AND_LOAD: Final = "STORE_FAST_LOAD_FAST"
-"""From Python 3.13 on, this can end one statement and begin the next one of its line."""
+"""An instruction of Python 3.13 and later that can end one statement and begin the next one on the same line."""
 
 _VALUES: Final = ("LOAD_", "CALL", "BINARY_", _STORE_AND_LOAD)
 """The beginnings of the names of the instructions whose result may be a function."""
 
 _FUNCTION_SLOTS: Final = 2
-"""Below the arguments of a call, the stack has the function, and its object or a placeholder."""
+"""The number of stack slots below the arguments of a call: the function, and its object or a placeholder."""
 
 
 @lru_cache(maxsize=256)
@@ -125,13 +133,13 @@ class _Flow:
         self.steps: Final = list(instructions(code))
         self._positions: Final = {step.offset: position for position, step in enumerate(self.steps)}
         self._first_jumps: Final[dict[int, int]] = {}
-        """By the position of an instruction: that of the first jump to it."""
+        """The position of the first forward jump to each instruction, by the position of that instruction."""
         for position, step in enumerate(self.steps):
             if step.opcode in dis.hasjrel and step.argval > step.offset:
                 self._first_jumps.setdefault(self._positions[step.argval], position)
 
     def offsets(self, step: dis.Instruction) -> range:
-        """Those that a frame may have while it executes this instruction."""
+        """Return the offsets that a frame may have while it executes this instruction."""
         return range(step.offset, self.steps[self._positions[step.offset] + 1].offset)
 
     def after(self, position: int) -> dis.Instruction:
@@ -172,7 +180,10 @@ def _reads_attributes(a: Any) -> object:
 
 @cache
 def require_known_instructions() -> None:
-    """Raises RuntimeError. A search for a renamed instruction would find nothing, and take all code for harmless."""
+    """Check that this Python has all `EXPECTED` instructions, and raise RuntimeError otherwise.
+
+    Without this check, a search for a renamed instruction would find nothing, and take all code for harmless.
+    """
     found = list(_all_in(compile(_SAMPLE, "<sample>", "exec")))
     if missing := sorted(opname for opname, argument in EXPECTED if (opname, argument) not in found):
         raise RuntimeError(

@@ -19,20 +19,24 @@ from .futures import own_copy
 T = TypeVar("T")
 
 Wake: TypeAlias = Callable[[list[Any], Sequence[Any] | RaftError], None]
-"""Gets some receivers of a group, and a result for each, or one error for all."""
+"""A function that wakes callers. It gets some of `Callers.receivers`, and a result for each or one error for all."""
 
 Committed: TypeAlias = Callable[[Sequence[T], Appended, int, Deliver], None]
-"""Gets committed entries, their position, their deadline, and the function that takes their results."""
+"""A callback for committed entries.
+
+It gets them, their place in the log, their deadline, and the function that takes their results.
+"""
 
 WAKE_MAX: Final = 256
-"""Callers that wait for the same batch and continue in one iteration of the event loop."""
+"""The maximum number of callers of one group that are woken in one iteration of the event loop."""
 
 
 class Callers(Generic[T]):
     """The callers of one group of entries or commands, which were sent in one iteration of the event loop.
 
-    timeout_s: that of each call. receivers: for each entry, a future, or what else `wake` takes.
-    clock, opened_ns: are set only with a timeout.
+    timeout_s: the timeout that all these calls have.
+    receivers: for each entry, its future or another object through which `wake` reaches the caller.
+    clock, opened_ns: the clock, and the time of the first call. Both are set only if the calls have a timeout.
     """
 
     __slots__ = (
@@ -74,7 +78,7 @@ class Callers(Generic[T]):
         return self.clock.now_ns() - self.opened_ns < SAME_DEADLINE_NS and len(self.receivers) < WAKE_MAX
 
     def resolve(self, start: int, stop: int, outcome: Appended | RaftError) -> None:
-        """The entries from `start` up to `stop` have this outcome."""
+        """Pass on the outcome of the group's entries at the positions from `start` up to, but excluding, `stop`."""
         deliver = partial(self._wake, self.receivers[start:stop])
         if isinstance(outcome, RaftError):
             deliver(outcome)

@@ -12,13 +12,14 @@ from ...types import LogIndex
 from .futures import new_future, settle
 
 WATCHERS_MAX: Final = 4_096
-"""Limit for one node, or one client process."""
+"""The maximum number of callers that wait for a commit on one node, or in one client."""
 
 
 class Watchers:
     """Futures for the commit index, which resolve once it is higher than each caller knows.
 
-    commit_index: returns the commit index that is known here. waiting: what each caller knows; do not change it.
+    commit_index: returns the commit index that is known here.
+    waiting: the commit index that each caller knows, by its future. Only this class may change it.
     """
 
     def __init__(self, clock: Clock, commit_index: Callable[[], LogIndex]) -> None:
@@ -27,7 +28,9 @@ class Watchers:
         self.waiting: dict[asyncio.Future[LogIndex], LogIndex] = {}
 
     def wait(self, after: LogIndex, timeout_s: float | None = None) -> asyncio.Future[LogIndex]:
-        """A future for a commit index above `after`; after the timeout, for the current one. Cancel it to stop waiting.
+        """Return a future that gets the commit index once that exceeds `after`, or when the timeout ends.
+
+        Cancel the future to stop waiting.
 
         Raises Overloaded.
         """

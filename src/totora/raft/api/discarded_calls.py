@@ -37,7 +37,10 @@ def _is_alias(frame: FrameType, dotted_name: Sequence[str]) -> bool:
 
 
 class _NoStatement:
-    """Checks the statement that reads the method. So the method stays a coroutine function, as frameworks expect."""
+    """A descriptor for a coroutine method that refuses a statement which calls it and discards the result.
+
+    The check runs when the attribute is read. So the method itself stays a coroutine function, as frameworks expect.
+    """
 
     def __init__(self, function: Callable[..., Any]) -> None:
         self._function: Final = function

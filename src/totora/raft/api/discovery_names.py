@@ -18,7 +18,7 @@ from ..system.resolving import is_name, look_up
 NAMES_MAX: Final = 2 * MEMBERS_MAX
 
 Resolve: TypeAlias = Callable[[Address], Awaitable[Sequence[Address]]]
-"""All addresses that a name and a port stand for. Raises OSError."""
+"""A function that returns all addresses for a name and a port, or raises OSError."""
 
 
 async def _system_resolver(name: Address) -> Sequence[Address]:
@@ -33,12 +33,12 @@ class Discovery:
 
         Node(id_of_host(), Discovery([("raft.default.svc", 7000)], expect=3), entry_type=str, data_dir="data")
 
-    names: one name that resolves to the addresses of all nodes, such as a headless service of Kubernetes, or several names or
-        addresses, with their ports.
+    names: one name that resolves to the addresses of all nodes, such as a headless service of Kubernetes, or several
+        names or addresses, with their ports.
     expect: the number of nodes that form a new cluster, the same on all nodes. Not used if there is a cluster.
-    address: the address under which the others reach this node. None: the hostname, completed with the one name that is given, or
-        the name that begins with the hostname.
-    resolve: returns all addresses of a name. Default: ask the system.
+    address: the address under which the others reach this node. By default it is the hostname, completed with the one
+        name that is given, or the name that begins with the hostname.
+    resolve: returns all addresses of a name. By default the system's resolver is used.
 
     Raises ConfigurationError.
     """
@@ -114,7 +114,9 @@ def _begins_with(name: str, host: str) -> bool:
 
 
 def id_of_host(host: str | None = None) -> NodeId:
-    """The node ID for the ordinal of a hostname: 1 for `web-0`, 2 for `web-1`. host: None: this host.
+    """Return the node ID for the ordinal of a hostname: 1 for `web-0`, 2 for `web-1`.
+
+    host: the hostname. By default it is the name of this host.
 
     Raises ConfigurationError if the name does not end in a number.
     """

@@ -16,10 +16,12 @@ from .portal import Portal
 
 
 class Flag:
-    """Like a `threading.Event` that is never cleared. That class cannot wake a coroutine, or a greenlet of another thread.
+    """An event that is set once and never cleared, for which threads, greenlets and coroutines can wait.
 
-    It has no lock, because a signal handler or the garbage collector may end a wait in a thread that would hold it.
-    Whoever removes a callback from the dictionary calls it, so it is called once.
+    A `threading.Event` would not do, because it cannot wake a coroutine, or a greenlet of another thread.
+
+    The flag has no lock, because a signal handler or the garbage collector may end a wait in a thread that would hold
+    it. Whoever removes a callback from the dictionary calls it, so it is called once.
 
     portal: leads to the event loop of the node.
     """
@@ -30,7 +32,10 @@ class Flag:
         self._callbacks: Final[dict[Callable[[], None], bool]] = {}
 
     def is_set(self) -> bool:
-        """Whether it has happened. Also true if the node no longer runs here, because then nothing would set the flag."""
+        """Whether the flag is set.
+
+        Also true if the node no longer runs here, because then nothing would set the flag.
+        """
         return self._is_set or self._portal.is_forked or self._portal.is_closed
 
     def set(self) -> None:
@@ -40,13 +45,20 @@ class Flag:
             self._call(callback)
 
     def add_callback(self, callback: Callable[[], None]) -> None:
-        """Call this in the thread that sets the flag, or now if it is set. It must not wait or raise an error."""
+        """Have the thread that sets the flag call `callback`, or call it now if the flag is set.
+
+        The callback must not wait or raise an error.
+        """
         self._callbacks[callback] = True
         if self.is_set():
             self._call(callback)
 
     def add_callback_on_loop(self, callback: Callable[[], None]) -> None:
-        """Like `add_callback`, for a coroutine. Its loop calls it if that of the node is closed, which sets no flag."""
+        """Add a callback on behalf of a coroutine, which may run on another event loop than the node.
+
+        In that case the caller's loop also polls the flag. Otherwise it would wait for ever if the node's loop were
+        closed, because closing a loop calls no callbacks.
+        """
         self.add_callback(callback)
         if not self._portal.is_here:
             self._poll(callback)
@@ -65,7 +77,7 @@ class Flag:
             callback()
 
     def wait(self, timeout: float | None = None) -> bool:
-        """Block this thread or greenlet for at most so many seconds, and return whether the flag is set."""
+        """Block this thread or greenlet for at most `timeout` seconds, and return whether the flag is set."""
         require_thread(self._portal)
         left_s = math.inf if timeout is None else timeout
         signal = new_signal()
@@ -98,7 +110,10 @@ class Flag:
 
 
 def require_thread(portal: Portal) -> None:
-    """Raises ConfigurationError on the event loop of the node, which would wait for itself."""
+    """Check that the caller may block.
+
+    Raises ConfigurationError on the node's event loop, which would wait for itself.
+    """
     if portal.is_here:
         raise ConfigurationError(
             "this is the thread of the event loop, which must not wait: use `async with` or `async for`"

@@ -1,4 +1,4 @@
-"""Futures for the outcomes of requests. Their errors are never reported as unhandled, because a caller may ignore a request."""
+"""Creates and resolves the futures and callbacks that receive the outcomes of requests."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ E = TypeVar("E", bound=Exception)
 R = TypeVar("R")
 
 Ask: TypeAlias = Callable[[Callable[[Any], None]], None]
-"""Sends a request, or raises a RaftError. Its argument gets the result or a RaftError."""
+"""A function that sends a request, or raises a RaftError. Its argument is a callback for the result or a RaftError."""
 
 
 def running_loop() -> asyncio.AbstractEventLoop:
@@ -74,7 +74,7 @@ def settle(future: asyncio.Future[R], outcome: R | Exception) -> None:
 
 
 class _Handover:
-    """Calls a function once: when it is called, or else when it is dropped."""
+    """A callback that runs `deliver` exactly once: when it is called, or else when it is garbage-collected."""
 
     _deliver: Callable[[], None] | None = None
 
@@ -103,7 +103,7 @@ def hand_over(loop: asyncio.AbstractEventLoop, deliver: Callable[[], None]) -> N
 
 
 def asked(ask: Ask, settle: Callable[[asyncio.Future[Any], Any], None] = settle) -> asyncio.Future[Any]:
-    """A future for the outcome of a request."""
+    """Send a request with `ask`, and return a future for its outcome."""
     future: asyncio.Future[Any] = new_call_future()
     try:
         ask(partial(settle, future))
@@ -113,7 +113,10 @@ def asked(ask: Ask, settle: Callable[[asyncio.Future[Any], Any], None] = settle)
 
 
 def submitted(ask: Ask, respond: Callable[[Result[Any]], object]) -> None:
-    """Pass the outcome of a request to `respond`, as `Ok` or `Err`. Raises ConfigurationError if a call would not run it."""
+    """Send a request with `ask`, and pass its outcome to `respond` as `Ok` or `Err`.
+
+    Raises ConfigurationError if calling `respond` would not run its body, as with a coroutine function.
+    """
     require_immediate("the callback", respond)
 
     def deliver(outcome: object) -> None:
@@ -128,7 +131,10 @@ def submitted(ask: Ask, respond: Callable[[Result[Any]], object]) -> None:
 
 
 def _report_unfinished(result: object) -> None:
-    """Nobody waits for a callback, and an exception would stop the node. So the event loop reports the error."""
+    """Report a callback that has returned unfinished work, such as a coroutine, to the loop's exception handler.
+
+    The error is not raised, because nobody waits for a callback, and an exception would stop the node.
+    """
     try:
         require_finished("the callback", result)
     except ConfigurationError as error:

@@ -11,7 +11,11 @@ from collections.abc import Callable
 
 
 def raise_interrupt(error: Exception, step: Callable[..., object], *arguments: object) -> None:
-    """Repeat a step without effects that has failed with this error. If it succeeds now, raise the cause of the error."""
+    """Raise the original cause of `error` if it came from a signal handler and not from the data.
+
+    To find that out, the failed `step` is repeated, so it must have no side effects. If it succeeds now, the data was
+    not at fault.
+    """
     if threading.current_thread() is not threading.main_thread():
         return
     try:

@@ -40,10 +40,12 @@ class _Period:
 
 @dataclass(frozen=True, slots=True)
 class _Notice:
-    """All that a reader needs, in one object, because the node may replace it between any two lines of another thread.
+    """The state of the leadership at one moment, as `Leaders` and `Leading` read it.
 
-    leader: None: the node has not opened its log yet, or has stopped.
-    period: None: the node does not lead, or is not up to date.
+    It is one object, because the node may replace it between any two lines of another thread.
+
+    leader: None if the node has not opened its log yet, or has stopped.
+    period: None if the node does not lead, or is not up to date.
     """
 
     replaced: Flag
@@ -60,7 +62,7 @@ class LeaderFeed:
         self._notice = _Notice(Flag(portal))
 
     def publish(self, leader: Leader) -> None:
-        """Tell all readers, unless nothing has changed or the feed is closed."""
+        """Tell all readers who leads, unless nothing has changed or the feed is closed."""
         notice = self._notice
         if notice.stopped is None and leader != notice.leader:
             self._replace(_Notice(Flag(self.portal), leader, self._period_of(leader)))
@@ -74,7 +76,7 @@ class LeaderFeed:
         return _Period(leader.term, leader.token, Flag(self.portal))
 
     def close(self, cause: BaseException | None) -> None:
-        """The node has stopped, or has failed to start. Only the first call counts."""
+        """Tell all readers that the node has stopped, or has failed to start. Only the first call counts."""
         if isinstance(cause, asyncio.CancelledError):
             cause = None  # A stop cancels the start, which is no failure.
         if self._notice.stopped is None:
@@ -89,12 +91,12 @@ class LeaderFeed:
 
     @property
     def failure(self) -> BaseException | None:
-        """The error that has stopped the node. None: it runs, or was stopped normally."""
+        """The error that has stopped the node, or None if it runs or was stopped normally."""
         stopped = self._notice.stopped
         return None if stopped is None else stopped.cause
 
     def latest(self) -> _Notice:
-        """Raises NodeStopped."""
+        """Return the present state of the leadership. Raises NodeStopped if the node no longer runs in this process."""
         self.portal.require_process()
         notice = self._notice
         if notice.stopped is not None:
@@ -196,7 +198,10 @@ class Leading:
         return self._lost
 
     def check(self) -> None:
-        """Raises LeaseLost if `lost` is set. In a thread, call this before each step that only the leader may take."""
+        """Check that this block still has the leadership, and raise LeaseLost if `lost` is set.
+
+        In a thread, call this before each step that only the leader may take.
+        """
         period = self._entered()
         if period.ended.is_set():
             raise self._lease_lost(period)
@@ -264,7 +269,7 @@ class Leading:
 
 
 def no_member(what: str) -> ConfigurationError:
-    """The error of `leading` and `leaders` where there is no node."""
+    """Return the error for a call of `leading` or `leaders` on an object that is no node. `what` names its class."""
     return ConfigurationError(
         f"a {what} is no member of the cluster, so only a Node has leading() and leaders(): to run work in one process "
         "at a time, use `locks.election(name)`, and to find the leader, use `Client.statuses()`"

@@ -1,4 +1,4 @@
-"""Lines of the user's program."""
+"""Finds the line of the user's program that has called totora, so that a warning can point to it."""
 
 from __future__ import annotations
 
@@ -28,7 +28,10 @@ def users_line() -> Line | None:
 
 
 def warn_at_users_line(text: str) -> None:
-    """Give a RuntimeWarning, which Python shows once for each line and text. The thread of a node has no such line."""
+    """Issue a RuntimeWarning at the user's line that has called totora. Python shows it once for each line and text.
+
+    If there is no such line, as in the thread of a node, the warning points to the caller of this function.
+    """
     line = users_line()
     if line is None or line.module not in sys.modules:
         warnings.warn(text, RuntimeWarning, stacklevel=2)

@@ -19,12 +19,13 @@ class Members:
         await node.members.add(4, ("10.0.0.4", 7000))       # node 4 was started with join=True
         await node.members.replace(2, 5, "10.0.0.5:7000")
 
-    Each change is an entry of the log (thesis, chapter 4) and returns the new list of members. There is one change at a time. A
-    new node first receives the log, and votes once it has caught up, which may take long. If the request times out, it raises
-    OutcomeUnknown, and the change continues. Raises ChangeFailed with the reason, InvalidRequest, Unavailable, Overloaded,
-    NodeStopped.
+    Each change is an entry of the log (chapter 4 of Ongaro's thesis on Raft) and returns the new list of members. There
+    is one change at a time. A new node first receives the log, and votes once it has caught up, which may take long. If
+    the request times out, it raises OutcomeUnknown, and the change continues. Raises ChangeFailed with the reason,
+    InvalidRequest, Unavailable, Overloaded, NodeStopped.
 
-    A change that is in effect already raises AlreadyInEffect, a subclass of ChangeFailed. With `if_needed=True` it succeeds.
+    A change that is in effect already raises AlreadyInEffect, a subclass of ChangeFailed. With `if_needed=True` it
+    succeeds.
     """
 
     def __init__(self, backend: Callable[[], Backend]) -> None:
@@ -47,9 +48,9 @@ class Members:
     ) -> Membership:
         """Add a member, or change the address of one.
 
-        voter: False: add a learner, which receives the log but does not vote. This never demotes a voter. By default the node
-            becomes a voter, also if it is a learner at this address. Only a member that gets a new address keeps its role.
-            So use `move` if you may repeat the change of an address.
+        voter: False adds a learner, which receives the log but does not vote. This never demotes a voter. By default
+            the node becomes a voter, also if it is a learner at this address. Only a member that gets a new address
+            keeps its role. So use `move` if you may repeat the change of an address.
         """
         wanted = Wanted(id, *_pair(address), voter)
         return await self.change([wanted], if_needed=if_needed, timeout_s=timeout_s)
@@ -97,9 +98,9 @@ class Members:
         if_needed: bool = False,
         timeout_s: float | None = None,
     ) -> Membership:
-        """Store the addresses of these members in one step, so they may have exchanged them. All keep their roles.
+        """Change the addresses of several members in one step, so that they can also swap them. All keep their roles.
 
-        addresses: by ID. It may include members that have not moved.
+        addresses: the address of each member, by its ID. It may include members that have not moved.
         """
         requested = _at_addresses(addresses)
         known = await self.list(timeout_s=timeout_s)
@@ -110,10 +111,10 @@ class Members:
     async def lease(
         self, seconds: float | None, *, if_needed: bool = False, timeout_s: float | None = None
     ) -> Membership:
-        """Set the duration of the leader lease, so that `Leased` reads need no round trip; None: turn leases off.
+        """Set the duration of the leader lease, so that `Leased` reads need no round trip. None turns leases off.
 
-        After a failure of the leader, the next election starts that much later. The lease must be shorter than `election_min_s`,
-        and is useful from two heartbeats on. Clocks may run up to 10 % too fast or too slow.
+        After a failure of the leader, the next election starts that much later. The lease must be shorter than
+        `election_min_s`, and is useful from two heartbeats on. Clocks may run up to 10 % too fast or too slow.
         """
         lease_ns = _lease_ns(seconds)
         known = await self.list(timeout_s=timeout_s)
@@ -156,7 +157,7 @@ class Members:
 
 
 def _at_addresses(addresses: Any) -> list[Wanted]:
-    """Raises InvalidRequest unless these are valid addresses by ID."""
+    """Turn a mapping from IDs to addresses into `Wanted` objects. Raises InvalidRequest if it is not valid."""
     if not hasattr(addresses, "items"):
         raise InvalidRequest(f"move takes addresses by id, as in {{2: (host, port)}}, not {addresses!r}")
     requested = [Wanted(id, *_pair(address)) for id, address in addresses.items()]
@@ -214,7 +215,10 @@ def _check_wanted(wanted: Any) -> None:
 
 
 def _refuse_new_octal_hosts(requested: Iterable[Wanted], known: Membership) -> None:
-    """Raises InvalidRequest. A member may keep the host that an earlier release has stored."""
+    """Refuse, with InvalidRequest, a new IP address with a leading zero that the system would read as an octal number.
+
+    A member may keep such an address if an earlier release has stored it.
+    """
     stored = {member.id: member.host for member in known.members}
     for wanted in requested:
         if wanted.host is not None and wanted.host != stored.get(wanted.id):
@@ -241,7 +245,7 @@ def _checked(id: Any) -> NodeId:
 
 
 def role_of(configuration: Configuration, id: NodeId) -> MemberRole | None:
-    """The role of a node in a configuration; None: it is not a member."""
+    """The role of a node in a configuration, or None if it is not a member."""
     if id in configuration.leaving:
         return "leaving"
     if id in configuration.joining:
@@ -252,12 +256,12 @@ def role_of(configuration: Configuration, id: NodeId) -> MemberRole | None:
 
 
 def lease_s_of(configuration: Configuration) -> float | None:
-    """The duration of the leader lease; None: it is off."""
+    """The duration of the leader lease in seconds, or None if leases are off."""
     return configuration.lease_ns / 1e9 if configuration.lease_ns else None
 
 
 def membership_of(configuration: Configuration) -> Membership:
-    """The members in a configuration of the log, for users."""
+    """Convert a configuration of the log into the `Membership` that users see."""
     members = [
         MemberStatus(
             id=member.id,

@@ -19,10 +19,10 @@ from ..system.running_loop import current_loop
 
 
 class Owner:
-    """A thread or greenlet, or a task in one. Any thread may ask whether it has ended.
+    """The thread, greenlet or task that takes a lease. Any thread may ask whether it has ended.
 
-    thread_has_ended: tells that of the thread or greenlet.
-    origin: the owner for which a task runs on the event loop of a node or client.
+    thread_has_ended: returns whether the thread or greenlet has ended.
+    origin: the owner on whose behalf a task runs on the event loop of a node or client.
     """
 
     __slots__ = ("_has_failed", "_has_returned", "_origin", "_thread_has_ended")
@@ -32,9 +32,9 @@ class Owner:
         self._has_failed = self._has_returned = False
 
     def has_ended(self, caller: Owner | None = None) -> bool:
-        """Whether its thread has ended, or its task has failed or was cancelled.
+        """Whether the owner's thread has ended, or its task has failed or was cancelled.
 
-        A task that has returned has passed its result on, so it lasts as long as those for which it ran.
+        A task that has returned has passed its result on, so it lasts as long as the owner for which it ran.
 
         caller: the owner that made the call which this task ran, as with `asyncio.wait_for` in Python 3.11.
         """
@@ -47,15 +47,16 @@ class Owner:
         # Only a task that has failed still has a stack. After `exception()`, asyncio would not log an error that nobody reads.
         self._has_failed = task.cancelled() or bool(task.get_stack(limit=1))
         self._has_returned = not self._has_failed
-        # Python would remove it in a finalizer, in any thread, where the exception of a signal handler is ignored.
+        # Remove the task now. Otherwise a weakref callback would, in any thread, and Python would ignore an exception
+        # that a signal handler raises there.
         _tasks.pop(task, None)
 
 
 class _Thread:
-    """Only the local data of one thread refers to this.
+    """A marker that is freed when its thread ends, because only the local data of that thread refers to it.
 
-    `Thread.is_alive` is always true for a thread of a C library, and false for the main thread while the process waits for
-    its other threads.
+    `Thread.is_alive` would not do. It is always true for a thread of a C library, and false for the main thread while
+    the process waits for its other threads.
     """
 
     def __init__(self) -> None:
@@ -64,14 +65,14 @@ class _Thread:
 
 
 ORIGIN: Final[ContextVar[Owner | None]] = ContextVar("totora_origin", default=None)
-"""On the event loop of a node or client: the owner in another thread whose call is running."""
+"""The owner in another thread whose call is now running on the event loop of a node or client."""
 
 _local: Final = threading.local()
 _tasks: Final = weakref.WeakKeyDictionary[asyncio.Task[Any], Owner]()
 
 
 def current_owner() -> Owner:
-    """The task that is running, or else the thread."""
+    """Return the `Owner` for the running task, or else for the calling thread."""
     if (loop := current_loop()) is None:
         return _current_thread()
     if (task := asyncio.current_task(loop)) is None:

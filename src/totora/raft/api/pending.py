@@ -1,4 +1,7 @@
-"""What a call returns until it is awaited. It reveals a forgotten `await` or `.wait`, which Python would accept."""
+"""The futures and coroutines that calls return.
+
+They reveal a forgotten `await` or `.wait`, which Python would accept.
+"""
 
 from __future__ import annotations
 
@@ -58,7 +61,10 @@ def warning_of_dropped_calls(warn: Callable[[str, Line], None]) -> Generator[Non
 
 
 def _warn_of_condition(result: CallFuture[Any] | CallCoroutine) -> bool:
-    """It is no error, because a correct program may test whether a variable has a future."""
+    """Implement `__bool__`: return True, and warn if a pending result is used as a condition.
+
+    That is no error, because a correct program may test whether a variable has a future.
+    """
     is_finished = result.done() if isinstance(result, CallFuture) else result.cr_frame is None
     # From Python 3.12 on, the `repr` of a task tests its coroutine.
     is_asyncio = str(sys._getframe(1).f_globals.get("__name__")).startswith("asyncio.")
@@ -90,7 +96,10 @@ def _warn_of_comparison(pending: object, other: object) -> Any:
 
 
 def warn_of_iterator_as_condition(_: object) -> bool:
-    """It is no error, because a correct program may test whether a variable has an iterator."""
+    """Implement `__bool__`: return True, and warn that an iterator is used as a condition.
+
+    That is no error, because a correct program may test whether a variable has an iterator.
+    """
     warnings.warn(
         "an iterator is always true, even if it has no items: iterate over it; to test for an "
         "iterator, write `is not None`",
@@ -110,7 +119,9 @@ class CallFuture(asyncio.Future[R]):
     __hash__ = object.__hash__
 
     def __repr__(self) -> str:
-        """asyncio puts this text into the error with which `create_task` refuses a future."""
+        """Describe a pending future with advice, because asyncio quotes this text when `create_task` refuses a
+        future.
+        """
         if self.done():
             return super().__repr__()
         return (
@@ -183,11 +194,13 @@ class CallCoroutine:
 def checked_coroutine(
     coroutine: Coroutine[Any, Any, R], name: str, instead: str = "`.wait(...)`"
 ) -> Coroutine[Any, Any, R]:
-    """The result of a call for its caller. Raises ConfigurationError if synchronous code discards it.
+    """Wrap the coroutine of a call so that a forgotten `await` is reported.
+
+    Raises ConfigurationError if synchronous code discards the coroutine.
 
     Other synchronous code may pass it to an event loop, as in `asyncio.run(mails.put("a"))`.
 
-    instead: how synchronous code makes this call.
+    instead: how synchronous code should make this call, for the error message.
     """
     if current_loop() is None and _is_discarded(sys._getframe(1), name):
         coroutine.close()
@@ -233,10 +246,11 @@ def must_be_awaited(
     *,
     at_call: Callable[..., Arguments] | None = None,
 ) -> Callable[[F], F]:
-    """Mark a public coroutine method that is no `Wrapper`.
+    """Decorate a public coroutine method so that a forgotten `await` is reported. A `Wrapper` does not need this.
 
-    instead: how synchronous code does the same.
-    at_call: has the parameters of the method, and returns the arguments for its body, which runs only later.
+    instead: how synchronous code should make this call, for the error message.
+    at_call: a function with the method's parameters that runs at the call. It returns the arguments for the method's
+        body, which runs only later.
     """
 
     def mark(function: F) -> F:

@@ -43,13 +43,13 @@ class Abandonable(ABC):
 
     @abstractmethod
     def _abandon(self) -> None:
-        """Called on the event loop of the node or client."""
+        """Give this result back, because its caller is gone. This runs on the event loop of the node or client."""
 
 
 class _Job:
-    """One call on the event loop.
+    """A call that another thread has passed to the event loop of a `Portal`.
 
-    notify: called there, once, when it has an outcome.
+    notify: called once, when the call has an outcome.
     origin: the caller, which owns the leases that the call takes.
     """
 
@@ -115,9 +115,9 @@ class _Job:
 
 
 class Portal:
-    """Calls into one event loop. Calls of one thread start in their order.
+    """Passes calls from any thread to one event loop. The calls of each thread start in their order.
 
-    join: waits for the end of the loop's own thread; None: the loop belongs to the user.
+    join: waits for the end of the loop's own thread. It is None if the loop belongs to the user.
     """
 
     def __init__(self, loop: asyncio.AbstractEventLoop, join: Callable[[], object] | None = None) -> None:
@@ -175,7 +175,7 @@ class Portal:
         return this_process() != self._process
 
     def require_process(self) -> None:
-        """Raises NodeStopped in a forked child of the process with the event loop."""
+        """Check that this is the process that has the event loop. Raises NodeStopped in a forked child."""
         if self.is_forked:
             raise NodeStopped(RuntimeError(_FORKED))
 
@@ -185,7 +185,10 @@ class Portal:
         return self._loop.is_closed()
 
     def require_loop(self) -> None:
-        """Raises ConfigurationError on another event loop, where futures would never resolve, and NodeStopped after a fork."""
+        """Check that the caller does not run on another event loop, where this loop's futures would never resolve.
+
+        If it does, this raises ConfigurationError, or NodeStopped in a forked child.
+        """
         running = current_loop()
         if running is None or running is self._loop:
             return
@@ -207,7 +210,7 @@ class Portal:
             self._wait_for_loop()
         done = new_signal()
         job = _Job(ask, lambda _: done.set(), self._pending, current_owner())
-        try:  # It covers all steps from the start on, because a signal handler may raise at each.
+        try:  # The start is inside the `try` too, because a signal handler may raise at any step.
             self._start(job)
             done.wait()
             if job.error is None:
@@ -263,13 +266,17 @@ class Portal:
             job.end(None, NodeStopped(None))
 
     def _abandon(self, job: _Job) -> None:
-        # One iteration later its task has begun, so that the release of a lock is not skipped.
+        # Cancel one iteration later, when the job's task has begun. A task that is cancelled before its first step
+        # never runs, so the release of a lock would be skipped.
         if not self.is_forked:
             with suppress(RuntimeError):  # The loop is closed.
                 self._loop.call_soon_threadsafe(self._loop.call_soon, job.abandon)
 
     def _wait_for_loop(self) -> None:
-        """Raises ConfigurationError if the event loop does not run soon, because a call would never end."""
+        """Wait for the event loop to run.
+
+        Raises ConfigurationError after `LOOP_START_S`, because a call would never end.
+        """
         is_running = threading.Event()
         try:
             self._loop.call_soon_threadsafe(is_running.set)
@@ -279,7 +286,7 @@ class Portal:
             raise ConfigurationError(_IDLE)
 
     def close(self) -> None:
-        """End the thread that was started. Calls without an outcome raise NodeStopped."""
+        """End the thread that `open` has started, if any. Calls without an outcome raise NodeStopped."""
         if self._join is not None and not self.is_forked:
             self._loop.call_soon_threadsafe(self._loop.stop)
             self._join()
@@ -288,7 +295,11 @@ class Portal:
 
 
 def _run_until_stopped(loop: asyncio.AbstractEventLoop) -> bool:
-    """Returns False if a command has asked to exit. That ends no process in this thread, so its node must stop in order."""
+    """Run the event loop. Returns True if it was stopped, and False after SystemExit or KeyboardInterrupt.
+
+    A command may raise those. In this thread they end no process, so the loop must run again for its node to stop
+    cleanly.
+    """
     try:
         loop.run_forever()
     except (SystemExit, KeyboardInterrupt):

@@ -24,19 +24,26 @@ RANGES_MAX: Final = 1_024
 """The maximum number of ranges in one group."""
 
 WAKE_MIN: Final = 32
-"""If more readers than this wait, only half of them continue in one iteration of the event loop. Their next requests are then
-already sent while the others continue."""
+"""The number of waiting readers above which only half of them are woken in one iteration of the event loop.
+
+Their next requests are then already on their way while the others are woken.
+"""
 
 ResolveRanges: TypeAlias = Callable[[int, int, Sequence[Batch] | RaftError], None]
-"""Receives the outcome of the ranges of a group from one position up to another one, which is excluded: batches with all their
-entries."""
+"""A callback for the outcome of some ranges of a `RangeGroup`.
+
+It gets the position of the first range in the group, the position after the last one, and either the batches with all
+their entries or an error.
+"""
 
 
 class RangeGroup:
-    """A group of ranges with one deadline.
+    """A group of ranges of the log that are read together, with one deadline.
 
-    bounds: the first and the last index of each range, one after the other. room: how many more fit; 0: it is closed.
-    resolved: the number of ranges with an outcome. level: the consistency of the read.
+    bounds: the first and the last index of each range, one after the other.
+    room: how many more ranges fit. It is 0 once the group is closed.
+    resolved: the number of ranges with an outcome.
+    level: the consistency of the read.
     """
 
     __slots__ = ("bounds", "deadline_ns", "level", "resolve", "resolved", "room")
@@ -52,7 +59,7 @@ class RangeGroup:
         self.resolved = 0
 
     def add(self, start: LogIndex, end: LogIndex, *, alone: bool) -> None:
-        """Add a range. alone: close the group after it."""
+        """Add a range. With `alone`, the group accepts no further ranges."""
         self.bounds += (start, end)
         self.room = 0 if alone else self.room - 1
 
@@ -66,21 +73,21 @@ class RangeGroup:
         return self.bounds[2 * self.resolved :] if self.resolved else self.bounds
 
     def answered(self, count: int, outcome: Sequence[Batch] | RaftError) -> None:
-        """The next `count` ranges have this outcome."""
+        """Pass on the outcome of the next `count` ranges."""
         start = self.resolved
         self.resolved += count
         self.resolve(start, self.resolved, outcome)
 
 
 def undecodable(index: LogIndex, error: ValueError) -> DecodeFailed:
-    """The error for an entry that this reader cannot decode. Usually a writer has a later type."""
+    """The error for an entry that this reader cannot decode. Usually a writer has a newer version of the entry type."""
     return DecodeFailed(index, f"{error}; {READERS_FIRST}")
 
 
 def entries_of(
     codec: EntryCodec[T], batches: Iterable[Batch], start: LogIndex, end: LogIndex
 ) -> list[Entry[T]]:
-    """The entries of users in `batches`, from `start` to `end`. Raises DecodeFailed."""
+    """Decode the users' entries in `batches`, from `start` to `end` inclusive. Raises DecodeFailed."""
     entries: list[Entry[T]] = []
     decode = codec.decode
     for batch in batches:
@@ -98,7 +105,7 @@ def entries_of(
 
 
 class Readers(Generic[T]):
-    """The callers of one group of ranges."""
+    """The callers that wait for the ranges of one `RangeGroup`."""
 
     __slots__ = ("_codec", "answers", "bounds", "group", "timeout_s")
 

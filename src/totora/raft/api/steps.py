@@ -20,8 +20,9 @@ RUN_MAX: Final = 256
 class Steps(Generic[T]):
     """An iterator over values that are read in portions.
 
-    read: returns the next values, possibly none yet; None: there are no more. It is called again after it was cancelled or raised
-        an error, and must not lose anything then. Tasks that share the iterator get each value once between them.
+    read: returns the next values, possibly none yet, or None at the end. It is called again after it was cancelled or
+        raised an error, and must not lose anything then. Tasks that share the iterator get each value once between
+        them.
     """
 
     __bool__ = warn_of_iterator_as_condition
@@ -59,7 +60,10 @@ class Steps(Generic[T]):
 
 
 class ThreadSteps(Steps[T]):
-    """Also for `for` in a thread. wait: `Lifecycle.wait` of the node or client."""
+    """An iterator that a thread can use with `for`, in addition to `async for`.
+
+    wait: `Lifecycle.wait` of the node or client.
+    """
 
     def __init__(
         self,

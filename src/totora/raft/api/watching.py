@@ -28,7 +28,8 @@ PAUSE_S: Final = 0.1
 
 
 class LogCursor(Generic[T]):
-    """A position in the log. Its pages have up to 8 MiB, which is too much to decode at once.
+    """The base of the iterators over the log. It keeps their position, and decodes the entries one by one, because a
+    page of up to 8 MiB is too much to decode at once.
 
     on_batch: gets each batch of any kind, before the entries in it.
     """
@@ -58,7 +59,10 @@ class LogCursor(Generic[T]):
 
 
 class Pages(LogCursor[T]):
-    """The entries from `start_index` to the commit index of the first step, for `LogApi.entries`; None: the first kept."""
+    """Reads the log page by page for `LogApi.entries`, up to the commit index at the time of the first read.
+
+    start_index: the first entry to read. None means the oldest one that the log still has.
+    """
 
     def __init__(
         self,
@@ -74,7 +78,7 @@ class Pages(LogCursor[T]):
         self._has_started = False
 
     async def read(self) -> Iterable[Entry[T]] | None:
-        """The entries of the next page; None: there are no more. Raises the errors of `LogApi.index_range`."""
+        """The entries of the next page, or None at the end. Raises the errors of `LogApi.index_range`."""
         log, start = self._log(), self._next_index
         check_numbers(start_index=start)
         if start == 0:
@@ -98,7 +102,7 @@ class Pages(LogCursor[T]):
 
 
 class Watch(LogCursor[T]):
-    """The entries from `from_index` on, without end, see `LogApi.watch`."""
+    """Reads the entries from `from_index` on as they are committed, without end, for `LogApi.watch`."""
 
     def __init__(
         self, log: Backend, codec: EntryCodec[T], from_index: LogIndex | Literal["oldest"] | None
@@ -115,7 +119,7 @@ class Watch(LogCursor[T]):
                 raise InvalidRequest(
                     "the first index of the log is 1; for the first entry that it still has, pass 'oldest'"
                 )
-        super().__init__(codec, from_index or 0)  # 0: not known yet.
+        super().__init__(codec, from_index or 0)  # The index 0 means that the start is not known yet.
         self._log = log
         self._is_given = from_index is not None and not self._seeks_oldest
         """Whether the next index comes from the caller, and is not yet known to exist in this cluster."""
@@ -149,7 +153,10 @@ class Watch(LogCursor[T]):
         return self._entries(batches, start, min(self._commit_index, next_index - 1))
 
     async def _require_near(self, start: LogIndex) -> None:
-        """Raises Compacted for an index far beyond the log, which belongs to the cluster before a restore."""
+        """Check that `start` is not far beyond the end of the log, and raise Compacted if it is.
+
+        Such an index belongs to the cluster before a restore, and a watch would wait for it in vain.
+        """
         end = await self._log.read_index(REQUEST_TIMEOUT_S)
         if start > end + FAR:
             raise unknown_position(start, end + 1)
