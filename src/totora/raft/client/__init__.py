@@ -19,9 +19,10 @@
 - `sender`: sends the pending requests of a client, and ends those whose deadline has passed.
 - `stages`: the stages of a `ClusterConnection`, one class each.
 
-During a *loan*, an idle client leaves its socket and its next sequence numbers to callers, which do their *own I/O*. If
-an answer is late or unusual, the client takes the call over with the same numbers. Only the event loop of a client
-changes its session, and it never waits for a caller.
+During a *loan*, an idle client leaves its socket and its next sequence numbers to callers, which do their *own I/O*. A
+*turn* is the use of the socket for one such request. If an answer is late or unusual, the client takes the call over
+with the same numbers. Only the event loop of a client changes its session, and it never waits for a caller.
 
-The *own node* is the one that a client would use if it never moved to the leader.
+A client *moves* when it connects to the leader instead of a follower. Its *own node* is the one that it would use if it
+never moved, and a *return* takes it back there. A node *owes* each message that it has not answered yet.
 """

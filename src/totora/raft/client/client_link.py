@@ -59,7 +59,7 @@ from .sender import Sender
 R = TypeVar("R")
 
 PAGE_ENTRIES: Final = 4_096
-"""The first page of a long read."""
+"""The number of entries in the first page of a long read. Later pages adapt to what fits into a response."""
 
 
 class ClientLink:
@@ -74,7 +74,8 @@ class ClientLink:
     A request whose outcome depends on the node is only sent to the client's own node, and so are all later ones. Each
     request begins with `_begin`, which assumes that it does unless it is told otherwise.
 
-    packages: of the state machine of the cluster (`Signature.packages`); None: the client has no state machine.
+    packages: the packages of the cluster's state machine (`Signature.packages`), or None if the client has no state
+        machine.
     """
 
     def __init__(
@@ -107,7 +108,7 @@ class ClientLink:
         self._sender = Sender(self._requests, self._connection, self.clock, entries, has_calls=has_calls)
         self._responses = Responses(self._requests, self._connection, self.clock, packages)
         self.lender: Lender | None = None
-        """None: callers never send their requests themselves."""
+        """Lends the idle connection to callers. It is None if callers never send their requests themselves."""
 
     # -- life
 
@@ -123,13 +124,16 @@ class ClientLink:
         return self._connection.cluster_id
 
     def stay_at_node(self) -> None:
-        """Send all further requests to the client's own node."""
+        """Send all further requests to the client's own node, and no longer move to the leader."""
         self._begin()
         self._sender.flush_soon()
 
     @contextmanager
     def only_this_node(self) -> Generator[None]:
-        """After `stay_at_node`: within the block, wait for the own node if it fails, instead of using another one."""
+        """Within the block, wait for the client's own node if it fails, instead of using another one.
+
+        Call `stay_at_node` first.
+        """
         self._connection.keeps_node = True
         try:
             yield
@@ -139,7 +143,8 @@ class ClientLink:
     def delay_move(self, *, even_if_due: bool) -> Callable[[], None]:
         """Do not move to the leader until the returned function is called. Any thread may call both.
 
-        even_if_due: False for frequent requests, which would put a move off for ever.
+        even_if_due: whether to delay even a move that could happen now. Pass False for frequent requests, which would
+            put the move off for ever.
         """
         token = object()
         if even_if_due or not self._connection.can_move:
@@ -188,7 +193,10 @@ class ClientLink:
     def open_group(
         self, need_bytes: int, limit_bytes: int, timeout_s: float | None, resolve: ResolvePart
     ) -> RequestGroup:
-        """A group for requests with one entry each, of this iteration of the event loop. Raises the errors of `submit`."""
+        """Open a group for the single-entry requests of this iteration of the event loop.
+
+        Raises the errors of `submit`.
+        """
         self._begin(at_any_node=True)
         self._sender.flush_soon()
         return self._requests.proposals.open_group(
@@ -201,7 +209,10 @@ class ClientLink:
     def open_reads(
         self, timeout_s: float | None, resolve: ResolveRanges, level: Level = LINEARIZABLE
     ) -> RangeGroup:
-        """A group for ranges to read, of this iteration. `resolve` is called once for each. Raises the errors of `submit`."""
+        """Open a group for the ranges that are read in this iteration of the event loop.
+
+        `resolve` gets the outcome of each range once. Raises the errors of `submit`.
+        """
         self._begin()
         group = RangeGroup(
             self.deadline_ns(timeout_s), min(self._requests.room_for_reads(), RANGES_MAX), resolve, level
@@ -227,7 +238,7 @@ class ClientLink:
             raise ConfigurationError("this client knows no state machine: pass machine= to Client")
 
     def await_results(self, index: LogIndex, count: int, deadline_ns: int, deliver: Deliver) -> None:
-        """The results arrived with the response that is being handled now."""
+        """Deliver the results of `count` commands at once, from the node's response that is being handled now."""
         first_index, outcomes = self._responses.results
         start = index - first_index
         if start >= 0 and start + count <= len(outcomes):
@@ -238,7 +249,10 @@ class ClientLink:
     def ask_machine(
         self, query: bytes | None, timeout_s: float | None, respond: Callable[[object], None], level: Level
     ) -> None:
-        """Query the state machine of the cluster; None: ask for its version. Raises the errors of `submit`."""
+        """Query the state machine of the cluster, or ask for its version if `query` is None.
+
+        Raises the errors of `submit`.
+        """
         self._begin(at_any_node=not level.max_age_ns)
         self._ask_machine(query, level, self.deadline_ns(timeout_s), respond)
 
@@ -254,7 +268,10 @@ class ClientLink:
         self._ask(message, deadline_ns, respond, query=query)
 
     def _empty_query_answered(self, respond: Callable[[object], None], answer: object) -> None:
-        """A node of an earlier release has answered with its version, which must not pass for the machine's answer."""
+        """Pass on the answer to an empty query, or Unavailable if the node's release does not support such queries.
+
+        A node before 0.8.0 answers with its version instead, which must not pass for the machine's answer.
+        """
         if isinstance(answer, RaftError) or self._connection.knows(Rule.EMPTY_QUERIES):
             respond(answer)
         else:
@@ -272,7 +289,10 @@ class ClientLink:
         is_step: bool = False,
         query: bytes | None = None,
     ) -> None:
-        """Send a request with a single response. changes: one node gets all of the time; see `PendingRequest`."""
+        """Send a request that has a single response. `PendingRequest` describes the keyword arguments.
+
+        With `changes`, one node gets the request's whole timeout instead of the limit for one attempt.
+        """
         if len(self._requests.queries.requests) >= PENDING_QUERIES_MAX:
             raise Overloaded(PENDING_QUERIES_MAX, "queries")
         request = PendingRequest(
@@ -299,7 +319,11 @@ class ClientLink:
     def _run_statement(
         self, body: bytes, deadline_ns: int, respond: Callable[[bytes | RaftError], None]
     ) -> None:
-        """A node of an earlier release would close the stream. It is asked for its version instead, to end the request."""
+        """Send a `RunStatement`, and pass the answer to `respond`.
+
+        A node before 0.9.0 would close the stream at this unknown message. Such a node is asked for its version
+        instead, and its answer ends the request with Unavailable.
+        """
 
         def message(id: int, left_ns: int) -> RunStatement | AskMachine:
             is_known = self._connection.knows(Rule.SQL_CONNECTIONS)
@@ -326,7 +350,7 @@ class ClientLink:
         return (await future).commit_index
 
     async def await_commit(self, after: LogIndex, timeout_s: float | None = None) -> LogIndex:
-        """timeout_s: None: no limit."""
+        """Wait until more than `after` is committed or the optional timeout ends, and return the commit index."""
         self._begin()
         self._sender.flush_soon()
         return await self._requests.polls.watchers.wait(after, timeout_s)
@@ -379,20 +403,23 @@ class ClientLink:
         return future
 
     def _or_refusal(self, outcome: R | RaftError) -> R | RaftError:
-        """If all nodes have rejected this client, its settings are wrong, and waiting does not help."""
+        """Return the outcome, but replace Unavailable by a ConfigurationError if all nodes have rejected this client.
+
+        Its settings are then wrong, and a retry would not help.
+        """
         if isinstance(outcome, Unavailable):
             return self._connection.refusal or with_reason(outcome, self._connection.refusal_reason)
         return outcome
 
     def check_open(self) -> None:
-        """Raises NodeStopped unless the client is open."""
+        """Check that the client is open, and raise NodeStopped otherwise."""
         if not self._sender.is_open:
             raise NodeStopped(
                 ConfigurationError("the client is closed, or was never opened: use `async with`")
             )
 
     def _check(self) -> None:
-        """Raises unless a request is possible. Takes the connection back if it is lent."""
+        """Check that the client is open and not rejected by all nodes, and take the connection back if it is lent."""
         self.check_open()
         if self.lender is not None and self.lender.loan is not None:
             self.lender.end_loan()
@@ -400,7 +427,11 @@ class ClientLink:
             raise refusal
 
     def _begin(self, *, at_any_node: bool = False) -> None:
-        """Prepare for a request. at_any_node: it needs the leader, and has the same outcome at every node."""
+        """Prepare the connection for a new request.
+
+        at_any_node: whether the request needs the leader, and has the same outcome at every node. If not, the client
+            uses only its own node from now on.
+        """
         self._check()
         if at_any_node:
             self._connection.checks.leader_needed()
@@ -427,7 +458,10 @@ class ClientLink:
         return self.lender
 
     def _adopt(self, request: OwnRequest) -> None:
-        """After a loan: a caller may have sent this request. It gets the same numbers here, so it can be repeated."""
+        """Take over a request that a caller may have sent itself while it had borrowed the connection.
+
+        The request keeps its numbers, so that it takes effect only once even if it is sent again.
+        """
         deadline_ns = request.sent_ns + request.timeout_ns
         respond = request.respond
 
@@ -463,7 +497,7 @@ class ClientLink:
     def _delivered(self, node: str, message: codec.WireMessage) -> None:
         lender = self.lender
         if lender is not None and lender.lone_calls >= LONE_CALLS_MIN:
-            # Before the caller learns its outcome, and makes the next call.
+            # Schedule the loan first, so that it begins before the caller learns its outcome and makes the next call.
             self.clock.call_soon(lender.lend)
         self._responses.handle(node, message)
         if (

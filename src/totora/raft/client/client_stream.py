@@ -1,4 +1,4 @@
-"""One connection of a client process to a node: Hello, Welcome, then requests and responses. It does not retry."""
+"""A single connection of a client process to a node: Hello, Welcome, then requests and responses. It does not retry."""
 
 from __future__ import annotations
 
@@ -38,14 +38,15 @@ STATUS_TIMEOUT_S: Final = 2.0
 """Timeout for the status of a node."""
 
 LATE: Final = "did not answer in time"
-"""Why an attempt ended that took too long."""
+"""The reason that is given when an attempt to reach a node times out."""
 
 
 class ClientIdentity(msgspec.Struct, frozen=True):
     """What a client tells a node about itself.
 
-    fingerprint: of its entry type, for nodes of the first release; b"": any type. commands: the same for later releases, or None.
-    rules: those of this release, if the client wants reports of progress (`Rule.PROGRESS_REPORTS`).
+    fingerprint: the fingerprint of its entry type, for nodes of the first release. An empty one matches any type.
+    commands: the digests by which nodes of later releases check the entry type, or None.
+    rules: the feature level of this release, if the client wants reports of progress (`Rule.PROGRESS_REPORTS`).
     interface, object_bits: see `Hello`.
     """
 
@@ -78,7 +79,7 @@ class ClientIdentity(msgspec.Struct, frozen=True):
         )
 
     def check_welcome(self, welcome: Welcome, certified: frozenset[str] | None) -> Refusal | None:
-        """Why the client does not accept this node; None: it does."""
+        """Return why the client does not accept the node that has sent this `Welcome`, or None if it does."""
         known = self.cluster_id
         if known is not None and welcome.cluster_id is None:
             # It may be new in the right cluster, or the first of another one.
@@ -92,7 +93,7 @@ class ClientIdentity(msgspec.Struct, frozen=True):
 
 
 class _NullOwner:
-    """The owner of a stream that needs none."""
+    """A stand-in for the owner that `StreamEnd` requires. It only closes the stream after an invalid message."""
 
     def flush_soon(self, end: StreamEnd) -> None:
         pass
@@ -106,12 +107,12 @@ class _NullOwner:
 
 
 class ClientEnd(StreamEnd):
-    """One attempt to talk to one node.
+    """The client's end of one stream to one node, from the dial until the stream is lost.
 
     node_name: the address as text, for error messages.
     ended: called once, at the latest when the stream is lost, with the reason.
     gone: called when the network has released the stream.
-    progress: learns when data arrives; None: nobody judges the node.
+    progress: learns when data arrives. It is None if nobody watches the node's progress.
     handshake_ns: how long it took to connect and to be welcomed.
     """
 
@@ -184,7 +185,10 @@ class ClientEnd(StreamEnd):
             self.give_up(refusal)
 
     def flush(self) -> None:
-        """What waits here is limited by the pending requests, so a slow node needs no more memory."""
+        """Write all buffered messages to the stream, even if the node reads slowly.
+
+        The number of pending requests is limited, so a slow node cannot make the buffer grow without bound.
+        """
         parts, self._out = self._out, []
         if self.stream is not None and parts:
             self.stream.write(parts)
@@ -202,7 +206,7 @@ class ClientEnd(StreamEnd):
 
     @property
     def process(self) -> tuple[int, bytes, int, int] | None:
-        """Identifies this start of the node."""
+        """A value that identifies the node's process and changes at each restart, or None before its `Welcome`."""
         known = self.welcome
         return None if known is None else (known.node_id, known.store_id, known.incarnation, known.start_id)
 
@@ -211,13 +215,13 @@ class ClientEnd(StreamEnd):
         self.abort()
 
     def abort(self) -> None:
-        """Close the stream. Without another reason, the handshake has timed out."""
+        """Close the stream. Unless `give_up` has named another reason, it is reported as a timeout of the handshake."""
         super().abort()
         self._handshake_over()
         self._end(LATE)
 
     def forget(self) -> None:
-        """Close the stream, and call only `gone`."""
+        """Close the stream without calling the `ended` callback. The `gone` callback is still called."""
         self._ended = None
         self.abort()
 
@@ -253,7 +257,7 @@ async def probe(
 ) -> codec.WireMessage | RaftError:
     """Ask one node one question, over a stream of its own. Errors are returned, because other nodes may answer.
 
-    welcome_ns: timeout of the handshake; None: that of the answer.
+    welcome_ns: the timeout of the handshake. By default it is `timeout_ns`.
     """
     connection = NodeConnection(ports, address, identity)
     deadline_ns = ports.clock.now_ns() + timeout_ns
@@ -275,12 +279,12 @@ async def status_of(ports: Ports, address: Address, timeout_s: float) -> NodeSta
 
 
 def no_answer(answer: object) -> RaftError:
-    """The error in an answer, or an error if it is not the expected kind of answer."""
+    """Return the error for an unexpected answer: the answer itself if it is a RaftError, and otherwise Unavailable."""
     return answer if isinstance(answer, RaftError) else Unavailable(f"answers with {type(answer).__name__}")
 
 
 class NodeConnection:
-    """Several questions to one node over one stream. Call `open` first and `close` last.
+    """A stream to one node, for several requests in a row. Call `open` first and `close` last.
 
     on_progress: called when the node reports progress on a question. Its timeout then begins again.
     """
@@ -304,7 +308,10 @@ class NodeConnection:
         self._why: Unavailable | None = None
 
     async def open(self, timeout_ns: int) -> Welcome:
-        """Raises Unavailable if the node does not accept this client."""
+        """Connect to the node, and return its `Welcome`.
+
+        Raises Unavailable if it does not accept this client in time.
+        """
         self._end = ClientEnd(
             self._ports,
             timeout_ns,
@@ -322,7 +329,10 @@ class NodeConnection:
         return welcome
 
     async def ask(self, question: ClientMessage, timeout_ns: int) -> codec.WireMessage:
-        """The answer of the node. Raises the error that it returns, and Unavailable if it does not answer."""
+        """Send a request, and return the node's answer.
+
+        Raises the node's error, or Unavailable if it does not answer.
+        """
         end = self._end
         if self._why is not None or end is None:
             raise self._why or Unavailable("the stream is not open")

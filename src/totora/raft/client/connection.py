@@ -46,7 +46,10 @@ from .stages import (
 )
 
 OUTCOMES_NS: Final = 500_000_000
-"""A client that returns to its own node waits this long for the outcomes that the leader owes. Then it repeats the commands."""
+"""How long a client waits for outstanding outcomes before it leaves the leader to return to its own node.
+
+After this time, it sends those commands again to its own node.
+"""
 
 BACKOFF_MIN_NS: Final = 20_000_000
 BACKOFF_MAX_NS: Final = 1_000_000_000
@@ -55,7 +58,7 @@ REFUSED_PAUSE_NS: Final = 50_000_000
 """The wait after all nodes have accepted the client and refused a request. It stays short, because other requests wait too."""
 
 FINAL: Final = frozenset(("version", "cluster", "entry_type", "value_type", "certificate"))
-"""Refusals that trying again does not change."""
+"""The codes of the handshake refusals that are permanent, so that a retry would not help."""
 
 _SILENT: Final = "does not answer any more"
 
@@ -63,17 +66,18 @@ _SILENT: Final = "does not answer any more"
 class ClusterConnection:
     """Keeps one stream to one of `nodes`, from the first `dial` until `close`.
 
-    Its own node is the one that it would use if it never moved: only a failure of that node makes another one its own. Until
-    `stay` it prefers the leader, which saves forwarding. The working stream is kept until the leader has accepted another
-    one, so a leader that this client cannot reach delays no request. Whenever it leaves the leader, it dials its own node.
+    Its own node is the one that it would use if it never moved: only a failure of that node makes another one its own.
+    Until `stay` it prefers the leader, which saves forwarding. The working stream is kept until the leader has accepted
+    another one, so a leader that this client cannot reach delays no request. Whenever it leaves the leader, it dials
+    its own node.
 
     stage: only this class changes it.
-    keeps_node: True: the own node is dialled again if it fails, instead of the next one.
+    keeps_node: whether the own node is dialled again if it fails, instead of the next one.
     progress: what the node owes over the current stream. Report each message that is sent, and each answer.
 
     changed: called when `can_move` or `deadline` may have changed without a call of the other functions.
-    welcomed: called with the commit index when a node has accepted this client. Requests over the former stream will not be
-        answered.
+    welcomed: called with the commit index when a node has accepted this client. Requests over the former stream will
+        not be answered.
     delivered: gets the messages of the node, and its name. May raise ProtocolError.
     lost: called when the stream in use has failed. It returns whether to dial the same node first.
     refused: called when all nodes reject this client permanently, with their reasons.
@@ -98,14 +102,20 @@ class ClusterConnection:
         self.stage: Stage = Idle()
         self.checks: Final = LeaderChecks()
         self._has_moved = False
-        """Whether it may have seen more than its own node has."""
+        """Whether the client has moved to the leader, and so may have seen entries that its own node lacks."""
         self._catch_up_id: int | None = None
-        """The ID of the read of `CatchingUp`. It outlives that stage, because the answer may come too late."""
+        """The ID of the read that is sent in the stage `CatchingUp`.
+
+        It outlives that stage, because the answer may come too late.
+        """
         self.keeps_node = False
         self._changed = changed
         self._entries = entries
         self._to_sample: set[Address] = set()
-        """Where a node refused the fingerprint, which may be all that differs: an `EntrySample` shows it."""
+        """The addresses of the nodes that have refused the fingerprint of the entry type.
+
+        The type may still be the same, so the next stream to such a node checks its entries with an `EntrySample`.
+        """
         self._ports = ports
         self._clock = ports.clock
         self._settings = settings
@@ -123,16 +133,19 @@ class ClusterConnection:
         self._failures: dict[Address, str | Refusal] = {}
         self._failed_in_a_row = 0
         self._refusals = 0
-        """The nodes that have refused a request since the last answer or pause."""
+        """The number of nodes that have refused a request since the last answer or pause."""
         self._backoff_ns = BACKOFF_MIN_NS
         self._used_since_ns = FAR_NS
-        """When the latest stream became usable; FAR_NS: an attempt has failed since."""
+        """When the latest stream became usable, or FAR_NS if an attempt has failed since."""
         self._reported_reason: str | None = None
         self._knows_leader = True
 
     @property
     def cluster_id(self) -> bytes | None:
-        """A node that has accepted this client before their cluster was formed tells it with its next status."""
+        """The ID of the cluster, or None if no node has named it yet.
+
+        A node that has accepted this client before the cluster was formed names the ID in a later status.
+        """
         return self._cluster_id or self._reported_cluster_id
 
     async def close(self) -> None:
@@ -148,7 +161,7 @@ class ClusterConnection:
 
     @property
     def end(self) -> ClientEnd | None:
-        """The stream to a node that has accepted this client and its entry type; None: there is none now."""
+        """The stream to a node that has accepted this client and its entry type, or None if there is none now."""
         stage = self.stage
         return stage.end if isinstance(stage, (Serving, Returning)) else None
 
@@ -158,7 +171,7 @@ class ClusterConnection:
 
     @property
     def _to_leader(self) -> ClientEnd | None:
-        """The second stream of `DiallingLeader`."""
+        """The second stream that is open while the client prepares a move to the leader, or None."""
         stage = self.stage
         if isinstance(stage, Serving) and isinstance(stage.move, DiallingLeader):
             return stage.move.end
@@ -176,7 +189,7 @@ class ClusterConnection:
             self._dial(self._own_address)
 
     def reconnect(self) -> None:
-        """Replace the stream at once with one to the own node. No node is at fault."""
+        """Replace the stream at once with one to the client's own node, without counting a failure against any node."""
         for end in self._streams():
             end.forget()
         self.progress = Progress(self._limits, self._own_address)
@@ -273,7 +286,7 @@ class ClusterConnection:
             self._delivered(end.node_name, message)
 
     def _ended(self, end: ClientEnd, why: str | Refusal) -> None:
-        """A stream can no longer be used."""
+        """Handle the end of a stream, which may be the one in use or the second one to the leader."""
         self._limits.failed(end.address)
         if why == LATE:
             self._limits.late(end.address, self._clock.now_ns())
@@ -285,7 +298,7 @@ class ClusterConnection:
             self._fail(end, why)
 
     def _fail(self, end: ClientEnd, why: str | Refusal) -> None:
-        """The stream in use has ended. Tell the requests, and plan the next attempt."""
+        """Handle the end of the stream in use: tell the pending requests, and plan the next attempt."""
         if (to_leader := self._to_leader) is not None:
             to_leader.forget()
         self.stage = Failed(end)
@@ -316,7 +329,10 @@ class ClusterConnection:
         self._dial_after(self._take_delay_ns(), self._own_address)
 
     def _take_delay_ns(self) -> int:
-        """The wait after a failure. It doubles with each round of all nodes, until a stream outlasts the longest wait."""
+        """Return how long to wait before the next dial, and advance the backoff.
+
+        The backoff doubles each time that all nodes have failed. It is reset when a stream outlasts the longest wait.
+        """
         if self._clock.now_ns() - self._used_since_ns >= BACKOFF_MAX_NS:
             self._backoff_ns = BACKOFF_MIN_NS
         self._used_since_ns = FAR_NS
@@ -329,7 +345,10 @@ class ClusterConnection:
         return delay_ns
 
     def _needs_sample(self, end: ClientEnd, why: str | Refusal) -> bool:
-        """A node of the first release may reject a fingerprint that another version of Python has computed."""
+        """Whether to dial a node that has refused the entry type again, to check the type by its entries instead.
+
+        A node of the first release may reject a fingerprint that another version of Python has computed.
+        """
         is_refused = isinstance(why, Refusal) and why.code == "entry_type"
         return is_refused and end.address not in self._to_sample and not self._entries.types.is_plain
 
@@ -340,7 +359,10 @@ class ClusterConnection:
         return not self.checks.is_enabled
 
     def stay(self) -> None:
-        """Use only the own node from now on. After a move, send nothing until `welcomed` is called."""
+        """Use only the client's own node from now on.
+
+        If the client has moved to the leader, it begins to return, and sends nothing until `welcomed` is called.
+        """
         if self.stays:
             return
         self.checks.is_enabled = False
@@ -354,7 +376,10 @@ class ClusterConnection:
             self.stage = Draining(stage.end, stage.welcome, self._clock.now_ns() + OUTCOMES_NS)
 
     def hurry(self, deadline_ns: int) -> None:
-        """A read ends at this time. Each wait of a return takes at most a third of the rest, so that it is still answered."""
+        """Shorten the return to the client's own node, so that a read with this deadline can still be answered.
+
+        Each wait of the return gets at most a third of the time that is left.
+        """
         assert isinstance(self.stage, Returning), "only a return waits"
         now = self._clock.now_ns()
         self.stage.until_ns = min(self.stage.until_ns, now + (deadline_ns - now) // 3)
@@ -371,7 +396,10 @@ class ClusterConnection:
         self._use_node(stage.end, stage.welcome)
 
     def served(self, term: Term = 0) -> None:
-        """The node has answered a request. Ask it who leads, if that is due. term: that of the entries; 0: it was a read."""
+        """Record that the node has answered a request, and ask it who leads if such a check is due.
+
+        term: the term of the appended entries, or 0 for a read.
+        """
         self._refusals = 0
         stage = self.stage
         if not isinstance(stage, Serving) or stage.move is not None:
@@ -407,14 +435,21 @@ class ClusterConnection:
 
     @property
     def can_move(self) -> bool:
-        """Whether the leader has accepted a second stream, or the client must return. Any thread may ask."""
+        """Whether `move` may be called: the leader has accepted a second stream, or the client is returning to its own
+        node.
+
+        Any thread may ask.
+        """
         stage = self.stage
         if isinstance(stage, Serving):
             return isinstance(move := stage.move, DiallingLeader) and move.end.welcome is not None
         return isinstance(stage, Returning)
 
     def move(self) -> None:
-        """Continue with another stream, or end the return. Requests over a former stream will not be answered."""
+        """Switch to the leader's stream, or take the next step of the return to the client's own node.
+
+        Requests that were sent over a former stream will not be answered.
+        """
         match self.stage:
             case CatchingUp() as stage:
                 self._end_return(stage)
@@ -442,7 +477,10 @@ class ClusterConnection:
 
     @property
     def refusal_reason(self) -> str:
-        """The reason for the errors of a client that no node has accepted. One refusal suffices, as others may be down."""
+        """`Reason.OTHER_ENTRY_TYPE` if the client is not connected and a node has refused its entry type, or else "".
+
+        One refusal suffices, because the other nodes may be down.
+        """
         refusals = (each.explanation for each in self._failures.values() if isinstance(each, Refusal))
         has_other_type = any(each.means(Reason.OTHER_ENTRY_TYPE) for each in refusals)
         return Reason.OTHER_ENTRY_TYPE if has_other_type and not isinstance(self.stage, Accepted) else ""
@@ -473,11 +511,14 @@ class ClusterConnection:
         return self.knows(Rule.PROGRESS_REPORTS)
 
     def knows(self, rule: Rule) -> bool:
-        """Whether the release of the connected node has this rule."""
+        """Whether the release of the connected node supports this feature."""
         return isinstance(self.stage, Accepted) and self.stage.welcome.rules >= rule
 
     def give_up(self, why: str, *, is_late: bool = False) -> None:
-        """This node cannot answer a request. Another one may. is_late: it has used up its time."""
+        """Leave the current node because it cannot answer a request, so that another one is tried.
+
+        is_late: whether the node has used up its time limit, which may then grow.
+        """
         self._reported_reason = why
         stage = self.stage
         if not isinstance(stage, WithStream):
@@ -489,14 +530,14 @@ class ClusterConnection:
         stage.end.give_up(why)
 
     def deadline(self) -> int:
-        """When to call `check_progress` next, or when a wait of a return ends."""
+        """When to call `check_progress` next, or to continue the return to the client's own node if that is earlier."""
         when_ns = self.progress.deadline(self._leader_ns())
         if isinstance(self.stage, Returning):
             return min(when_ns, self.stage.until_ns)
         return when_ns
 
     def check_progress(self) -> None:
-        """Ask a node that makes no progress for its status, and leave it at its limit."""
+        """Ask a node that makes no progress for its status, and leave it when its time limit has passed."""
         stage = self.stage
         if not isinstance(stage, WithStream):
             return
@@ -511,7 +552,7 @@ class ClusterConnection:
                 pass
 
     def _judge(self, end: ClientEnd, status: NodeStatus) -> None:
-        """Leave a node before its limit if its status shows that waiting does not help."""
+        """Leave a node before its time limit if its status shows that waiting does not help."""
         self._reported_reason = status.why
         self._knows_leader = status.leader is not None
         if (why := self._why_useless(status)) is not None:
@@ -522,7 +563,7 @@ class ClusterConnection:
         self._changed()
 
     def _why_useless(self, status: NodeStatus) -> str | None:
-        """Why a node with this status cannot answer what it owes; None: it may."""
+        """Return why a node with this status cannot answer the outstanding requests, or None if it may."""
         if self.progress.owes_only_accepted:  # These queries need no leader any more.
             return None
         if status.member is None and status.leader is None:
@@ -547,10 +588,11 @@ class ClusterConnection:
         return stage.welcome.election_min_ns if has_choice else 0
 
     def _leader_ns(self) -> int:
-        """The time for the status of a leader that the client has chosen; 0: it uses another node.
+        """Return how long a leader that the client has chosen may take to send its status, or 0 for any other node.
 
-        The wait for the question and for its answer take as long as the followers wait, so the client is at one of them when
-        the election begins. The handshake has taken at least two round trips, which leaves a distant leader enough time.
+        The client waits this long before it asks, and again for the answer. Together that is the followers' election
+        timeout, so the client is at one of them when the election begins. The time is never shorter than the handshake,
+        which took at least two round trips, so a distant leader has enough.
         """
         stage = self.stage
         if not isinstance(stage, Serving) or not (election_ns := self._election_ns()):

@@ -17,12 +17,15 @@ Statuses: TypeAlias = Mapping[NodeId, NodeStatus | RaftError]
 """The status of each node that was asked, or the reason why there is none."""
 
 USAGE_SHOWN_S: Final = 0.5
-"""A leader that has executed commands for less time is nearly idle, so the status leaves out who has sent them."""
+"""The least time that the leader must have spent on commands for the status to name the busiest clients and
+commands.
+"""
 
 _PREFIX: Final = re.compile(r"^(node \d+):")
 
 _SHORTAGES: Final = {"database or disk is full": "free disk space", "MemoryError": "free memory"}
-"""Remedies by the ending of `failed_migration`. The log stores only the text of that error.
+"""The advice for a migration that has failed for lack of space or memory, by the ending of its error message. The log
+stores only the text of that error.
 
 These are the words of SQLite and of Python, not those of totora.
 """
@@ -32,12 +35,15 @@ ASK_S: Final = 1.0
 
 
 def format_nodes(ids: list[NodeId]) -> str:
-    """`node 1`, `nodes 1, 2`."""
+    """Format node IDs for a sentence, as `node 1` or `nodes 1, 2`."""
     return f"{'node' if len(ids) == 1 else 'nodes'} {', '.join(map(str, ids))}"
 
 
 def format_point(index: int, time_s: float) -> str:
-    """`entry 1,200 (2027-01-31T14:05:09Z)`. The time is rounded up, so that it includes the entry as a value of --at."""
+    """Format a point in the log, as `entry 1,200 (2027-01-31T14:05:09Z)`.
+
+    The time is rounded up, so that it includes the entry when a user passes it to --at.
+    """
     return f"entry {index:,}" + (
         time.strftime(" (%Y-%m-%dT%H:%M:%SZ)", time.gmtime(math.ceil(time_s))) if time_s else ""
     )
@@ -71,13 +77,13 @@ def _answered(found: Statuses) -> list[NodeStatus]:
 
 
 def leader_of(found: Statuses) -> NodeStatus | None:
-    """The leader with the highest term. None: no leader has answered."""
+    """The leader with the highest term, or None if no leader has answered."""
     leaders = (status for status in _answered(found) if status.role == "leader")
     return max(leaders, key=lambda status: status.term, default=None)
 
 
 def why_unavailable(found: Statuses) -> str | None:
-    """Why the cluster cannot answer requests; None: no reason is known."""
+    """Why the cluster cannot answer requests, or None if no reason is known."""
     answered = _answered(found)
     if not answered:
         return f"no node answers ({'; '.join(_unreachable(found))})"
@@ -93,7 +99,7 @@ def why_unavailable(found: Statuses) -> str | None:
 def diagnose(found: Statuses, nodes: Mapping[NodeId, Address] | None = None) -> list[str]:
     """Sentences about all problems, without repetitions. `totora status --check` fails if there is one.
 
-    nodes: the value of --nodes, which is checked too. None: a member has asked the other members.
+    nodes: the value of --nodes, which is checked too. It is None if a member has asked the other members.
     """
     answered, leader = _answered(found), leader_of(found)
     lines = [_absent_leader(answered, nodes)] if answered and leader is None else []
@@ -128,7 +134,10 @@ def diagnose(found: Statuses, nodes: Mapping[NodeId, Address] | None = None) -> 
 
 
 def describe_additions(found: Statuses) -> Iterator[str]:
-    """The release of each node, if they differ or lack something. That is no problem, because every deploy has it."""
+    """Describe the release of the program on each node, if the releases differ or lack parts of the stored data.
+
+    This is not reported as a problem, because it happens in every deploy.
+    """
     answered = [each for each in _answered(found) if each.release is not None]
     groups = dict.fromkeys((each.release, each.lacks) for each in answered)
     for release, lacks in groups:
@@ -142,7 +151,7 @@ def describe_additions(found: Statuses) -> Iterator[str]:
 
 
 def describe_replaced(found: Statuses) -> Iterator[str]:
-    """The files with the states that repairs have replaced. That is no problem by itself."""
+    """Name the files in which nodes keep the states that repairs have replaced. Such a file is no problem by itself."""
     for status in _answered(found):
         yield from (
             f"node {status.id} keeps a state that a repair has replaced in {path}" for path in status.replaced
@@ -192,7 +201,7 @@ def _overruled(answered: list[NodeStatus], leader: NodeStatus | None) -> Iterato
 
 
 def _missing_links(answered: list[NodeStatus]) -> Iterator[str]:
-    """Members that work but cannot reach each other. Two followers notice that only when the leader stops."""
+    """Name the members that work but cannot reach each other. Two followers notice that only when the leader stops."""
     working = {status.id: status for status in answered if status.why is None}
     pairs = {
         (min(status.id, peer.id), max(status.id, peer.id))
@@ -205,7 +214,7 @@ def _missing_links(answered: list[NodeStatus]) -> Iterator[str]:
 
 
 def describe_calls(found: Statuses) -> Iterator[str]:
-    """The oldest taken job, the waiting calls, and the slow ones that have ended. None is a problem by itself."""
+    """Describe the oldest unfinished job, the waiting calls, and recent slow calls. None is a problem by itself."""
     age_s = max((status.oldest_taken_job_s for status in _answered(found)), default=0.0)
     if age_s >= 1:
         yield f"the oldest job that is not done was taken {age_s:,.0f} s ago"
@@ -220,7 +229,7 @@ def describe_calls(found: Statuses) -> Iterator[str]:
 
 
 def describe_usage(found: Statuses) -> Iterator[str]:
-    """Who has used the leader lately. That is no problem by itself."""
+    """Name the clients and commands that have kept the leader busiest in the last minute."""
     leader = leader_of(found)
     if leader is None:
         return
@@ -231,7 +240,9 @@ def describe_usage(found: Statuses) -> Iterator[str]:
 
 
 def _failed_migration(answered: list[NodeStatus]) -> Iterator[str]:
-    """The failure that the most recent state has, among the nodes whose program has a later version."""
+    """Describe a failed migration and its remedy, as the most up-to-date node that waits for the new version reports
+    it.
+    """
     waiting = [
         (status.applied_index, upgrade)
         for status in answered
@@ -249,9 +260,9 @@ def _failed_migration(answered: list[NodeStatus]) -> Iterator[str]:
 
 
 def describe_release(found: Statuses) -> list[str]:
-    """What is in force, and whether nodes can go back. Problems belong to `diagnose`.
+    """Describe the active version and feature level, and whether a rollback is possible. `diagnose` reports problems.
 
-    Empty: there is no hold, and the program has only one version.
+    The list is empty if no upgrade is held, and the program has only one version.
     """
     known = [(status.last_index, status.upgrade) for status in _answered(found) if status.upgrade is not None]
     upgrades = [upgrade for _, upgrade in sorted(known, key=lambda each: each[0])]
@@ -318,7 +329,7 @@ def describe_margins(found: Statuses) -> list[str]:
 
 
 def spare_voters(found: Statuses) -> int | None:
-    """How many more voters may fail, as the leader or else a voter sees it. None: no majority works.
+    """How many more voters may fail, as the leader or else a voter sees it, or None if no majority works.
 
     A node that cannot use its data still votes, but does not count, because it cannot answer in place of another one.
     """
@@ -333,7 +344,7 @@ def spare_voters(found: Statuses) -> int | None:
 
 
 def _other_voters(status: NodeStatus) -> list[PeerStatus]:
-    """A member that is being replaced votes until its successor does."""
+    """Return the peers of this node that vote. A member that is being replaced votes until its successor does."""
     is_replacing = any(peer.member == "joining" for peer in status.peers)
     return [
         peer
@@ -344,7 +355,10 @@ def _other_voters(status: NodeStatus) -> list[PeerStatus]:
 
 
 def _unfinished_replacement(leader: NodeStatus, nodes: Mapping[NodeId, Address]) -> Iterator[str]:
-    """Two voters are intended unless a third member waits for its vote, or --nodes still lists a removed one."""
+    """Warn if an unfinished replacement of a member has left the cluster with only two voters.
+
+    Two voters count as intended, unless a third member waits for its vote or --nodes still lists a removed one.
+    """
     waiting = next((peer for peer in leader.peers if peer.member in ("learner", "joining")), None)
     removed = [id for id in leader.removed if id in nodes]
     if len(_other_voters(leader)) != 1 or not (waiting or removed):
@@ -385,7 +399,7 @@ def _stopped_voters(found: Statuses, leader: NodeStatus) -> Iterator[str]:
 
 
 def _absent_leader(answered: list[NodeStatus], nodes: Mapping[NodeId, Address] | None) -> str:
-    """Who leads if none of the nodes that answered does."""
+    """Return a sentence about who leads, for the case that none of the nodes that answered does."""
     newest = max(answered, key=lambda status: status.term)
     if newest.leader is None:
         return "there is no leader"

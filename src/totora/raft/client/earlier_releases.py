@@ -21,13 +21,18 @@ ENTRIES_MAX: Final = 64
 """How many of the latest entries are looked at."""
 
 _AGE_NS: Final = int(SECONDS_MAX * 1e9)
-"""Committed entries stay committed, so the node need not ask its leader."""
+"""The maximum staleness of the sample's read. It is huge, so that the node need not ask its leader.
+
+That is safe because committed entries stay committed.
+"""
 
 
 class EntrySample:
-    """The latest entries of one node. Send `question`, and pass the answer to `answered`.
+    """Checks that the latest entries of one node have the client's entry type.
 
-    commit_index: of the node.
+    Send `question` and pass the answer to `answered`, until there is no further question.
+
+    commit_index: the commit index of the node.
     """
 
     def __init__(
@@ -40,13 +45,16 @@ class EntrySample:
 
     @property
     def question(self) -> ReadRanges | None:
-        """The next request; None: there is nothing more to check."""
+        """The next request to send, or None if there is nothing more to check."""
         if self._first > self._last:
             return None
         return ReadRanges(self._request_id, self._node_timeout_ns, (self._first, self._last), _AGE_NS)
 
     def answered(self, message: codec.WireMessage) -> Refusal | Unavailable | None:
-        """Why the client does not use this node; None: it does, once there is no further `question`."""
+        """Check the node's answer.
+
+        Returns why the client must not use this node, or None if nothing is wrong so far.
+        """
         if isinstance(message, RangesRead):
             self._first = self._last + 1
             return self._check_entries(message)

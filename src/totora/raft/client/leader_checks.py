@@ -7,23 +7,25 @@ from typing import Final
 from ...types import NodeStatus, Term
 
 REQUESTS_MIN: Final = 3
-"""A client that has needed the leader less often since its last check stays where it is."""
+"""How many requests must have needed the leader before a client asks again who leads."""
 
 CHECK_NS: Final = 10_000_000_000
 CHECK_MAX_NS: Final = 320_000_000_000
 
 CUT_OFF: Final = 0.9
-"""A leader that has not heard from a majority for this part of the shortest election timeout is about to be replaced."""
+"""The fraction of the shortest election timeout after which a leader that hears no majority counts as cut off."""
 
 
 class LeaderChecks:
-    """A check is due after a new term, and from time to time, because answers to reads have no term.
+    """Decides when a client asks its node who leads, in order to connect to the leader instead.
+
+    A check is due after a new term, and from time to time, because answers to reads have no term.
 
     Each attempt to move doubles that time until the client finds itself at the leader. So a leader that is unreachable,
     full or failing is not dialled again and again.
 
     term: the latest term in an answer.
-    is_enabled: False: the client stays at its own node.
+    is_enabled: False if the client stays at its own node.
     """
 
     def __init__(self) -> None:
@@ -34,11 +36,11 @@ class LeaderChecks:
         self._interval_ns = CHECK_NS
 
     def leader_needed(self, count: int = 1) -> None:
-        """This many commands or linearizable queries were made."""
+        """Count commands or linearizable queries towards the next check of who leads."""
         self._requests += count
 
     def term_began(self, term: Term) -> None:
-        """An answer is from a later term, so another node may lead."""
+        """Make the next check due at once, because an answer from a later term means that another node may lead."""
         self.term = term
         self._due_ns = 0
         self._interval_ns = CHECK_NS
@@ -47,7 +49,7 @@ class LeaderChecks:
         return self.is_enabled and self._requests >= REQUESTS_MIN and now >= self._due_ns
 
     def asked(self, now: int) -> None:
-        """A check has begun."""
+        """Record that the client has asked who leads, and plan the next check."""
         self._requests = 0
         self._due_ns = now + self._interval_ns
 
@@ -56,7 +58,10 @@ class LeaderChecks:
 
 
 def is_cut_off(status: NodeStatus, election_min_ns: int) -> bool:
-    """Whether this node leads without a majority. It takes longer to step down than the others take to replace it."""
+    """Whether this node leads without a majority.
+
+    Such a leader takes longer to step down than the others take to replace it.
+    """
     limit_s = CUT_OFF * election_min_ns / 1e9
     silences = [
         peer.silent_s for peer in status.peers if peer.member == "voter" and peer.silent_s is not None

@@ -18,19 +18,22 @@ RETRY_NS: Final = 200_000_000
 A = TypeVar("A", Finalized, Compared)
 
 _Question: TypeAlias = Callable[[int], Finalize | Compare]
-"""Makes the request, from the time that is left."""
+"""A function that makes the request from the nanoseconds that are left until its deadline."""
 
 
 async def finalize(
     ports: Ports, nodes: Mapping[NodeId, Address], deadline_ns: int, *, force: bool
 ) -> UpgradeStatus:
-    """Put the new release in force. Raises ConfigurationError, and Unavailable at the deadline."""
+    """Ask the leader to activate the new release. Raises ConfigurationError, and Unavailable at the deadline."""
     answer = await _ask(ports, nodes, deadline_ns, lambda left_ns: Finalize(ONLY_ID, force), Finalized)
     return answer.status
 
 
 async def compare(ports: Ports, nodes: Mapping[NodeId, Address], deadline_ns: int) -> str | None:
-    """Have the members compare their states. Raises ConfigurationError, and Unavailable at the deadline."""
+    """Have the members compare their states, and return a description of the difference, or None.
+
+    Raises ConfigurationError, and Unavailable at the deadline.
+    """
     # The leader gives up a little earlier, so that its reason arrives in time.
     answer = await _ask(
         ports, nodes, deadline_ns, lambda left_ns: Compare(ONLY_ID, left_ns - left_ns // 20), Compared
@@ -41,7 +44,10 @@ async def compare(ports: Ports, nodes: Mapping[NodeId, Address], deadline_ns: in
 async def _ask(
     ports: Ports, nodes: Mapping[NodeId, Address], deadline_ns: int, question: _Question, kind: type[A]
 ) -> A:
-    """kind: that of the answer."""
+    """Send a request to the leader, and retry while the cluster is unavailable and the deadline allows.
+
+    kind: the expected type of the answer.
+    """
     clock = ports.clock
     while True:
         try:
@@ -65,7 +71,7 @@ async def _ask_leader(
     leader = leader_of(found)
     if leader is None:
         raise Unavailable(why_unavailable(found) or "the leader is not among the given nodes")
-    if leader.upgrade is None:  # It does not know the request.
+    if leader.upgrade is None:  # A release without this field does not know the request.
         raise ConfigurationError(
             f"node {leader.id} runs an older totora: start the new release on all members first"
         )

@@ -18,25 +18,31 @@ from .requests import Requests
 from .sender import Sender
 
 LONE_CALLS_MIN: Final = REQUESTS_MIN
-"""The connection is lent after this many calls in a row found nothing else pending. With overlapping calls, each loan would
-only cost time."""
+"""The number of calls in a row that must find nothing else pending before the connection is lent to callers.
+
+With overlapping calls, each loan would only cost time.
+"""
 
 UNUSED_LOANS_MAX: Final = 3
-"""The connection is no longer lent after this many loans in a row without a call. Two are usual between the blocks of a lock."""
+"""The number of loans in a row without a call after which the client stops lending its connection.
+
+Two such loans are usual between two `with` blocks of a lock.
+"""
 
 RETURN_NS: Final = 250_000_000
-"""A caller that is sending or reading when its loan ends has this time to give the socket back."""
+"""How long a caller that is sending or reading when its loan ends may take to give the socket back."""
 
 
 class Lender:
-    """Lends the connection and the numbers of `requests`.
+    """Lends the connection of an idle client and its next request numbers to callers, which then do their own I/O.
 
     adopt: continues a request that a caller may have sent.
     give_back: see `Loan`.
     is_idle: whether no command waits outside of `requests`.
 
     loan: the connection, while it is lent. Call `end_loan` before any other use of the requests or the connection.
-    lone_calls: counted by the callers, see `LONE_CALLS_MIN`. They may count wrongly, which only costs time.
+    lone_calls: how many calls in a row found nothing else pending. The callers may count wrongly, which only costs
+        time.
     """
 
     def __init__(
@@ -61,7 +67,7 @@ class Lender:
         self.lone_calls = 0
         self._unused_loans = 0
         self._borrowers: dict[int, Timer] = {}
-        """By request ID, the callers that still have the socket of a loan that has ended."""
+        """The timeout of each caller that still has the socket after its loan has ended, by the ID of its request."""
 
     def lend(self, is_open: Callable[[], bool] | None = None) -> None:
         """Lend the connection, if nothing else needs it.
@@ -129,7 +135,10 @@ class Lender:
             loan.socket.take_back(b"", loan.unread)
 
     def _count_calls(self, answered: int, *, is_interrupted: bool) -> None:
-        """Judge whether loans pay. is_interrupted: the loan ended during a further call."""
+        """Count the calls of a loan that has ended, and stop lending if loans are interrupted or stay unused.
+
+        is_interrupted: whether the loan ended during a further call.
+        """
         calls = answered + is_interrupted
         self._unused_loans = 0 if calls else self._unused_loans + 1
         if is_interrupted or self._unused_loans >= UNUSED_LOANS_MAX:
@@ -146,9 +155,12 @@ class Lender:
             self._connection.reconnect()
 
     def given_back(self, loan: Loan, request: OwnRequest, rest: tuple[bytes, bytes] | None) -> None:
-        """A caller has left its request to the event loop. This may be called more than once.
+        """Take over a request that its caller could not finish on the borrowed socket. This may be called more than
+        once.
 
-        rest: the data that it has not sent, and that it has read without using it; None: that is unknown.
+        rest: the bytes that the caller has not sent, and those that it has read without using them. None means that
+            they are unknown. If the caller had the socket, the stream may then be in the middle of a frame, and is
+            replaced.
         """
         unsent, unread = rest or (b"", b"")
         if loan is self.loan:

@@ -35,14 +35,14 @@ from .routine import RoutineQueries
 _CLAIMED, _SENT, _READABLE, _READ, _READABLE_AGAIN, _READ_AGAIN = range(6)
 
 REPORTED: Final = object()
-"""See `Loan.receive`."""
+"""The result of `Loan.receive` if the node has only reported that it begins the query, and the answer will follow."""
 
 _ENCODE: Final = msgspec.msgpack.Encoder().encode
 _DECODE_DONE: Final = msgspec.msgpack.Decoder(CommandsDone).decode
 _DECODE_ANSWERED: Final = msgspec.msgpack.Decoder(MachineAnswered).decode
 _DECODE_STATEMENT: Final = msgspec.msgpack.Decoder(StatementAnswered).decode
 _REPORT: Final = _ENCODE(QueryState(0, True))[:2]
-"""The length and the tag, with which each report begins."""
+"""The first two bytes of every encoded `QueryState`, which are its number of fields and its tag."""
 
 
 @runtime_checkable
@@ -63,13 +63,14 @@ class Lendable(Protocol):
 
 
 class Turn(msgspec.Struct, frozen=True):
-    """The numbers for one request, and the steps that it has taken. A step with the value None ends the loan.
+    """The use of a lent connection for one request: the request's numbers, and the steps that it has taken.
 
-    The first step has the request as its value until that is answered, and the last one has the next turn. `_READ` is
-    the last one, unless it has a report.
+    A step with the value None ends the loan. The first step has the request as its value until that is answered, and
+    the last one has the next turn. `_READ` is the last step, unless it has only read a `QueryState`.
 
-    position: None: the next command must open a session, or follow that of an open transaction.
-    last_outcome: that of the request of the turn before.
+    position: the place of the next command in its session. It is None if that command must open a session, or follow
+        the command of an open transaction.
+    last_outcome: the outcome of the previous turn's request.
     """
 
     request_id: int
@@ -80,9 +81,9 @@ class Turn(msgspec.Struct, frozen=True):
 
 
 class OwnRequest(msgspec.Struct, frozen=True):
-    """A command, a query or a `RunStatement` that its caller sends.
+    """A command, a query or a `RunStatement` that its caller sends itself, over a lent connection.
 
-    level: None: it is no query.
+    level: the consistency of a query, or None for other requests.
     respond: gets the outcome, on the event loop of the client, if the loan ends before the caller has it.
     """
 
@@ -96,7 +97,10 @@ class OwnRequest(msgspec.Struct, frozen=True):
 
 
 def _begun(request: OwnRequest, data: bytes) -> bytes:
-    """The report at the start of the data, which precedes the answer to a query that is not provably short; b"": none."""
+    """Return the frame at the start of `data` in which the node reports that it begins this query, or b"".
+
+    Such a report precedes the answer to a query that is not provably short.
+    """
     for is_statement, blocks_node in (False, False), (True, False), (False, True):
         state = QueryState(request.turn.request_id, True, blocks_node=blocks_node, is_statement=is_statement)
         (report,) = frame(_ENCODE(state))
@@ -109,11 +113,13 @@ GiveBack: TypeAlias = Callable[["Loan", OwnRequest, tuple[bytes, bytes] | None],
 
 
 class Loan:
-    """term: an answer from a later one ends the loan, because another node may lead.
+    """The connection of an idle client while callers use it themselves, for one request at a time.
 
-    until_ns: no request begins after this time. attempt_ns: see `progress.Limits`.
+    term: the latest known term. An answer from a later one ends the loan, because another node may lead.
+    until_ns: the time after which no request begins.
+    attempt_ns: the time that the node gets for one request; see `progress.Limits`.
     give_back: calls `Lender.given_back` on the event loop, with this loan and the same arguments.
-    allows_stale: whether it may be used for stale reads, because the client stays at its own node.
+    allows_stale: whether the loan may be used for stale reads, because the client stays at its own node.
     """
 
     def __init__(
@@ -131,24 +137,33 @@ class Loan:
         self.socket: Final = socket
         self.until_ns: Final = until_ns
         self.turn = turn
-        """The latest turn, or the one before it if its caller was interrupted."""
+        """The `Turn` of the current or next request, or the previous one if its caller was interrupted."""
         self.routine: Final = RoutineQueries()
-        """The reported queries that callers have got an answer to. A slow one ends the loan before that."""
+        """The queries that the node has reported as running and then answered during this loan.
+
+        All count as quick, because a slow query ends the loan before its answer arrives.
+        """
         self._term: Final = term
         self._attempt_ns: Final = attempt_ns
         self._give_back: Final = give_back
         self._borrower: OwnRequest | None = None
         self.unread = b""
-        """After `end`: the report that the last caller has read before it released the socket."""
+        """The `QueryState` frame that the last caller has read before it released the socket. `end` sets it."""
 
     # -- for callers
 
     def claim(self, request: OwnRequest) -> bool:
-        """False: another caller was faster, or the loan has ended. Then the request has no effect."""
+        """Try to reserve the connection for this request.
+
+        Returns False if another caller was faster, or the loan has ended. The request then has no effect.
+        """
         return request.turn.steps.setdefault(_CLAIMED, request) is request
 
     def send(self, request: OwnRequest) -> bool:
-        """Send a request after `claim`. False: `request.respond` gets the outcome."""
+        """Send a request after `claim`.
+
+        Returns False if the event loop takes the request over. `request.respond` then gets the outcome.
+        """
         turn = request.turn
         message: AskMachine | Propose | RunStatement
         if request.is_statement:
@@ -174,9 +189,11 @@ class Loan:
         return False
 
     def receive(self, request: OwnRequest) -> object:
-        """The encoded result of a request that was sent. None: `request.respond` gets the outcome.
+        """Read the answer to a request that was sent, and return its encoded result.
 
-        REPORTED: the node has only reported that it begins the query. Call this once more when the socket is readable.
+        Returns None if the event loop takes the request over. `request.respond` then gets the outcome.
+        Returns REPORTED if the node has only reported that it begins the query. Then call this once more when the
+        socket is readable.
         """
         steps = request.turn.steps
         report: bytes = steps.get(_READ) or b""
@@ -207,7 +224,10 @@ class Loan:
         return turn.last_outcome
 
     def _read_after(self, report: bytes, request: OwnRequest) -> bytes | None:
-        """The report and the data that follows it; None: the connection has failed, and the request was abandoned."""
+        """Read from the socket, and return the data appended to `report`, which was read earlier.
+
+        Returns None if the connection has failed, and the request was abandoned.
+        """
         try:
             return report + self.socket.receive()
         except OSError as error:
@@ -222,9 +242,12 @@ class Loan:
         self.abandon(request)
 
     def _after(self, request: OwnRequest, data: bytes) -> Turn | None:
-        """The next turn; None: the data is not exactly a result of this request. Raises the errors of decoding.
+        """Decode the answer to a request, and return the next `Turn`, which holds the result.
 
-        An error of a method is not created here, because that ignores all exceptions, also those of signal handlers.
+        Returns None unless the data is exactly one successful result of this request. Raises the errors of decoding.
+
+        An error of the user's method is left to the event loop. The code that rebuilds it ignores all exceptions, so
+        here it would swallow those of signal handlers.
         """
         turn = request.turn
         header = only_header(data)
@@ -244,7 +267,10 @@ class Loan:
         return None
 
     def abandon(self, request: OwnRequest) -> object:
-        """The caller was interrupted, at any point, and will not use the socket again. Returns the same as `receive`."""
+        """Leave a request to the event loop, because its caller was interrupted and will not use the socket again.
+
+        This is safe at any step. Returns the encoded result if it was already read, and otherwise None.
+        """
         self._give_back(self, request, None)
         turn = request.turn.steps.get(_READ_AGAIN) or request.turn.steps.get(_READ)
         return turn.last_outcome if isinstance(turn, Turn) else None
@@ -258,7 +284,10 @@ class Loan:
         return request if isinstance(request, OwnRequest) else None
 
     def end(self) -> tuple[Turn, OwnRequest | None, bool]:
-        """Take the next step. Returns the last turn, its request, and whether its caller still has the socket."""
+        """End the loan, by taking the next step before a caller can.
+
+        Returns the last turn, its unfinished request if any, and whether that request's caller still has the socket.
+        """
         turn = self.turn
         while (request := turn.steps.setdefault(_CLAIMED, None)) is not None:
             step = _SENT
@@ -272,7 +301,10 @@ class Loan:
         return turn, None, False
 
     def release(self, request: OwnRequest) -> bool:
-        """The caller of this request no longer uses the socket. Returns whether it had kept it after the end of the loan."""
+        """Record that this request's caller no longer uses the socket.
+
+        Returns whether it had kept it beyond the loan.
+        """
         if request is not self._borrower:
             return False
         self._borrower = None

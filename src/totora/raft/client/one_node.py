@@ -40,7 +40,10 @@ async def repair(ports: Ports, address: Address, source: NodeId | None, deadline
 
 
 async def check_file(ports: Ports, address: Address, deadline_ns: int) -> str | None:
-    """Returns a sentence if the file of the node at `address` fails its check. Raises the error of the node, or Unavailable."""
+    """Have the node at `address` check its database file. Returns a sentence about the fault, or None if there is none.
+
+    Raises the error of the node, or Unavailable.
+    """
     left_ns = deadline_ns - ports.clock.now_ns()
     answer = await probe(ports, left_ns, address, ClientIdentity(b""), CheckFile(ONLY_ID), ATTEMPT_NS)
     if isinstance(answer, Compared):
@@ -49,7 +52,10 @@ async def check_file(ports: Ports, address: Address, deadline_ns: int) -> str | 
 
 
 async def acknowledge(ports: Ports, address: Address, deadline_ns: int) -> tuple[str, ...]:
-    """Acknowledge the differences of the node at `address`, and return them. Raises the error of the node, or Unavailable."""
+    """Acknowledge the differences between states that the node at `address` reports, and return them.
+
+    Raises the error of the node, or Unavailable.
+    """
     status = await status_of(ports, address, (deadline_ns - ports.clock.now_ns()) / 1e9)
     if isinstance(status, RaftError):
         raise status

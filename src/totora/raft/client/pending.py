@@ -19,23 +19,31 @@ from .progress import Kind
 from .routine import QUICK_NS, RoutineQueries
 
 PARKED_NS: Final = 10_000_000_000
-"""The maximum time for which a node keeps a query that had no answer before."""
+"""The longest time for which a node is asked to keep a waiting query, which has raised `NotYet` before."""
 
 LOSSES_MAX: Final = 2
-"""A query is sent to no further node when it was lost with this many that may have executed it."""
+"""How often a query may lose a node that may have been executing it, before it is sent to no further node.
+
+Without a limit, a query that crashes or blocks its node would do that to one node after the other.
+"""
 
 
 def time_for_node(left_ns: int) -> int:
-    """The part of the remaining time that a node gets. It must give up first, because it knows why there is no answer."""
+    """The part of the remaining time that a node gets.
+
+    The node must give up first, because it knows why there is no answer.
+    """
     return left_ns - left_ns // 8
 
 
 class Loss(Struct, frozen=True):
-    """The end of a stream to a node.
+    """Describes how a stream to a node has ended.
 
-    process: identifies that start of the node. why: a sentence about it.
+    process: identifies the node's process.
+    why: a sentence about the loss, for error messages.
     reports: whether the node says when it begins a query that is repeated.
-    cause: broken: the stream was closed. silent: the client has left a node that sent nothing. useless: one that still answered.
+    cause: "broken" if the stream was closed, "silent" if the client has left a node that sent nothing, and "useless" if
+        it has left one that still answered.
     """
 
     process: Hashable
@@ -45,18 +53,20 @@ class Loss(Struct, frozen=True):
 
 
 class PendingRequest(Struct):
-    """A request without an outcome.
+    """A request of a client that has no outcome yet.
 
     message: makes the message from a request ID and the remaining time in nanoseconds.
     respond: gets a number of parts, and their response or a RaftError.
-    ranges: its parts, which a node may answer a few at a time; None: it has one part.
+    ranges: its parts, which a node may answer a few at a time, or None if it has one part.
     changes: whether it changes something. Then it may have taken effect once it was sent.
     is_step: whether it is a `RunStatement`.
     refusal: the error of the last node that had no answer yet.
     query: its encoding if it runs code of the user, which may end or block the node.
-    losses: see `LOSSES_MAX`. was_lost_running: whether a node was lost after it had begun this query.
+    losses: how often it has lost a node that may have executed it; see `LOSSES_MAX`.
+    was_lost_running: whether a node was lost after it had begun this query.
     only_at: the only process that may get this query again, and the error if the client reaches another one.
-    is_statement: see `QueryState`. left_ns: the rest of its timeout when it began, which does not pass while it runs.
+    is_statement: see `QueryState`.
+    left_ns: the rest of its timeout when it began, which does not pass while it runs.
     """
 
     message: Callable[[int, int], ClientMessage | RunStatement]
@@ -74,7 +84,10 @@ class PendingRequest(Struct):
     left_ns: int = 0
 
     def error_after_losses(self, text: str) -> RaftError:
-        """Programs repeat a statement if its cluster was unavailable, so a statement gets another error."""
+        """Return the error for a query that is not sent again, because it may have crashed or blocked its node.
+
+        A SQL statement gets CommandInterrupted, because programs would repeat it after Unavailable.
+        """
         return CommandInterrupted(text) if self.is_statement else Unavailable(text)
 
     @property
@@ -102,9 +115,9 @@ class RequestQueue:
         self.running: Final[dict[int, int]] = {}
         """The queries that the node has said it is executing, and when it first said so."""
         self._queued: Final[set[int]] = set()
-        """Those that wait for a thread there."""
+        """The IDs of the queries that wait for a thread at the node."""
         self._blocking_id = 0
-        """The last running query for which, as the node has said, other calls wait."""
+        """The ID of the latest running query that the node has reported as keeping other calls waiting."""
         self.routine: Final = RoutineQueries()
 
     def add(self, request: PendingRequest, deadline_ns: int) -> None:
@@ -131,14 +144,17 @@ class RequestQueue:
             yield message
 
     def kind_of(self, request_id: int) -> Kind | None:
-        """What the node owes for a request that is being sent; None: nothing, because another one stands for it."""
+        """Return the kind of progress to expect for a request that is being sent.
+
+        Returns None for a query that stays parked at the node, because another query is repeated to watch that node.
+        """
         if request_id in self._parked:
             return None
         request = self.requests[request_id]
         return "wait" if request.changes or request.refusal is not None else "read"
 
     def state_reported(self, state: QueryState, now: int) -> None:
-        """The node has begun a query, or has queued or parked it."""
+        """Record the node's report that it has begun, queued or parked a query."""
         if (request := self.requests.get(state.request_id)) is None:
             return
         if state.is_safe:
@@ -162,7 +178,10 @@ class RequestQueue:
         return now - self.running.get(self._blocking_id, now)
 
     def remember(self, request_id: int, now: int) -> None:
-        """A query has its answer. Only reported ones are remembered, because the others are repeated anyway."""
+        """Record whether an answered query was quick, which decides whether it may be repeated after a lost node.
+
+        Only queries that the node has reported as running are recorded, because the others are repeated anyway.
+        """
         begun_ns = self.running.get(request_id)
         if begun_ns is None or (query := self.requests[request_id].query) is None:
             return
@@ -180,7 +199,10 @@ class RequestQueue:
         return is_first_loss and (request.is_statement or request.query in self.routine)
 
     def _resume_timeout(self, request_id: int, now: int) -> None:
-        """Call it when a query stops running without an outcome."""
+        """Resume the timeout of a SQL statement, which is paused while it runs.
+
+        Call this when a query stops running without an outcome.
+        """
         if request_id in self.running and (request := self.requests[request_id]).is_statement:
             self._by_deadline.put(request_id, now + request.left_ns)
 
@@ -189,7 +211,11 @@ class RequestQueue:
         self._queued.discard(request_id)
 
     def send_again(self, process: Hashable, now: int) -> None:
-        """There is another stream, to this process, so requests over the former one will not be answered."""
+        """Queue all requests for a new stream to `process`, because those sent over the former one will not be
+        answered.
+
+        A query that may only be repeated at another process fails instead.
+        """
         for request_id in self.running:
             self._resume_timeout(request_id, now)
         self.running.clear()
@@ -201,9 +227,10 @@ class RequestQueue:
         self._unsent = OrderedDict(self.requests)
 
     def lost(self, loss: Loss, now: int) -> bool:
-        """The stream has failed. Queries that may be the cause must not end or block one node after the other.
+        """Handle a failed stream: queue the requests again, except queries that may have caused the failure.
 
-        Returns whether some wait for the same process, which still runs if only the connection was reset.
+        Such a query would crash or block one node after the other. If the stream broke, it may still be sent to the
+        same process, which runs on if only the connection was reset. Returns whether a query waits for that.
         """
         waits = False
         for request_id, request in list(self.requests.items()):
@@ -244,7 +271,7 @@ class RequestQueue:
                 request.losses += 1
 
     def answered(self, node: str, request_id: int, outcome: object, count: int = 1) -> None:
-        """The next `count` parts of a request have this outcome, if it is in flight. The rest is sent again.
+        """Deliver the outcome of the next `count` parts of a request, if it is in flight. The rest is sent again.
 
         Raises ProtocolError if it has fewer parts.
         """
@@ -264,14 +291,14 @@ class RequestQueue:
         request.respond(count, outcome)
 
     def given_up(self, request_id: int) -> None:
-        """The node has given this request up, so it is not lost with that node."""
+        """Queue a request again that the node has given up, so that a loss of that node is not blamed on it."""
         if request_id in self.requests:
             self._unsent[request_id] = self.requests[request_id]
 
     def failed(self, node: str, request_id: int, error: RaftError, count: int, now: int) -> bool:
-        """Like `answered`, but a request is sent again if the state machine has no answer yet.
+        """End a request with the node's error, or send it again if the state machine has no answer yet (`NotYet`).
 
-        False: it is not one of these requests, or another node may be able to answer.
+        Returns False if the request is not in this queue, or if another node may be able to answer it.
         """
         request = self.requests.get(request_id)
         self._resume_timeout(request_id, now)
@@ -298,7 +325,10 @@ class RequestQueue:
         return FAR_NS if (earliest := self._by_deadline.earliest()) is None else earliest
 
     def expire(self, now: int, why: Callable[[], str]) -> None:
-        """End requests whose deadline has passed. why: returns the reason why there is no answer."""
+        """End the requests whose deadline has passed.
+
+        why: returns the reason why there is no answer.
+        """
         for request_id in list(self._by_deadline.take_due(now)):
             # The node ends a statement at its own limit, and a silent node is left.
             if request_id in self.running and self.requests[request_id].is_statement and now < FAR_NS:

@@ -17,28 +17,31 @@ from typing import Final, Literal, TypeAlias
 from ...types import FAR_NS, Address, LogIndex
 
 ATTEMPT_NS: Final = 1_000_000_000
-"""The first limit of each address: the time for a handshake, a command, or the confirmation of a read."""
+"""The initial time limit of each node for a handshake, a command, or the confirmation of a read."""
 
 DOUBLINGS_MAX: Final = 6
 
 CALM_NS: Final = 10_000_000_000
-"""A limit begins anew with a quick answer, once it was not needed for this time."""
+"""How long a node's increased time limit must have been unnecessary before a quick answer resets it."""
 
 Kind: TypeAlias = Literal["command", "read", "wait"]
-"""Each kind must make progress, because a node may answer stale reads and no commands. wait: no answer is expected soon."""
+"""The kinds of messages whose progress is judged separately, because a node may answer stale reads but no commands.
+
+"wait" is a message to which no answer is expected soon.
+"""
 
 
 class Limits:
-    """The time that the node at each address gets. It outlives calls and connections.
+    """The time limit for the answers of the node at each address. It outlives calls and connections.
 
-    It doubles whenever that node was too slow, whatever happens at other addresses. So a slow node or line succeeds in the
-    end, and the others are still tried soon.
+    It doubles whenever that node was too slow, whatever happens at other addresses. So a slow node or line succeeds in
+    the end, and the others are still tried soon.
     """
 
     def __init__(self, addresses: Iterable[Address]) -> None:
         self._addresses = tuple(addresses)
         self.grown: dict[Address, tuple[int, int]] = {}
-        """How often the limit has doubled, and when that was last needed."""
+        """How often the time limit of each address has doubled, and when the longer limit was last needed."""
         self._failed: dict[Address, int] = {}
         self._failures = 0
 
@@ -52,7 +55,11 @@ class Limits:
         self.grown[address] = min(self.doublings(address) + 1, DOUBLINGS_MAX), now
 
     def answered(self, address: Address, took_ns: int, now: int, *, serves_all: bool) -> None:
-        """serves_all: no command waits at that node. Other limits may then come from an outage of this client's network."""
+        """Record how long an answer took. A quick one resets a time limit that was not needed for `CALM_NS`.
+
+        serves_all: whether no command waits at that node. The limits of other addresses are then reset in the same way,
+            because they may come from an outage of this client's network.
+        """
         if took_ns > ATTEMPT_NS // 2:
             if address in self.grown:
                 self.grown[address] = self.grown[address][0], now
@@ -62,21 +69,24 @@ class Limits:
                 del self.grown[each]
 
     def failed(self, address: Address) -> None:
-        """The connection has ended, for any reason."""
+        """Record that the connection to this address has ended, for any reason, so that the others are tried first."""
         self._failed[address] = self._failures = self._failures + 1
 
     def next_index(self, index: int) -> int:
-        """The address to try after the one at this index: that whose last failure is the oldest."""
+        """Return the index of the address to try after this one. It is the address whose last failure is the oldest."""
         count = len(self._addresses)
         following = [(index + step) % count for step in range(1, count + 1)]
         return min(following, key=lambda each: self._failed.get(self._addresses[each], 0))
 
 
 class _Lane:
-    """The owed messages of one kind, in the order of sending. Only the first one is judged, so a long queue may take long.
+    """The unanswered messages of one kind, in the order of sending. Only the first one is judged, so a long queue may
+    take long.
 
-    owed: by request ID, when it was sent, and how long the node may take. moved_ns: the time of the last progress.
-    overtaken_id: its first message, if the node has answered one that was sent after the time for that was over.
+    owed: by request ID, when it was sent, and how long the node may take.
+    moved_ns: the time of the last progress.
+    overtaken_id: the ID of the first message, if the node has answered another that was sent when the first was already
+        overdue.
     """
 
     __slots__ = ("moved_ns", "overtaken_id", "owed")
@@ -91,7 +101,7 @@ class _Lane:
 
     @property
     def since_ns(self) -> int:
-        """Since when there is no progress."""
+        """The time since which the first message has made no progress, or FAR_NS if there is no message."""
         for sent_ns, _ in self.owed.values():
             return max(sent_ns, self.moved_ns)
         return FAR_NS
@@ -104,7 +114,9 @@ class _Lane:
 
 
 class Progress:
-    """What the node at `address` owes over one connection. It is limited by the messages of one time limit.
+    """Tracks the unanswered messages of one connection, to decide when the node at `address` is too slow.
+
+    It holds no more than the messages that are sent within one time limit.
 
     heard_ns: when the node last sent anything.
     """
@@ -117,9 +129,9 @@ class Progress:
         self._accepted: set[int] = set()
         """The queries that are running or queued at the node."""
         self._blocking: set[int] = set()
-        """Those that may keep it silent. The others wait with them."""
+        """The queries that run on the node's event loop. While there is one, silence does not end the other queries."""
         self._unordered: list[int] = []
-        """The owed commands that may be answered before earlier ones."""
+        """The IDs of the unanswered commands that may be answered before earlier ones."""
         self._asked_ns = -FAR_NS
         self._in_transit_ns = 0
         self._awaited_index: LogIndex | None = None
@@ -139,35 +151,44 @@ class Progress:
 
     @property
     def owes_only_accepted(self) -> bool:
-        """Whether only silence is a reason to leave."""
+        """Whether the node owes only queries that it has reported as running or queued, so that only silence is a
+        reason to leave it.
+        """
         return self._must_answer and not (self._commands.owed or self._reads.owed or self._waits.owed)
 
     def sent(self, kind: Kind, request_id: int, now: int, allowed_ns: int) -> None:
-        """allowed_ns: how long the node may take."""
+        """Record that a message was sent, which the node must answer within `allowed_ns`."""
         self._lanes[kind].owed[request_id] = now, allowed_ns
 
     def may_overtake(self, request_id: int) -> None:
-        """The answer to this command says nothing about those that were sent before it."""
+        """Record that this command may be answered out of order, so that its answer says nothing about earlier ones."""
         self._unordered.append(request_id)
 
     def accepted(self, request_id: int) -> None:
-        """The node has reported a query as running or queued. It must answer requests for its status until `answered`."""
+        """Record that the node has reported a query as running or queued.
+
+        The query may take any time, but the node must answer requests for its status meanwhile.
+        """
         self._accepted.add(request_id)
 
     def blocks(self, request_id: int) -> None:
-        """The node runs a query on its event loop. Its silence is no reason to end other queries until `answered`."""
+        """Record that the node runs a query on its event loop. Until it answers, its silence ends no other query."""
         self._blocking.add(request_id)
 
     def in_transit(self, until_ns: int) -> None:
-        """A message may be on its way until then, and the node will not say so."""
+        """Keep the node until `until_ns`, because a large message may be on its way, and the node will not report
+        that.
+        """
         self._in_transit_ns = max(self._in_transit_ns, until_ns)
 
     # -- what counts as progress
 
     def answered(self, request_id: int, now: int, *, is_served: bool = True) -> int | None:
-        """The node has answered a message, or is executing it. Returns how long it was owed; None: it was not.
+        """Record that the node has answered a message, or is executing it.
 
-        is_served: the answer is no error.
+        is_served: whether the answer is no error.
+
+        Returns how long the message has waited, or None if the node did not owe it.
         """
         if request_id in self._unordered:
             return self._overtook(request_id, now)
@@ -209,13 +230,17 @@ class Progress:
         return None if owed is None else now - owed[0]
 
     def executing(self, now: int) -> None:
-        """The leader has commands of this client, and is executing those or earlier ones. No other node would be faster."""
+        """Count it as progress that the leader is executing this client's commands or earlier ones.
+
+        No other node would be faster.
+        """
         self._commands.moved_ns = now
 
     def transferring(self, now: int, last_command_id: int = 0) -> None:
-        """A part of a large message has arrived, here or at the node.
+        """Count it as progress that a part of a large message has arrived, here or at the node.
 
-        That is no excuse for commands that the node has, or for a message that the connection has not held up.
+        That does not count for the commands up to `last_command_id`, which the node already has, or for a message that
+        a later one has overtaken. The transfer has not delayed those.
         """
         for lane in self._lanes.values():
             first_id = next(iter(lane.owed), 0)
@@ -223,11 +248,14 @@ class Progress:
                 lane.moved_ns = now
 
     def excuse(self, now: int) -> None:
-        """Everything waits for a query at the node, whose end is worth waiting for."""
+        """Restart the time limit of all messages, because they wait at the node for a running query of this client."""
         self._commands.moved_ns = self._reads.moved_ns = self._waits.moved_ns = now
 
     def leads(self, now: int, last_index: LogIndex, commit_index: LogIndex) -> None:
-        """The node is the leader. No other one can be faster until it has committed what it had when it was first asked."""
+        """Count a leader's status as progress of the commands, until it has committed the log that it first reported.
+
+        No other node could be faster until then.
+        """
         if self._asked_ns < self._commands.sent_ns:
             return
         if self._awaited_index is None:
@@ -242,14 +270,20 @@ class Progress:
         return now >= self._commands.since_ns + ATTEMPT_NS // 2
 
     def deadline(self, leader_ns: int) -> int:
-        """When to call `check` next. leader_ns: if it is not 0, the node is the leader, and must answer within this time."""
+        """Return when to call `check` next.
+
+        leader_ns: the time within which the node must send its status if it is the leader, and otherwise 0.
+        """
         if self.is_idle:
             return FAR_NS
         due_ns = self._due_ns
         return min(self._ask_ns(leader_ns, due_ns), self._silent_ns(leader_ns), self._stuck_ns(due_ns))
 
     def check(self, now: int, leader_ns: int) -> Literal["ask", "silent", "stuck"] | None:
-        """ask: send a request for the status. silent, stuck: leave this node."""
+        """Decide what to do about a node that has not answered yet.
+
+        Returns "ask" to request its status, "silent" or "stuck" to leave it, and None to keep waiting.
+        """
         if self.is_idle:
             return None
         if now >= self._silent_ns(leader_ns):
@@ -263,7 +297,7 @@ class Progress:
 
     @property
     def _urgent_since_ns(self) -> int:
-        """Since when commands or reads make no progress. A caller waits for those."""
+        """The time since which commands or reads, whose callers expect a quick answer, have made no progress."""
         since_ns = FAR_NS
         for lane in self._commands, self._reads:
             if lane.owed:
@@ -279,7 +313,10 @@ class Progress:
         return due_ns
 
     def _ask_ns(self, leader_ns: int, due_ns: int) -> int:
-        """The answer shows whether the node lives, why it is slow, and which queries it is executing."""
+        """Return when to ask the node for its status.
+
+        The answer shows whether the node lives, why it is slow, and which queries it is executing.
+        """
         if self.heard_ns < self._asked_ns or self._asked_ns >= due_ns:
             return FAR_NS
         pause_ns = min(ATTEMPT_NS // 2, leader_ns or FAR_NS)
@@ -300,7 +337,11 @@ class Progress:
         return max(self._in_transit_ns, min(silent_ns, max(self._due_ns, self._asked_ns + first_ns)))
 
     def _stuck_ns(self, due_ns: int) -> int:
-        """The node is always asked first, because this process may have been suspended, with the answer in its socket."""
+        """Return when to leave a node that has not answered a message that was due at `due_ns`.
+
+        The node is always asked for its status first, because this process may have been suspended, with the answer in
+        its socket.
+        """
         if self._asked_ns < due_ns:
             return FAR_NS
         return max(self._asked_ns + ATTEMPT_NS // 2, self._in_transit_ns)

@@ -21,7 +21,10 @@ PENDING_QUERIES_MAX: Final = 16_384
 PENDING_READS_MAX: Final = 1_024
 
 READS_IN_FLIGHT_MAX: Final = 6
-"""Each may be answered by a whole page, and a node drops a receiver that is 64 MiB behind."""
+"""The maximum number of unanswered requests for ranges of the log.
+
+Each may be answered by a whole page, and a node drops a receiver that is 64 MiB behind.
+"""
 
 
 class Requests:
@@ -43,7 +46,7 @@ class Requests:
         self.open_reads: Final[list[RangeGroup]] = []
         """The groups that accept further ranges until the next flush."""
         self.commit_index: LogIndex = 0
-        """The highest one that a node has reported."""
+        """The highest commit index that a node has reported."""
 
     def next_id(self) -> int:
         self._request_id += 1
@@ -92,15 +95,18 @@ class Requests:
         return is_sent and not (has_others or self.polls.watchers.waiting)
 
     def next_turn(self, now: int) -> Turn:
-        """The numbers of the next request, for a loan. Call `resume` before any other request."""
+        """Return the numbers of the next request, to lend them with the connection.
+
+        Call `resume` before any other request.
+        """
         return Turn(self._request_id + 1, self.proposals.position(now), self.commit_index, {})
 
     def calls_before(self, turn: Turn) -> int:
-        """Before `resume`: how many requests callers have completed since `next_turn`."""
+        """Return how many requests callers have completed themselves since `next_turn`. Call this before `resume`."""
         return turn.request_id - 1 - self._request_id
 
     def resume(self, turn: Turn, routine: RoutineQueries) -> None:
-        """Continue with the numbers of this turn."""
+        """Continue after a loan of the connection, with the request numbers that its callers have reached."""
         self.queries.routine.update(routine)
         self._request_id = turn.request_id - 1
         self.commit_index = turn.commit_index

@@ -29,11 +29,11 @@ from .requests import Requests
 from .stages import Accepted
 
 _NOT_SERVED: Final = frozenset(("not_leader", "gap", "late", "transfer", "executing"))
-"""Rejections after which the node still owes the command."""
+"""The reasons of `ProposeRejected` that do not count as an answer, so that the node's time limit keeps running."""
 
 
 class Responses:
-    """Handles the messages of the current stream. packages: see `ClientLink`."""
+    """Passes each message of the current stream to the request that it answers. `ClientLink` describes `packages`."""
 
     def __init__(
         self, requests: Requests, connection: ClusterConnection, clock: Clock, packages: frozenset[str] | None
@@ -43,7 +43,7 @@ class Responses:
         self._clock: Final = clock
         self._packages: Final = packages
         self.results: tuple[LogIndex, Sequence[object]] = 0, ()
-        """Of the commands that are being answered, the first at this index."""
+        """The first index and the results of the commands whose response is being handled now."""
 
     def handle(self, node: str, message: codec.WireMessage) -> None:
         """Count a message as progress of its node, and pass it to its request. Raises ProtocolError."""
@@ -102,7 +102,11 @@ class Responses:
             session.rejected(message, self._clock.now_ns())
 
     def _state_reported(self, state: QueryState) -> None:
-        """A query that is running or queued has the whole time of its caller. One that is parked is owed again."""
+        """Handle the node's report that a query is running, queued or parked.
+
+        A running or queued query may use its caller's whole timeout. For a parked one, the node's time limit applies
+        again.
+        """
         self._requests.queries.state_reported(state, self._clock.now_ns())
         if state.do_commands_wait and state.request_id in self._requests.queries.running:
             self._connection.progress.excuse(self._clock.now_ns())  # At another node, it would run again.
@@ -144,7 +148,7 @@ class Responses:
     def _failed(self, node: str, message: RequestFailed, owed_ns: int | None) -> None:
         """End the request with its error, or leave the node if another one may be able to answer.
 
-        owed_ns: how long the node has owed this message; None: it did not.
+        owed_ns: how long the request has waited for this answer, or None if the node did not owe one.
         """
         error = error_of(message)
         request_id = message.request_id

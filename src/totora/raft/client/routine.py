@@ -11,10 +11,13 @@ from typing import Final
 QUERIES_MAX: Final = 4_096
 
 ANSWERS_MIN: Final = 10
-"""A query is routine after this many quick answers in a row."""
+"""The number of quick answers in a row after which a query may be repeated when its node is lost."""
 
 QUICK_NS: Final = 1_000_000_000
-"""A slower query may be the reason why its node is silent, and would block the next one too."""
+"""The longest time in which the answer to a query counts as quick.
+
+A slower query may be the reason why its node is silent, and would block the next one too.
+"""
 
 
 class RoutineQueries:

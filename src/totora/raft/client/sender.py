@@ -20,12 +20,17 @@ from .stages import CatchingUp, Returning, Serving
 
 SMALL_BYTES: Final = 4_096
 UPLOAD_BYTE_NS: Final = 10_000
-"""A node of an earlier release does not report that a request is arriving. It gets this time for each byte of a larger
-request (100 kB/s), but at most half of the caller's time."""
+"""The time that is allowed for uploading each byte of a large request (100 kB/s), up to half of the caller's timeout.
+
+It applies only to nodes of earlier releases, which do not report that a request is arriving.
+"""
 
 HOLD_NS: Final = 500_000_000
-"""A move holds new commands back only while those that it waits for are younger than this. An older one may be an open
-transaction, which gives way only to commands that the leader knows."""
+"""How long after sending a command the client holds new ones back, in order to move to the leader once it is answered.
+
+The hold must end, because an older command may be an open transaction, which gives way only to commands that the leader
+knows.
+"""
 
 
 class Sender:
@@ -55,7 +60,7 @@ class Sender:
         self.is_flush_scheduled = False
         self.is_open = False
         self.move_delays: Final = set[object]()
-        """See `ClientLink.delay_move`."""
+        """A token for each caller that keeps the client from moving to the leader; see `ClientLink.delay_move`."""
 
     def attempt_ns(self, left_ns: int) -> int:
         return min(left_ns, self._connection.progress.limit_ns)
@@ -68,7 +73,7 @@ class Sender:
             self._clock.call_soon(self._flush)
 
     def welcomed(self, commit_index: LogIndex) -> None:
-        """There is a new stream. Send every pending request again: proposals with the same session and numbers."""
+        """Send every pending request again over a new stream. Proposals keep their session and numbers."""
         self._requests.commit_index = max(self._requests.commit_index, commit_index)
         for session in self._requests.sessions:
             session.leader_changed()
@@ -83,7 +88,7 @@ class Sender:
         self._flush()
 
     def _interface_for(self, end: ClientEnd) -> bytes:
-        """The description of this client's calls; b"": the node has the same calls, or does not compare them."""
+        """The description of this client's calls, or b"" if the node has the same calls, or does not compare them."""
         node_digest = 0 if end.welcome is None else end.welcome.interface
         if self._interface is None or node_digest in (0, self._interface.digest):
             return b""
@@ -146,7 +151,10 @@ class Sender:
             self.request_sent(pending, message, now)
 
     def _continue_return(self, stage: Returning) -> None:
-        """Nothing is sent on the way back to the own node. Take the next step when its wait is over."""
+        """Take the next step from the leader back to the client's own node, if its wait is over.
+
+        Nothing is sent meanwhile.
+        """
         self._connection.hurry(min(self._requests.reads.deadline(), self._requests.queries.deadline()))
         has_reason_to_wait = isinstance(stage, CatchingUp) or self._requests.awaits_outcome()
         if not has_reason_to_wait or self._clock.now_ns() >= stage.until_ns:
@@ -185,7 +193,7 @@ class Sender:
     # -- time
 
     def _arm(self) -> None:
-        """Keep one timer, which is never late. If it is early, it is set again."""
+        """Set the one timer for the next deadline, unless it fires earlier anyway. It is set again when it fires."""
         when = self._due_ns()
         if when < FAR_NS and (self._timer is None or when < self._timer_ns):
             if self._timer is not None:
@@ -212,7 +220,7 @@ class Sender:
         self._flush()
 
     def stop_timer(self) -> None:
-        """The next flush starts it again."""
+        """Cancel the timer for deadlines. The next flush starts it again."""
         if self._timer is not None:
             self._timer.cancel()
             self._timer = None

@@ -21,12 +21,12 @@ from .earlier_releases import EntrySample
 
 
 class Idle:
-    """No request has needed a node yet."""
+    """The stage before the first request, in which no node has been dialled."""
 
 
 @dataclass(slots=True)
 class Waiting:
-    """The timer begins the next attempt."""
+    """The stage between two attempts to connect. The timer begins the next one."""
 
     timer: Timer
 
@@ -43,11 +43,14 @@ class WithStream:
 
 
 class Dialling(WithStream):
-    """The node has not accepted the client yet."""
+    """The stage in which a stream is being opened, and the node has not accepted the client yet."""
 
 
 class Failed(WithStream):
-    """The stream has ended, and the next attempt is not planned yet. Callers that learn an outcome now must not dial."""
+    """The stage in which the stream has ended, and the next attempt is not planned yet.
+
+    It differs from `Idle`, so that a caller that learns an outcome now and makes a new request does not dial too.
+    """
 
 
 @dataclass(slots=True)
@@ -59,14 +62,16 @@ class Accepted(WithStream):
 
 @dataclass(slots=True)
 class Sampling(Accepted):
-    """The node has not checked the entry type, so the client checks the latest entries itself."""
+    """The stage in which the client checks the node's latest entries, because the node has not checked the entry
+    type.
+    """
 
     sample: EntrySample
 
 
 @dataclass(slots=True)
 class AskingWhoLeads:
-    """The client waits for the status of its node, which names the leader."""
+    """The first step of a move to the leader: the client waits for its node's status, which names the leader."""
 
     request_id: int
 
@@ -80,10 +85,10 @@ class DiallingLeader:
 
 @dataclass(slots=True)
 class Serving(Accepted):
-    """Requests are sent to this node, also while a move is being prepared.
+    """The stage in which requests are sent to the node, also while a move to the leader is being prepared.
 
     is_leader: whether the node led at the last check.
-    move: how far a move to the leader has got; None: none is being prepared.
+    move: how far a move to the leader has got, or None if no move is being prepared.
     """
 
     is_leader: bool = False
@@ -92,17 +97,26 @@ class Serving(Accepted):
 
 @dataclass(slots=True)
 class Returning(Accepted):
-    """The base of the two waits on the way back to the own node. until_ns: when the client stops waiting."""
+    """The base of the two stages in which a client waits on its way from the leader back to its own node.
+
+    until_ns: when the client stops waiting.
+    """
 
     until_ns: int
 
 
 class Draining(Returning):
-    """The stream is only kept for the outcomes that its node owes, because another node might not have them."""
+    """The stage in which a client waits for outstanding outcomes before it leaves the leader for its own node.
+
+    Another node might not have these outcomes.
+    """
 
 
 class CatchingUp(Returning):
-    """The own node confirms a read with the leader. Otherwise a stale read could miss what this client has seen."""
+    """The stage in which a client that has left the leader waits for its own node to confirm a linearizable read.
+
+    Otherwise a stale read at that node could miss what this client has already seen.
+    """
 
 
 Stage: TypeAlias = Idle | Waiting | Dialling | Sampling | CatchingUp | Serving | Draining | Failed | Closed
