@@ -9,19 +9,25 @@ from ...ports import Clock
 from .streams import Accepted
 
 CLIENT_BYTES_MAX: Final = 64 << 20
-"""Beyond this total, clients are disconnected. They reconnect and send their requests again."""
+"""The limit for the buffered bytes of all clients of a node together.
+
+Beyond it, clients are disconnected. They reconnect and send their requests again.
+"""
 
 COUNT_EVERY_BYTES: Final = 4 << 20
-"""The total is computed after this much traffic, because that visits every client."""
+"""The traffic after which the buffers of all clients are summed again. Doing that for each message would be slow."""
 
 SMALL_BYTES: Final = 64 << 10
-"""A client with at most this much is never disconnected."""
+"""The buffer size up to which a client is never disconnected to free memory."""
 
 SLOW_NS: Final = 2_000_000_000
 
 
 class ClientBuffers:
-    """The clients of one node. evicted: called before a client is disconnected."""
+    """Disconnects clients of a node when their buffers together exceed `CLIENT_BYTES_MAX`.
+
+    evicted: called before a client is disconnected.
+    """
 
     def __init__(self, clock: Clock, evicted: Callable[[Accepted], None]) -> None:
         self._clock, self._evicted = clock, evicted
@@ -30,12 +36,12 @@ class ClientBuffers:
         self._traffic_bytes = 0
 
     def add(self, client: Accepted) -> None:
-        """A client has connected."""
+        """Begin to count the buffers of a client that has connected."""
         self._clients[client] = None
         client.on_traffic = self._count
 
     def remove(self, client: Accepted) -> None:
-        """A client has gone."""
+        """Stop counting the buffers of a client that has gone."""
         self._clients.pop(client, None)
         self._large_since_ns.pop(client, None)
 

@@ -20,7 +20,13 @@ Client = Accepted
 
 @dataclass(slots=True)
 class Counters:
-    """Events on the links since the start. sent_bytes, unsent: by peer. refused_clients: for lack of room."""
+    """Counts the events on a node's links since its start.
+
+    sent_bytes: the bytes that were sent to each peer.
+    unsent: the number of messages to each peer that were dropped instead of sent.
+    garbage: the number of invalid messages.
+    refused_clients: the number of clients that were refused for lack of room.
+    """
 
     sent: int = 0
     received: int = 0
@@ -38,7 +44,7 @@ class LinkObserver(Protocol):
     def local(self) -> Local: ...
 
     def admitted(self, hello: Hello) -> None:
-        """A peer may send messages to this node from now on."""
+        """Handle a peer that has passed the handshake, and may send messages to this node from now on."""
         ...
 
     def link_up(self, peer: NodeId, handshake: Hello | Welcome) -> None: ...
@@ -46,15 +52,15 @@ class LinkObserver(Protocol):
     def link_lost(self, peer: NodeId) -> None: ...
 
     def unreachable(self, peer: NodeId) -> None:
-        """An attempt to connect to a peer has failed."""
+        """Handle a failed attempt to connect to a peer."""
         ...
 
     def received(self, peer: NodeId, message: Message, /) -> None:
-        """Raises ProtocolError for a message that no correct peer sends."""
+        """Handle a message of a peer. Raises ProtocolError for a message that no correct peer sends."""
         ...
 
     def client_refusal(self, client: Client) -> str | None:
-        """Why the certificate of a client is refused; None: it is not."""
+        """Return why the certificate of a client is refused, or None if it is accepted."""
         ...
 
     def client_received(self, client: Client, message: codec.WireMessage) -> None: ...
@@ -62,18 +68,20 @@ class LinkObserver(Protocol):
     def client_lost(self, client: Client) -> None: ...
 
     def rolled_back(self, peer: NodeId, why: str) -> None:
-        """A peer runs with an old copy of its data directory. why: the evidence."""
+        """Handle a peer that runs with an old copy of its data directory. `why` describes the evidence."""
         ...
 
     def refused(self, peer: NodeId, refusal: Refusal) -> None:
-        """A peer rejects this node."""
+        """Handle a link that cannot be established, because the peer rejects this node, or this node rejects its
+        answer.
+        """
         ...
 
 
 class PeerLinks(Protocol):
-    """The links of a node.
+    """The connections of a node to its peers and clients.
 
-    holding: the owner will call `flush`. Otherwise messages are sent in the next iteration of the event loop.
+    holding: whether the owner will call `flush`. Otherwise messages are sent in the next iteration of the event loop.
     unflushed: the streams with messages that wait for `flush`.
     """
 

@@ -12,9 +12,10 @@ from .streams import Dialled, StreamEnd
 
 
 class Probe:
-    """One handshake on a connection of its own.
+    """Finds out which process listens at an address, with one handshake on a connection of its own.
 
-    done: called once, later, unless the probe is cancelled. None: no node accepted the connection in time.
+    done: called once, later, unless the probe is cancelled. It gets None if no node has accepted the connection in
+        time.
     """
 
     def __init__(

@@ -1,4 +1,7 @@
-"""One side of a stream: frames, the handshake, and joined writes. `tcp` decides what the streams are for."""
+"""The ends of a stream, which handle frames, the handshake, and joined writes.
+
+`tcp` decides what the streams are for.
+"""
 
 from __future__ import annotations
 
@@ -26,14 +29,20 @@ from ..wire.handshake import (
 )
 
 BUFFERED_BYTES_MAX: Final = 64 << 20
-"""The connection to a receiver with more unread data than this is closed. The data is sent again after it reconnects."""
+"""The most data that may wait for one receiver before its connection is closed.
+
+The data is sent again after it reconnects.
+"""
 
 TRANSFER_NS: Final = 100_000_000
-"""A frame between a client and a node that takes longer to arrive counts as progress, once in this time."""
+"""The interval at which a frame that is still arriving counts as progress between a client and a node."""
 
 
 def read_answer(header: memoryview) -> Welcome | Refusal:
-    """Raises ProtocolError for an invalid answer, and for text that could control a terminal."""
+    """Decode the answer to a handshake.
+
+    Raises ProtocolError for an invalid answer, and for text that could control a terminal.
+    """
     answer = decode_answer(header)
     if isinstance(answer, Refusal) and not answer.text.isprintable():
         raise ProtocolError("handshake", "control characters in a refusal")
@@ -53,11 +62,11 @@ class StreamOwner(Protocol):
 class StreamEnd:
     """A `ports.StreamHandler` that reads frames, and joins what is written in one iteration of the event loop.
 
-    error: why the stream was lost; None: it is open, or the other side closed it.
+    error: why the stream was lost, or None if it is open or the other side closed it.
     """
 
     _decode: Callable[[memoryview, memoryview], codec.WireMessage]
-    """Set when the handshake is complete."""
+    """Decodes a frame into a message. It is set when the handshake is complete."""
 
     def __init__(self, owner: StreamOwner, clock: Clock, handshake_timeout_ns: int) -> None:
         self._owner = owner
@@ -89,7 +98,10 @@ class StreamEnd:
             self.abort()
 
     def _is_transferring(self, now: int) -> bool:
-        """After data has left a frame incomplete: whether that is progress, see `TRANSFER_NS`."""
+        """Whether the same frame has been arriving for another `TRANSFER_NS`, which counts as progress.
+
+        Call this after received data has left a frame incomplete.
+        """
         if self._incomplete_ns is not None and now < self._incomplete_ns + TRANSFER_NS:
             return False
         is_same_frame, self._incomplete_ns = self._incomplete_ns is not None, now
@@ -97,7 +109,9 @@ class StreamEnd:
 
     @property
     def received_bytes(self) -> int:
-        """The number of bytes that have arrived over this connection. A port that does not count them has 0."""
+        """The number of bytes that have arrived over this connection, or 0 if its kind of stream does not count
+        them.
+        """
         return self._received_bytes if self.stream is None else getattr(self.stream, "received_bytes", 0)
 
     def lost(self, error: Exception | None) -> None:
@@ -118,7 +132,7 @@ class StreamEnd:
             self._deadline = None
 
     def identified(self) -> None:
-        """The other side has introduced itself and was accepted. Messages of any size may follow."""
+        """End the handshake after the other side was accepted, and allow frames of the full size."""
         self._handshake_over()
         self._reader.limit = FRAME_BYTES_MAX
         self._decode = codec.Decoder().decode
@@ -148,7 +162,10 @@ class StreamEnd:
         return isinstance(self.stream, OwnStream)
 
     def sent(self) -> asyncio.Future[None]:
-        """Like `flush`, if the stream `sends_later`. It is done when the data has left, or the stream has ended."""
+        """Flush, and return a future that is done when the data has left this process, or the stream has ended.
+
+        Call this only if `sends_later` is true.
+        """
         stream = self.stream
         assert isinstance(stream, OwnStream), "other streams send during `flush`"
         self.flush()
@@ -169,7 +186,7 @@ class StreamEnd:
             self.stream.abort()
 
     def drop_rest(self) -> None:
-        """After `close`: drop what the other side has not received yet."""
+        """Abort a closed stream if it still has unsent data, which would keep it open."""
         if self.stream is not None and self.stream.buffered_bytes:
             self.stream.abort()
 
@@ -179,7 +196,7 @@ class StreamEnd:
 
     @property
     def peer_common_name(self) -> str:
-        """The common name in the peer's certificate; empty: there is none. Only networks with TLS provide it."""
+        """The common name in the peer's certificate, or "" if there is none. Only networks with TLS provide it."""
         return getattr(self.stream, "peer_common_name", "")
 
     @property
@@ -238,9 +255,9 @@ class Dialled(StreamEnd):
 class Accepted(StreamEnd):
     """A stream that another node or a client process opened, to receive from it.
 
-    wants_results: a client that wants the results of its commands.
-    interface: its calls; None: they are those of this node.
-    waits_until_ns: until then, it may wait for one of those results.
+    wants_results: whether this is a client that wants the results of its commands.
+    interface: the calls that the client knows, or None if they are those of this node.
+    waits_until_ns: the time until which the client may be waiting for a result.
     result_index: the last committed entry whose result it has waited for.
     renewals: the request IDs of its latest renewals of leases.
     delivered: called with each message after the handshake.
@@ -281,7 +298,10 @@ class Accepted(StreamEnd):
                 self._report_transfer()
 
     def _report_transfer(self) -> None:
-        """The client cannot ask whether this node lives, because its question would wait behind the request."""
+        """Tell a client that its large request is still arriving, so that it does not leave this node as silent.
+
+        The client cannot ask whether this node lives, because its question would wait behind the request.
+        """
         understands = self.hello is not None and self.hello.rules >= Rule.PROGRESS_REPORTS
         if understands and self._is_transferring(self._clock.now_ns()):
             self.send(Receiving(self._last_command_id))
@@ -299,7 +319,10 @@ class Accepted(StreamEnd):
             self.delivered(self, message)
 
     def write(self, parts: list[bytes]) -> None:
-        """A few bytes of an unknown sender may request many, so nothing is queued beyond the limit."""
+        """Queue a frame, and abort the stream if more than `BUFFERED_BYTES_MAX` are queued.
+
+        The check cannot wait for `flush`, because a few bytes of requests may ask for very large responses.
+        """
         super().write(parts)
         size_bytes = sum(map(len, parts))
         self._out_bytes += size_bytes

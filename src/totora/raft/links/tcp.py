@@ -40,20 +40,26 @@ from .probe import Probe
 from .streams import Accepted, Dialled, StreamEnd
 
 UNIDENTIFIED_MAX: Final = 128
-"""Streams that have not said who they are; beyond that the oldest is dropped."""
+"""The maximum number of accepted streams that have not introduced themselves. Beyond it, the oldest is dropped."""
 
 UNIDENTIFIED_FEW: Final = 4
-"""The same while no file descriptors are left."""
+"""The maximum number of streams that have not introduced themselves, while file descriptors are scarce."""
 
 CLIENTS_MAX: Final = 1_024
 INVITED_MAX: Final = CLIENTS_MAX // 2
-"""Clients move to the leader only while it has fewer. The rest is for tools, and for clients that have no other node."""
+"""The number of clients up to which a leader lets further clients move to it from other nodes.
+
+The rest of `CLIENTS_MAX` is for tools, and for clients that have no other node.
+"""
 
 BACKOFF_MIN_NS: Final = 20_000_000
 BACKOFF_MAX_NS: Final = 1_000_000_000
 
 UNANSWERED_MAX: Final = 4
-"""After this many connections in a row were lost without an answer, the problem is logged. A stopping peer causes fewer."""
+"""The number of connections to a peer that may end in a row without an answer before that is logged.
+
+A peer that is merely stopping causes fewer.
+"""
 
 WARN_EVERY_NS: Final = 60_000_000_000
 
@@ -63,7 +69,8 @@ class _Peer:
 
     listed: its address in the list of members.
     address: the address for the next attempt: the listed one, or the one that the peer has announced.
-    is_unlisted: it is not in the list, and knows later members. The link to it lasts as long as its own connection.
+    is_unlisted: whether it is missing from that list, but knows a later one. The link to it lasts as long as its own
+        connection.
     hello: the latest introduction on its control stream.
     inbound: for each role of which it has opened a stream, whether that is still open.
     """
@@ -93,7 +100,10 @@ class _Peer:
         return self.hello is not None and (self.hello.host, self.hello.port) != (hello.host, hello.port)
 
     def attempt_failed(self, address: Address) -> None:
-        """Try the listed and the announced address in turn, while the peer is connected to this node."""
+        """Choose the address for the next attempt to connect to the peer.
+
+        While the peer is connected to this node, its listed and its announced address are tried in turn.
+        """
         if address == self.listed and self.hello is not None and self.inbound["control"]:
             self.address = self.hello.host, self.hello.port
         else:
@@ -103,11 +113,11 @@ class _Peer:
 class Links:
     """The links of one node over TCP.
 
-    The node is told `link_up` and `link_lost` for a peer in turns. Messages may be lost only together with a stream,
+    The node is told `link_up` and `link_lost` for a peer alternately. Messages may be lost only together with a stream,
     and nothing is queued for a peer that is not connected. The engine relies on that: it sends pending requests again
     at `link_up`, so a stream that was replaced silently would leave them waiting until their deadlines. Responses use
-    the two streams of the peer. So the loss of either is reported, and each new one is reported as a new link, and carries
-    everything that the peer sends after its introduction.
+    the two streams of the peer. So the loss of either is reported, and each new one is reported as a new link, and
+    carries everything that the peer sends after its introduction.
 
     No message is passed on before the handshake has checked the cluster, the member and its data directory, and a
     second process under the same ID is refused while the first one runs. Raft counts votes and acknowledgements by ID,
@@ -128,9 +138,9 @@ class Links:
         self._accepted: dict[Accepted, Hello] = {}
         self._client_buffers = ClientBuffers(self._clock, self._client_evicted)
         self._probes: dict[Accepted, Probe] = {}
-        """For unidentified streams that wait until it is known whether another process with their ID still runs."""
+        """The probe of each new stream that waits to learn whether another process with its node ID still runs."""
         self._received_bytes: Counter[NodeId] = Counter()
-        """Over connections that are closed."""
+        """The bytes that each peer has sent over connections that are now closed."""
         self.unflushed: list[StreamEnd] = []
         self.holding = False
         self._encoded: tuple[Message | None, list[bytes]] = None, []
@@ -140,12 +150,14 @@ class Links:
         self.counters = Counters()
 
     async def start(self, bind: Address) -> Address:
-        """Listen. Returns the bound address. Raises OSError."""
+        """Listen for peers and clients, and return the bound address. Raises OSError."""
         self._listener = await self._network.listen(bind, self._accept)
         return self._listener.address
 
     def set_peers(self, addresses: Mapping[NodeId, Address]) -> None:
-        """The members to connect to, and their latest known addresses."""
+        """Connect to these members at their latest known addresses, and disconnect from those that are no longer
+        listed.
+        """
         for id in [id for id, peer in self._peers.items() if id not in addresses and not peer.is_unlisted]:
             self._forget(id)
         for id, address in addresses.items():
@@ -165,13 +177,13 @@ class Links:
         return peer
 
     def _forget(self, id: NodeId) -> None:
-        """Close all streams. The peer must introduce itself again if it wants a link."""
+        """Close all streams to and from a peer. The peer must introduce itself again if it wants a link."""
         self._drop(self._peers.pop(id))
         for end in [end for end, hello in self._accepted.items() if hello.node_id == id]:
             end.abort()
 
     def send(self, peer: NodeId, message: Message) -> bool:
-        """Send to a peer. False: it is not connected, and the message is dropped, as on any network."""
+        """Send a message to a peer. If it is not connected, drop the message, as any network may, and return False."""
         if peer in self._peers:
             link = self._peers[peer]
             # Large messages have a separate connection, so that heartbeats and responses do not wait behind them.
@@ -184,7 +196,9 @@ class Links:
                     self._encoded = message, codec.encode(message)
                 if end.welcomed:
                     end.write(self._encoded[1])
-                else:  # The peer may have accepted the stream already, and repeated its requests for the last time.
+                # Do not drop the message. The peer may already have accepted the stream and sent its requests again,
+                # and would not repeat them once more.
+                else:
                     end.hold(self._encoded[1])
                 self.counters.sent += 1
                 self.counters.sent_bytes[peer] += sum(map(len, self._encoded[1]))
@@ -196,7 +210,7 @@ class Links:
         client.write(codec.encode(message))
 
     def recheck(self) -> None:
-        """The members have changed. Close the streams of former members."""
+        """Close the streams of former members. Call this when the members have changed."""
         local = self._observer.local()
         for end, hello in list(self._accepted.items()):
             if hello.role != "client" and isinstance(check_hello(hello, local, end.peer_names), Refusal):
@@ -210,7 +224,10 @@ class Links:
                     self._dial_soon(peer)
 
     def recheck_types(self) -> None:
-        """Another version is in force. Close the streams of peers and clients that have other types in it."""
+        """Close the streams of peers and clients whose types do not match the active version.
+
+        Call this when that changes.
+        """
         local = self._observer.local()
         for end, hello in list(self._accepted.items()):
             if has_other_types(hello, local):
@@ -235,7 +252,8 @@ class Links:
             for end in ends:
                 end.drop_rest()
 
-        # Last words leave within a turn of the loop; who does not even take those shall not keep a stream open.
+        # The last messages leave within one iteration of the event loop. A receiver that does not read them must not
+        # keep its stream open.
         self._clock.call_soon(drop_rest)
 
     # -- dialling
@@ -286,7 +304,7 @@ class Links:
         self._update(peer)
 
     def _report_refusal(self, peer: _Peer, refusal: Refusal, cause: str | None = None) -> None:
-        """There will be no link until an operator corrects something. Report the reason, and try less often."""
+        """Report why there can be no link to a peer until an operator corrects something, and dial it less often."""
         self._observer.refused(peer.id, refusal)
         self._log_limited((cause or refusal.code, peer.id), f"node {peer.id}", refusal.text)
         peer.backoff_ns = BACKOFF_MAX_NS
@@ -329,7 +347,7 @@ class Links:
             self, self._clock, self._settings.handshake_timeout_ns, self._on_hello, self._client_sent
         )
         if self._closed:
-            end.abort()  # It was on its way when the listener was closed.
+            end.abort()  # The connection was being accepted when the listener was closed.
             return end
         self._unidentified[end] = None
         if len(self._unidentified) > (UNIDENTIFIED_MAX if self._has_room() else UNIDENTIFIED_FEW):
@@ -392,7 +410,11 @@ class Links:
             self._update(peer)
 
     def _inbound_opened(self, peer: _Peer, role: str) -> None:
-        """The peer's former stream of this role has ended, even if this node has not noticed that. Call `_update` after this."""
+        """Record a new stream from a peer. Call `_update` afterwards.
+
+        Any former stream of this role has ended, even if this node has not noticed that. So the link is first reported
+        as lost. Otherwise requests whose responses were lost with that stream would not be sent again.
+        """
         if role in peer.inbound:
             peer.inbound[role] = False
             self._update(peer)
@@ -419,7 +441,7 @@ class Links:
         end.close()
 
     def _connect_back(self, hello: Hello) -> None:
-        """A peer has opened its control stream. Complete the link without waiting for the next attempt."""
+        """Dial a peer at once that has opened its control stream, instead of waiting for the next planned attempt."""
         announced = hello.host, hello.port
         peer = self._peers.get(hello.node_id)
         if peer is None:
@@ -451,7 +473,11 @@ class Links:
         }
 
     def _probe(self, end: Accepted, hello: Hello, other: Hello) -> None:
-        """Refuse a stream if the `other` process still runs. Its open streams prove nothing: its host may have lost power."""
+        """Refuse a stream if the `other` process still runs.
+
+        That process is asked over a new connection. Its open streams prove nothing, because its host may have lost
+        power.
+        """
 
         def probed(welcome: Welcome | None) -> None:
             del self._probes[end]
@@ -579,7 +605,7 @@ class Links:
     def received_bytes(self) -> dict[NodeId, int]:
         """The number of bytes that each peer has sent over TCP since the start."""
         total = Counter(self._received_bytes)
-        for end, hello in self._accepted.copy().items():  # A collector calls this from another thread.
+        for end, hello in self._accepted.copy().items():  # Metrics call this from another thread.
             if hello.role != "client":
                 total[hello.node_id] += end.received_bytes
         return dict(total)
@@ -592,7 +618,9 @@ class Links:
 
 
 def _why_unanswered(end: Dialled) -> str | None:
-    """What to say if this happens repeatedly; None: the peer has answered, or is down."""
+    """Return what to log if streams to a peer keep ending like this one, or None if the peer has answered or is
+    down.
+    """
     if isinstance(end.error, DialFailed):
         return str(end.error)
     if end.opened and not end.answered:
@@ -601,7 +629,9 @@ def _why_unanswered(end: Dialled) -> str | None:
 
 
 def _repeats_start(before: Hello, hello: Hello) -> bool:
-    """Whether a directory has forgotten an earlier start, which it had counted."""
+    """Whether a peer has restarted without a higher count of starts, which means that its data directory is an old
+    copy.
+    """
     is_restarted = hello.store_id == before.store_id and not is_same_process(before, hello)
     return is_restarted and hello.incarnation <= before.incarnation
 

@@ -32,15 +32,19 @@ HOSTS_MAX: Final = 256
 """Number of hosts whose normalized address is cached: each datagram needs two of them."""
 
 LOOK_UP_NS: Final = 5_000_000_000
-"""During this time the name of a member may still be unresolved, so datagrams in its name are ignored and not rejected."""
+"""How long the hostname of a new peer may take to be resolved.
+
+Meanwhile its datagrams seem to come from a wrong address, so they are ignored instead of refused.
+"""
 
 
 class _Member:
     """What a node knows about the link to a peer.
 
     known_ns: since when the address is known.
-    heard_ns: the time of the latest datagram; None: there was none, or none since the link was closed.
-    store_id, incarnation, hello: the values in that datagram. is_unlisted: as with streams.
+    heard_ns: the time of the latest datagram, or None if there was none since the link was created or closed.
+    store_id, incarnation, hello: the values in that datagram.
+    is_unlisted: whether the peer is missing from this node's list of members, but knows a later one.
     """
 
     def __init__(self, id: NodeId, address: Address, now: int, *, is_unlisted: bool = False) -> None:
@@ -57,7 +61,7 @@ class _Member:
 
 
 def _plain(address: Address) -> Address:
-    """One spelling for each address, because IPv6 has many."""
+    """Normalize an address for comparisons, because an IPv6 address can be written in many ways."""
     return _plain_host(address[0]), address[1]
 
 
@@ -70,7 +74,9 @@ def _plain_host(host: str) -> str:
 
 
 def _is_replaying(local: Local, hello: Hello) -> bool:
-    """Whether this node is joining, and has only earlier configurations than the sender, whose addresses may be outdated."""
+    """Whether this node is joining and has an older list of members than the sender, so that its addresses may be
+    outdated.
+    """
     return local.cluster_id is None and local.configuration.version < hello.membership
 
 
@@ -106,7 +112,10 @@ class UdpLinks(Links):
             self._send_hello(known)
 
     def send(self, peer: NodeId, message: Message) -> bool:
-        """Send to a peer. False: it does not hear this node, or the message is too large, and the message is dropped."""
+        """Send a message to a peer.
+
+        Returns False if it is dropped, because the link is down or the message is too large.
+        """
         member = self._members.get(peer)
         if member is not None and member.up and self._send(member, message):
             self.counters.sent += 1
@@ -115,7 +124,7 @@ class UdpLinks(Links):
         return False
 
     def recheck(self) -> None:
-        """The members have changed. Close the links to former members."""
+        """Close the links to former members. Call this when the members have changed."""
         local = self._observer.local()
         for member in self._members.values():
             listed = local.member(member.id)
@@ -174,7 +183,7 @@ class UdpLinks(Links):
         for member in list(self._members.values()):
             if member.heard_ns is not None:
                 if late_ns > self._silence_ns // 2:
-                    member.heard_ns = now  # This process was held up, and so was its hearing.
+                    member.heard_ns = now  # This process was paused, so the silence is not the peer's fault.
                 elif now - member.heard_ns > self._silence_ns:
                     self._timed_out(member)
                     if member.is_unlisted:
@@ -246,8 +255,10 @@ class UdpLinks(Links):
     def _check_source(
         self, source: Address, hello: Hello, member: _Member | None, local: Local
     ) -> Refusal | None:
-        """Without connections, two senders cannot be told apart. So the address must be that of the member, and only one data
-        directory may use it.
+        """Return why a datagram cannot come from the member that it names, or None if it can.
+
+        Without connections, two senders cannot be told apart. So the address must be that of the member, and only one
+        data directory may use it.
         """
         id = hello.node_id
         if member is None or source != _plain(member.address):
@@ -288,7 +299,11 @@ class UdpLinks(Links):
             self._datagrams.send(source, answer)
 
     def _refused(self, source: Address, datagram: Datagram, refusal: Refusal) -> None:
-        """A peer rejects this node. A member only reports that, because the sender may belong to another cluster."""
+        """Handle a datagram in which a peer rejects this node.
+
+        A node that belongs to a cluster never closes a working link for it, because the sender may belong to another
+        cluster.
+        """
         member = self._members.get(datagram.sender)
         if member is None or source != _plain(member.address):
             self.counters.refused += 1
@@ -304,7 +319,7 @@ class UdpLinks(Links):
             )
 
     def _on_hello(self, end: Accepted, hello: Hello) -> None:
-        """Only streams of clients are accepted."""
+        """Accept the TCP stream of a client, but refuse that of a node, which must use UDP."""
         local = self._observer.local()
         refusal = check_hello(hello, local, end.peer_names)
         if hello.role == "client" or isinstance(refusal, Refusal):
@@ -321,7 +336,9 @@ class UdpLinks(Links):
             self._observer.refused(hello.node_id, Refusal("transport", f"it {why}"))
 
     def _client_sent(self, end: Accepted, message: WireMessage) -> None:
-        """A request of a client may have to be forwarded to the leader in one datagram."""
+        """Pass on a client's message, but reject a proposal that could not be forwarded to the leader in one
+        datagram.
+        """
         limit_bytes = self._settings.batch_limit_bytes
         if isinstance(message, Propose) and HEADER_BYTES + len(message.body) > limit_bytes:
             self.counters.received += 1
