@@ -27,14 +27,20 @@ SHARED_BYTES: Final = 16
 
 CHECK_NS: Final = 50_000_000
 PAUSE_NS: Final = 250_000_000
-"""Each check stops the time for this long. So it also continues if the process with the debugger is killed."""
+"""How long the time stands still after each check that finds a waiting debugger.
+
+The pause ends by itself, so that the time also continues if the process with the debugger is killed.
+"""
 
 _PROMPTS: Final = {"interaction": "pdb.py", "do_wait_suspend": "pydevd.py"}
 """The functions in which a thread waits for the developer, and their files. debugpy contains pydevd."""
 
 
 def _is_at_prompt(frame: FrameType | None) -> bool:
-    """A call of totora that the developer makes at the prompt needs the time to pass."""
+    """Whether the thread with this innermost frame waits at the prompt of a debugger.
+
+    A call of totora that the developer makes at the prompt does not count, because it needs the time to pass.
+    """
     while frame is not None and not str(frame.f_globals.get("__name__")).startswith("totora."):
         if frame.f_code.co_filename.endswith(_PROMPTS.get(frame.f_code.co_name, ())):
             return True
@@ -43,7 +49,7 @@ def _is_at_prompt(frame: FrameType | None) -> bool:
 
 
 class Breakpoints:
-    """Watches the threads of this process until `close`.
+    """A source of time that stands still while a thread waits in a debugger. It watches the threads until `close`.
 
     memory: has the time of the last pause and the sum of all pauses, for all processes that share it.
     """
@@ -80,7 +86,9 @@ class Breakpoints:
 
 
 def dev_ports(real: Callable[[], Ports]) -> Ports:
-    """These ports with the time of `totora run --dev`, if this process knows its file."""
+    """Return the ports from `real`, with a clock that stops at breakpoints if this process belongs to `totora run
+    --dev`.
+    """
     try:
         breakpoints = _shared_in(os.environ.get(DEV_CLOCK, ""), this_process())
     except (OSError, ValueError):
@@ -97,7 +105,10 @@ def _shared_in(path: str, process: int) -> Breakpoints:
 
 
 class PausingClock(LoopClock):
-    """`ports.Clock` with that time, on the running event loop. The wall clock stays the real one."""
+    """A `ports.Clock` on the running event loop that stands still while a debugger waits.
+
+    Its wall clock keeps running.
+    """
 
     def __init__(self, breakpoints: Breakpoints) -> None:
         super().__init__(asyncio.get_running_loop())

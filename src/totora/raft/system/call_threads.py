@@ -17,7 +17,7 @@ from .interpreter import SHARING, frame_of
 from .native_threads import mark_own_thread, new_lock, start_thread, unpatched
 
 CHECK_S: Final = 0.5
-"""The interval of `watch`."""
+"""The interval at which `RealCallThreads.watch` calls its check."""
 
 
 def place_of(thread: int) -> str:
@@ -26,7 +26,7 @@ def place_of(thread: int) -> str:
 
 
 def this_thread() -> int:
-    """With gevent, `threading.get_ident` gives the number of a greenlet."""
+    """Return the ID of the native thread. With gevent, `threading.get_ident` would give that of a greenlet."""
     ident: int = unpatched("_thread", "get_ident")()
     return ident
 
@@ -38,7 +38,7 @@ def _taken_lock() -> threading.Lock:
 
 
 class RealCallThreads:
-    """`ports.CallThreads` for a node on this event loop. Jobs have the context variables of its start."""
+    """Implements `ports.CallThreads` with real threads. Jobs run with the context variables of the node's start."""
 
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
         self._loop: Final = loop
@@ -85,7 +85,7 @@ class _Watch:
 
 
 class _CallThread:
-    """`ports.CallThread`. The thread starts with the first job."""
+    """Implements `ports.CallThread` with a real thread, which starts with the first job."""
 
     def __init__(
         self, loop: asyncio.AbstractEventLoop, context: Context, on_close: Callable[[_CallThread], object]
@@ -93,7 +93,7 @@ class _CallThread:
         self._loop, self._context, self._on_close = loop, context, on_close
         self._begin: Final = _taken_lock()
         self._end: Final = _taken_lock()
-        """Released for the caller that waits. Whoever does that sets `_is_awaited` to False."""
+        """The lock on which a caller waits for the end of its job. Whoever releases it sets `_is_awaited` to False."""
         self._state: Final = new_lock()
         self._job: Callable[[], None] | None = None
         self._on_end: Callable[[], None] | None = None
@@ -115,7 +115,10 @@ class _CallThread:
             self._end.acquire()
 
     def _start(self, job: Callable[[], None]) -> bool:
-        """Returns whether the thread has got the job."""
+        """Pass a job to the thread, starting that if needed, and return whether the thread has got it.
+
+        If no thread can be started, the job runs here instead. After `close`, it does not run.
+        """
         if not self._is_started and not self._is_closed:
             try:
                 start_thread(self._serve, "totora-call")
@@ -160,7 +163,7 @@ class _CallThread:
             self._end.release()
 
     def interrupt(self) -> None:
-        """The job notices that by itself."""
+        """Do nothing, because a job in a real thread notices by itself that it was interrupted."""
 
     def place(self) -> str:
         return place_of(self._ident)

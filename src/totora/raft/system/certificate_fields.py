@@ -1,4 +1,7 @@
-"""Reads the names and dates of an X.509 certificate (RFC 5280, 4.1). The `ssl` module does that only for the other side's."""
+"""Reads the names and dates of an X.509 certificate (RFC 5280, 4.1).
+
+The `ssl` module does that only for the certificate of the other side.
+"""
 
 from __future__ import annotations
 
@@ -18,14 +21,17 @@ _SUBJECT_KEY_ID: Final = b"\x55\x1d\x0e"
 _AUTHORITY_KEY_ID: Final = b"\x55\x1d\x23"
 _KEY_ID: Final = 0x80
 _ENCODINGS: Final = {0x14: "latin-1", 0x1C: "utf-32-be", 0x1E: "utf-16-be"}
-"""The encodings of strings by their tags. Others are UTF-8."""
+"""The encodings of ASN.1 strings, by their tags. All other strings are read as UTF-8."""
 
 
 class Certificate(NamedTuple):
-    """name: its common name. subject, issuer: the encoded names. begins_s, ends_s: seconds since 1970.
+    """The fields of an X.509 certificate that totora needs.
 
-    key_id, issuer_key_id: they tell CAs with the same name apart. Empty: it has none.
-    der: all of it.
+    name: its common name.
+    subject, issuer: the encoded names.
+    begins_s, ends_s: its period of validity, in seconds since 1970.
+    key_id, issuer_key_id: the key identifiers, which tell CAs with the same name apart. They may be empty.
+    der: the whole encoded certificate.
     """
 
     name: str
@@ -38,7 +44,10 @@ class Certificate(NamedTuple):
     der: bytes
 
     def names_as_issuer(self, other: Certificate) -> bool:
-        """The signature is not checked, so both must come from the operator's own files."""
+        """Whether this certificate names `other` as its issuer.
+
+        The signature is not checked, so both must come from the operator's own files.
+        """
         has_other_key = self.issuer_key_id and other.key_id and self.issuer_key_id != other.key_id
         return self.issuer == other.subject and not has_other_key
 
@@ -52,7 +61,7 @@ def certificates_in(pem: bytes) -> Iterator[Certificate]:
 
 
 def read_certificate(der: bytes) -> Certificate | None:
-    """None: it cannot be read. Nothing is verified."""
+    """Parse a certificate in DER without verifying it. Returns None if it cannot be read."""
     try:
         fields = list(_values(_first(_first(der))))
         _, _, (_, issuer), (_, validity), (_, subject), *_ = fields[fields[0][0] == _VERSION :]
@@ -81,7 +90,7 @@ def _first(data: bytes) -> bytes:
 
 
 def _key_ids(extensions: bytes | None) -> tuple[bytes, bytes]:
-    """Those of the subject and of the issuer (RFC 5280, 4.2.1.1 and 4.2.1.2)."""
+    """Return the key identifiers of a certificate's subject and of its issuer (RFC 5280, 4.2.1.1 and 4.2.1.2)."""
     own = issuer = b""
     for _, extension in _values(_first(extensions)) if extensions else ():
         (_, kind), *_, (_, value) = _values(extension)
@@ -93,7 +102,7 @@ def _key_ids(extensions: bytes | None) -> tuple[bytes, bytes]:
 
 
 def _seconds(tag: int, text: bytes) -> int:
-    """A year with two digits is from 1950 to 2049."""
+    """Convert a date of a certificate to seconds since 1970. A year with two digits is from 1950 to 2049."""
     if tag == _UTC_TIME:
         text = (b"19" if text >= b"50" else b"20") + text
     return calendar.timegm((int(text[:4]), *(int(text[at : at + 2]) for at in range(4, 14, 2))))

@@ -13,12 +13,18 @@ from typing import Any, Final, Protocol, cast
 from ...ports import Timer
 
 SLEEP_CHECK_NS: Final = 1_000_000_000
-"""The timers of an event loop stand still while the host sleeps. Ours are at most this late afterwards."""
+"""How often `LoopClock` checks whether the host has slept.
+
+The timers of an event loop stand still during sleep. With this check, they are at most this late afterwards.
+"""
 
 SLEEP_MIN_NS: Final = 100_000_000
 
 HAS_EARLY_TIMERS: Final = time.get_clock_info("monotonic").resolution > 1e-3
-"""asyncio runs a timer as soon as it is due within the resolution of this clock, which is 16 ms on Windows."""
+"""Whether asyncio may run timers noticeably early, because the monotonic clock is coarse.
+
+asyncio runs a timer as soon as it is due within the resolution of this clock, which is 16 ms on Windows.
+"""
 
 
 def _time_source() -> Callable[[], int]:
@@ -33,7 +39,7 @@ def _time_source() -> Callable[[], int]:
 
 
 def _awake_source() -> Callable[[], int]:
-    """`time.monotonic_ns`, under a name that freezegun does not replace."""
+    """Return an equivalent of `time.monotonic_ns` that freezegun does not replace in users' tests."""
     if sys.platform == "linux":
         return partial(time.clock_gettime_ns, time.CLOCK_MONOTONIC)
     elif sys.platform == "darwin":
@@ -54,12 +60,19 @@ class _CallSoon(Protocol):
 
 
 class LoopClock:
-    """`ports.Clock` on an event loop. A timer runs one iteration after it is due, after everything that had arrived by then."""
+    """Implements `ports.Clock` on an event loop.
+
+    A timer runs one iteration after it is due, so that all data that has arrived by then is handled first. Otherwise a
+    timeout could fire while the awaited message is already in the socket.
+    """
 
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
         self._loop = loop
         self._context = copy_context()
-        """That of the start. Timers set further timers, so they must not keep the variables of a caller alive."""
+        """The context variables at the creation of the clock, with which all timers run.
+
+        Timers set further timers, so with a caller's context they would keep its variables alive.
+        """
         # Not methods: these are called at each step of a commit.
         self.now_ns: Callable[[], int] = _time_source()
         self.awake_ns: Callable[[], int] = awake_ns
@@ -86,7 +99,7 @@ class LoopClock:
         return self.now_ns() - self.awake_ns()
 
     def _check_sleep(self, before_ns: int) -> None:
-        """Set the distant timers again if the host has slept, and repeat this while there are any."""
+        """Set the long timers again if the host has slept, and repeat this check while there are any."""
         if (slept_ns := self._slept_ns()) - before_ns > SLEEP_MIN_NS:
             before_ns = slept_ns
             for timer, when_ns in self._distant.items():

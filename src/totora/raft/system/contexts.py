@@ -14,7 +14,7 @@ KEPT: Final[list[ContextVar[Any]]] = []
 
 
 def background_context() -> Context:
-    """A context with only these variables of the current one."""
+    """Return a context for background work, with only those variables of the current one that are in `KEPT`."""
     current, context = copy_context(), Context()
     for variable in KEPT:
         if variable in current:

@@ -11,7 +11,10 @@ from .files import file_calls
 
 
 class _WrittenThrough(bytearray):
-    """Each assignment also writes the file. With a mapped file, a full copy-on-write disk would end the process instead."""
+    """A byte array that writes itself to a file after each assignment.
+
+    A memory-mapped file would not do, because it would end the process on a full copy-on-write disk.
+    """
 
     file: int
 
@@ -24,7 +27,10 @@ class _WrittenThrough(bytearray):
 
 
 class FileNote:
-    """`ports.CrashNote` in a data directory. It is never synced, so a power failure may leave any content."""
+    """Implements `ports.CrashNote` with a file in a data directory.
+
+    It is never synced, so a power failure may leave any content.
+    """
 
     def __init__(self, directory: str) -> None:
         self._path: Final = os.path.join(directory, ATTEMPTS)

@@ -1,4 +1,4 @@
-"""`UdpSocket`: datagrams for `network`."""
+"""`UdpSocket`: sends and receives the UDP datagrams of a node."""
 
 from __future__ import annotations
 
@@ -50,11 +50,11 @@ class UdpSocket:
             except (BlockingIOError, InterruptedError):
                 return
             except OSError:
-                continue  # An earlier send was refused at the other end: nothing to read, nothing lost.
+                continue  # The error concerns an earlier datagram that the other host has refused.
             address = (source[0], source[1])
             try:
                 self._received(self._named.get(address, address), data)
-            except Exception as error:  # costs this datagram, never the loop
+            except Exception as error:  # An error loses only this datagram.
                 peer = format_address(address)
                 log_event(logging.ERROR, "datagram_failed", {"peer": peer}, error=error)
             if self._closed:
@@ -68,7 +68,7 @@ class UdpSocket:
             self._look_up(to)
             address = self._found.get(to)
         if address is not None:
-            with contextlib.suppress(OSError):  # A datagram may be lost: who sent it asks again.
+            with contextlib.suppress(OSError):  # Datagrams may be lost anyway, so their senders retry.
                 self._sock.sendto(data, address)
 
     def _look_up(self, name: Address) -> None:
@@ -84,7 +84,7 @@ class UdpSocket:
         try:
             found = await look_up(name, socket.SOCK_DGRAM, family=family)
         except (OSError, RuntimeError):  # RuntimeError: no thread can be started at the end of the process.
-            return  # Its host may be about to come up: the last answer counts until then.
+            return  # The host may be about to start. Until then, its last known address is used.
         host, port = found[0][4][:2]
         self._found[name] = (str(host), int(port))
         self._named = {address: name for name, address in self._found.items()}

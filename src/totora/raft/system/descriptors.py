@@ -17,16 +17,19 @@ from typing import Final, TypeVar
 
 KEPT: Final = 32
 FOR_FILES: Final = 8
-"""The number of descriptors that connections leave to the files of the log and snapshots."""
+"""The number of reserved descriptors that connections must not use, because the log and snapshots need them."""
 
 SPARE: Final = 8
-"""The number of descriptors that clients of a node leave to its other ports, beside the reserved ones."""
+"""The number of descriptors that must be free, beside the reserved ones, for a node to accept another client.
+
+They are left to its other ports.
+"""
 
 LIMITS: Final = (65_536, 10_240)
 """The limits for open files to request. macOS refuses more than the second one, although it reports no limit."""
 
 WINDOWS_FILES_MAX: Final = 8_192
-"""The fixed limit of the C library of Windows. Sockets do not count there."""
+"""The fixed limit of open files in the C library of Windows. Sockets do not count there."""
 
 _NONE_LEFT: Final = (errno.EMFILE, errno.ENFILE)
 
@@ -38,14 +41,14 @@ _nodes = 0
 
 
 def open_files_max() -> int:
-    """The number of descriptors that this process may have. Negative: there is no limit."""
+    """The number of descriptors that this process may have, or a negative number if there is no limit."""
     if sys.platform == "win32":
         return WINDOWS_FILES_MAX
     return os.sysconf("SC_OPEN_MAX")
 
 
 def hold() -> None:
-    """A node begins to listen. Reserve descriptors until `release`."""
+    """Reserve descriptors for a node that begins to listen, until it calls `release`."""
     global _nodes
     with _lock:
         _nodes += 1
@@ -53,7 +56,7 @@ def hold() -> None:
 
 
 def release() -> None:
-    """A node has stopped listening. After the last one, all reserved descriptors are closed."""
+    """End the reservation of a node that has stopped listening. The last such call closes the reserved descriptors."""
     global _nodes
     with _lock:
         _nodes -= 1
@@ -62,7 +65,10 @@ def release() -> None:
 
 
 def refill() -> bool:
-    """Reserve the full number of descriptors again. False: there are not enough, so no further client can be accepted."""
+    """Reserve the full number of descriptors again.
+
+    Returns False if there are not enough, so no further client can be accepted.
+    """
     with _lock:
         try:
             while _nodes and len(_held) < KEPT:
@@ -144,7 +150,7 @@ def raise_limit() -> None:
 
 
 def _forget() -> None:
-    """A forked child runs no node."""
+    """Close the reserved descriptors in a forked child, which runs no node."""
     global _lock, _nodes
     _lock, _nodes = threading.Lock(), 0
     while _held:

@@ -35,7 +35,9 @@ class Dialler:
     async def connect(
         self, address: Address, connect_to: Callable[[AddrInfo], Coroutine[Any, Any, bool]]
     ) -> None:
-        """Connect to the first address that answers. connect_to: returns False if another address was faster.
+        """Connect to the first address that answers.
+
+        connect_to: connects to one address, and returns False if another one was faster.
 
         Raises OSError with the reason of the last attempt.
         """

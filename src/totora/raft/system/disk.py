@@ -16,19 +16,22 @@ from .forking import keep_from_children
 from .platforms import IS_POSIX
 
 PARTS_MAX: Final = 1_024
-"""What every system takes in one call."""
+"""The maximum number of buffers for one call of `pwritev`, which every system accepts."""
 
 _DSYNC: Final[int] = getattr(os, "RWF_DSYNC", 0)
-"""Writing and syncing in one call: where the interpreter is busy, a thread waits for its lock after each."""
+"""The flag with which `pwritev` also syncs, or 0 if the system has none.
+
+One call is faster than two, because a thread must wait for the GIL after each while the interpreter is busy.
+"""
 
 _UNSUPPORTED: Final = (errno.EOPNOTSUPP, errno.ENOTSUP, errno.EINVAL, errno.ENOSYS, errno.ENOTTY)
-"""How kernels and file systems say that they do not know a flag or an operation; nothing was done then."""
+"""The error codes for a flag or an operation that a kernel or file system does not support. Nothing was done then."""
 
 _NO_LINKS: Final = (*_UNSUPPORTED, errno.EPERM, errno.EMLINK)
-"""How file systems without hard links refuse one."""
+"""The error codes with which a file system refuses to create a hard link."""
 
 _OF_THE_FILE_SYSTEM: Final = "lost+found"
-"""A directory at the root of ext2, ext3 and ext4 volumes."""
+"""A directory at the root of ext2, ext3 and ext4 volumes. It is hidden, so that a new volume counts as empty."""
 
 
 def _sync(descriptor: int) -> None:
@@ -38,7 +41,7 @@ def _sync(descriptor: int) -> None:
 
 
 def _sync_drive(descriptor: int) -> bool:
-    """On macOS, `fsync` leaves data in the cache of the drive. Another command writes it to the disk.
+    """Sync a file with the command `F_FULLFSYNC` on macOS, where `fsync` leaves data in the cache of the drive.
 
     Returns False on other systems, and for file systems that do not support the command.
     """
@@ -71,12 +74,12 @@ def _pwritev(descriptor: int, parts: Sequence[bytes | memoryview], offset: int, 
 
 
 class RealFile:
-    """`ports.File` on a file descriptor."""
+    """Implements `ports.File` with a file descriptor."""
 
     def __init__(self, descriptor: int) -> None:
         self._descriptor = descriptor
         self._syncs_while_writing: bool | None = None
-        """Not known before the first synced write."""
+        """Whether one system call can both write and sync this file. It is None before the first synced write."""
 
     def pread(self, size_bytes: int, offset: int) -> bytes:
         pieces = []
@@ -123,7 +126,7 @@ class RealFile:
                 if error.errno not in _UNSUPPORTED:
                     raise
         if self.size() < size_bytes:
-            # The file system cannot reserve room. It turns out to be full when the file is written.
+            # The file system cannot reserve space, so a full disk is noticed only at a write.
             os.ftruncate(self._descriptor, size_bytes)
 
     def sync(self) -> None:
@@ -141,7 +144,7 @@ class RealFile:
 
 
 class FlockLock:
-    """`ports.Lock` on file descriptors."""
+    """Implements `ports.Lock` with locked file descriptors, and releases the lock by closing them."""
 
     def __init__(self, *descriptors: int) -> None:
         self._descriptors = list(descriptors)
@@ -155,7 +158,7 @@ class FlockLock:
 
 
 class RealDisk:
-    """`ports.Disk` on a directory.
+    """Implements `ports.Disk` with a directory of the file system.
 
     read_only: open files for reading only.
     hidden: files of other programs. They are not listed, so a directory with only these counts as empty.

@@ -31,16 +31,24 @@ WARN_AT: Final = 5 / 6
 WARN_EVERY_S: Final = 24 * 3600.0
 
 CHECK_EVERY_S: Final = 60.0
-"""How often the files are examined without a new connection."""
+"""How often the certificate files are examined without a new connection."""
 
 CHECK_FAULT_EVERY_S: Final = 2.0
-"""A fault should end soon after a renewal."""
+"""How often certificate files are examined while they have a problem, so that its report ends soon after a renewal."""
 
 CHECK_VALID_S: Final = 3 * CHECK_EVERY_S
-"""An older result is of a watch that no longer runs: its event loop was closed, or it is in the parent of this process."""
+"""How long the result of a check of certificates is reported.
+
+An older result comes from a watch that no longer runs: its event loop was closed, or it is in the parent of this
+process.
+"""
 
 AUTHORITIES_MAX: Final = 16
-"""A context with more CAs has a public bundle, in which some always expire. Only the CA of its own certificate is watched."""
+"""The number of CAs in a TLS context up to which all are watched for expiry.
+
+A context with more has a public bundle, in which some always expire. Then only the CA of its own certificate is
+watched.
+"""
 
 
 class _Watched(NamedTuple):
@@ -62,14 +70,20 @@ class _Watched(NamedTuple):
 
 
 _own_warnings: Final[WeakKeyDictionary[asyncio.AbstractEventLoop, RateLimiter]] = WeakKeyDictionary()
-"""The ports of a node often share certificates, and warn about them only once."""
+"""The rate limiter for expiry warnings of each event loop.
+
+The ports of a node often share certificates, and would otherwise each warn about them.
+"""
 
 _checked: Final[dict[CertificateWatch, tuple[float, CertificateState]]] = {}
-"""The last result of each watch that is held, with its monotonic time."""
+"""The last result of each `CertificateWatch` that is in use, with its monotonic time."""
 
 
 def certificates_in_use() -> list[CertificateState]:
-    """`Ports.certificates`. Any thread may call it."""
+    """Return the state of the certificates that this process uses, for `Ports.certificates`.
+
+    Any thread may call this.
+    """
     return [state for at_s, state in _checked.copy().values() if time.monotonic() - at_s < CHECK_VALID_S]
 
 
@@ -86,7 +100,7 @@ class CertificateWatch:
         self._peer_warnings = RateLimiter(int(WARN_EVERY_S * 1e9))
 
     def hold(self) -> None:
-        """A port or a connection is open. Call `release` when it is closed."""
+        """Watch the certificates on behalf of an open port or connection. Call `release` when that is closed."""
         self._users += 1
         if self._users == 1 and self._contexts:
             self._check()
@@ -98,7 +112,7 @@ class CertificateWatch:
             _checked.pop(self, None)
 
     def connected(self, certificate: Mapping[str, Any]) -> None:
-        """The other side has shown this certificate, in the form of `getpeercert`."""
+        """Warn if the certificate that the other side has shown expires soon. It has the format of `getpeercert`."""
         names = ", ".join(value for kind, value in certificate.get("subjectAltName", ()) if kind == "DNS")
         begins_s, ends_s = (ssl.cert_time_to_seconds(certificate[name]) for name in ("notBefore", "notAfter"))
         _warn_if_due(_Watched(names or "a client", begins_s, ends_s), self._peer_warnings)
@@ -151,7 +165,7 @@ def _shown(context: ssl.SSLContext) -> list[Certificate]:
     client = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     client.check_hostname, client.verify_mode = False, ssl.CERT_NONE
     up, down = ssl.MemoryBIO(), ssl.MemoryBIO()
-    with suppress(ssl.SSLError, ValueError):  # It is that of a client, or refuses this one too early.
+    with suppress(ssl.SSLError, ValueError):  # The context is a client's, or refuses this client too early.
         ends = client.wrap_bio(down, up), context.wrap_bio(up, down, server_side=True)
         for end in (*ends, *ends, ends[0]):
             with suppress(ssl.SSLError):

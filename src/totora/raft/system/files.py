@@ -66,7 +66,7 @@ else:
 
 
 def spare_bytes_of(total_bytes: int) -> int:
-    """The space that should stay free on a disk of this size. It gives an operator time."""
+    """The space that should stay free on a disk of this size. It gives an operator time to react."""
     return min(int(SPARE_SHARE * total_bytes), SPARE_BYTES_MAX)
 
 

@@ -18,24 +18,30 @@ from contextlib import suppress
 from typing import Final
 
 _kept: Final[dict[int, object]] = {}
-"""By descriptor, which file or connection it was: the number may belong to something else by the time of a fork."""
+"""The identity of each file or connection that forked children must close, by its descriptor.
+
+The number alone is not enough, because it may belong to something else by the time of a fork.
+"""
 
 _sockets: Final = weakref.WeakSet[socket.socket]()
 
 
 def keep_from_children(descriptor: int) -> None:
     """Close this file or connected socket in every child that is forked from now on."""
-    if sys.platform != "win32":  # It does not fork, and its sockets are no files.
+    if sys.platform != "win32":  # Windows does not fork, and its sockets are no files.
         _kept[descriptor] = _identity(descriptor)
 
 
 def keep_socket_from_children(sock: socket.socket) -> None:
-    """The same for a socket without a connection, which has no identity on macOS. Its object knows whether it is open."""
+    """Close this unconnected socket in every child that is forked from now on.
+
+    On macOS, its descriptor would not identify it. So its object is remembered, which knows whether it is open.
+    """
     _sockets.add(sock)
 
 
 def _identity(descriptor: int) -> object:
-    """What tells this file or connection from all others; None: nothing does."""
+    """Return a value that tells this file or connection from all others, or None if there is no such value."""
     status = os.fstat(descriptor)
     if sys.platform == "win32" or status.st_ino or not stat.S_ISSOCK(status.st_mode):
         return status.st_dev, status.st_ino
@@ -61,7 +67,11 @@ def _inherited() -> Iterator[int]:
 
 
 def _close_inherited() -> None:
-    """Runs in the child. /dev/null takes the place of each descriptor, because objects of the parent may still close it."""
+    """Close the files and sockets of totora in a forked child.
+
+    /dev/null takes the place of each descriptor. Objects that were inherited from the parent may still close that
+    number, and would otherwise close an unrelated file.
+    """
     inherited = list(_inherited())
     null = os.open(os.devnull, os.O_RDWR)
     for descriptor in inherited:
@@ -74,7 +84,9 @@ def _close_inherited() -> None:
 if sys.platform != "win32":
 
     class _Fork(threading.local):
-        """A child with totora's handlers would survive `terminate()`, for which a pool of processes then waits for ever.
+        """Resets the signal handlers of totora in a forked child.
+
+        A child with totora's handlers would survive `terminate()`, for which a pool of processes then waits for ever.
 
         The forking thread blocks these signals meanwhile, so that the child loses none that arrives before the reset.
         """

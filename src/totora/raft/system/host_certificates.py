@@ -30,8 +30,9 @@ _KEY: Final = "_totora_host_check"
 class HostCheck:
     """What a certificate needs besides the signature of the CA.
 
-    common_names, hosts: it must have one of these common names, and be valid for one of these hosts; empty: any.
-    checks_source: False: a node may connect from any address, for example through NAT.
+    common_names, hosts: it must have one of these common names, and be valid for one of these hosts. An empty tuple
+        allows any.
+    checks_source: False lets a node connect from any address, for example through NAT.
     """
 
     common_names: tuple[str, ...] = ()
@@ -46,7 +47,7 @@ class HostCheck:
         vars(context)[_KEY] = self
 
     async def refusal(self, certificate: Mapping[str, Any], source: str | None) -> str | None:
-        """Why a certificate is refused; None: it is not.
+        """Return why a certificate is refused, or None if it is accepted.
 
         source: the IP address of the other side if it has opened the connection.
         """
@@ -68,7 +69,10 @@ class HostCheck:
 
 
 def host_contexts(certificate: Path, key: Path, authority: Path) -> tuple[ssl.SSLContext, ssl.SSLContext]:
-    """Like `tls_contexts`, for certificates that name hosts. Raises ConfigurationError."""
+    """Return a node's TLS contexts as a server and as a client, for certificates that name hosts instead of node IDs.
+
+    Raises ConfigurationError.
+    """
     server, client = (
         adjusted_context(certificate, key, authority, HostCheck().apply_to, is_server=is_server)
         for is_server in (True, False)
@@ -77,7 +81,7 @@ def host_contexts(certificate: Path, key: Path, authority: Path) -> tuple[ssl.SS
 
 
 def host_check_of(context: ssl.SSLContext | None) -> HostCheck | None:
-    """The check that was applied to a context; None: its certificates contain node IDs."""
+    """The check that was applied to a context, or None if its certificates contain node IDs."""
     return getattr(context, _KEY, None)
 
 

@@ -22,14 +22,17 @@ _FOR_SERVERS_AND_CLIENTS: Final = bytes.fromhex("3016 3014 06082b06010505070301 
 
 
 def has_only_intermediates(context: ssl.SSLContext, pem: bytes) -> bool:
-    """Whether a context that has loaded this CA file would accept nobody."""
+    """Whether this CA file contains no root, so that a context that has loaded it would by default accept nobody."""
     intermediates = [each for each in context.get_ca_certs() if each["subject"] != each["issuer"]]
     # Two more things act as roots: a self-signed certificate that is no CA, and one with trust settings.
     return len(intermediates) == context.cert_store_stats()["x509"] and b"BEGIN TRUSTED" not in pem
 
 
 def issuers_without_root(own: Certificate, authorities: Sequence[Certificate]) -> list[Certificate]:
-    """The CAs that have issued this certificate, unless it leads to a root. A root may restrict them, which must still hold."""
+    """Return the CAs that have issued the certificate `own`, or none if its chain leads to a root in `authorities`.
+
+    A root may restrict its intermediate CAs, and trusting these directly would lift the restrictions.
+    """
     reached = [own]
     for each in reached:
         reached += [other for other in authorities if each.names_as_issuer(other) and other not in reached]
@@ -39,7 +42,9 @@ def issuers_without_root(own: Certificate, authorities: Sequence[Certificate]) -
 
 
 def trust_as_root(context: ssl.SSLContext, authority: Certificate) -> None:
-    """Call this before the CA file is loaded, because OpenSSL keeps the first copy of a certificate.
+    """Make a context trust one intermediate CA without its root.
+
+    Call this before the CA file is loaded, because OpenSSL keeps the first copy of a certificate.
 
     See "Trust Anchors" in openssl-verification-options(1). Raises ConfigurationError.
     """

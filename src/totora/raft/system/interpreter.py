@@ -14,18 +14,26 @@ from typing import Final
 from .native_threads import new_lock
 
 SWITCH_S: Final = 0.0001
-"""After each system call, the event loop waits this long for a thread that computes. The default is 5 ms, and a write
-makes more than ten such calls."""
+"""The interpreter's thread switch interval while code of the user runs beside an event loop.
+
+After each system call, the event loop waits this long for a thread that computes. The default is 5 ms, and a write
+makes more than ten such calls.
+"""
 
 POSTPONED_S_MAX: Final = 60.0
-"""Full collections are postponed for at most this time, also if a call never ends, or calls overlap without a pause."""
+"""The longest time for which full garbage collections are postponed, even if a call never ends, or calls keep
+overlapping.
+"""
 
 _NEVER: Final = 1 << 30
 
 
 @contextmanager
 def _frames() -> Generator[dict[int, FrameType]]:
-    """The innermost frame of each thread. A collection meanwhile would deadlock Python 3.11 (CPython issue 106883)."""
+    """The innermost frame of each thread.
+
+    Garbage collection is off meanwhile, because it would deadlock Python 3.11 (CPython issue 106883).
+    """
     was_enabled = gc.isenabled()
     gc.disable()
     try:
@@ -59,9 +67,10 @@ else:
 
 
 def stopwatch() -> Callable[[], int]:
-    """See `Ports.stopwatch`. A call may hold the interpreter's lock without computing, so waiting for that counts too.
+    """Return a function that tells for how many nanoseconds this process has been busy since, for `Ports.stopwatch`.
 
-    A thread that waits for it wakes once in each switch interval.
+    A call may hold the GIL without computing, so waiting for the GIL counts too. That time is estimated from the
+    context switches, because a waiting thread wakes once in each switch interval.
     """
     switch_s = sys.getswitchinterval()
     began_s = _busy_s(switch_s)
@@ -104,7 +113,7 @@ class _Sharing:
                 sys.setswitchinterval(self._switch_s + 1e-9)
 
     def review(self) -> None:
-        """Call this regularly."""
+        """Allow full garbage collections again once they were postponed for `POSTPONED_S_MAX`. Call this regularly."""
         with self._lock:
             if self._calls and time.monotonic() - self._since_s > POSTPONED_S_MAX:
                 self._allow_collections()
@@ -115,7 +124,7 @@ class _Sharing:
             gc.set_threshold(young, middle, self._threshold)
 
     def after_fork(self) -> None:
-        """The child has none of the threads."""
+        """Restore the interpreter's settings in a forked child, in which none of the calls runs."""
         self._lock = new_lock()
         for call in list(self._calls):
             self.remove(call)

@@ -23,14 +23,20 @@ _SQLITE_SHORTAGES: Final = (
 
 
 class Remedy(NamedTuple):
-    """text: what an operator does. may_be_of_command: the command itself may cause the error, and so stop every node."""
+    """The advice for an error that the host of a node has caused.
+
+    text: what an operator should do.
+    may_be_of_command: whether the command itself may cause the error, and so stop every node.
+    """
 
     text: str
     may_be_of_command: bool = True
 
 
 def is_local(error: BaseException, rules: int, outer: BaseException | None = None) -> bool:
-    """Whether this error, or one that led to it, must stop the node.
+    """Whether this error, or one that led to it, is caused by the host, and so must stop the node.
+
+    Other replicas would not get the error, so their states would differ if it counted as the command's result.
 
     outer: the error that the thread was handling before the command began, which does not count.
     """
@@ -83,7 +89,10 @@ def remedy_for(error: BaseException) -> Remedy:
 
 
 def causes_of(error: BaseException, outer: BaseException | None = None) -> Iterator[BaseException]:
-    """This error, and those that led to it. outer: see `is_local`."""
+    """Yield this error and those that led to it.
+
+    outer: an error that was already being handled before. The chain ends without it.
+    """
     for _ in range(CAUSES_MAX):
         yield error
         cause = error.__cause__ if error.__suppress_context__ else error.__context__

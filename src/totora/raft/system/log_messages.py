@@ -154,11 +154,14 @@ EVENTS: Final[Mapping[str, str]] = {
     "not_closed": "could not close everything: {cause}",
     "stopped": "has stopped",
 }
-"""By event, what the node did or what happened to it."""
+"""The template of the log message for each event. It says what the node did, or what happened to it."""
 
 
 def _escape_traceback(record: logging.LogRecord) -> bool:
-    """A handler cannot write a traceback with a lone surrogate. Formatters prefer `exc_text` to `exc_info`."""
+    """Escape lone surrogates in the traceback of a log record, because a handler could not write them.
+
+    The result goes into `exc_text`, which formatters prefer to `exc_info`.
+    """
     if record.exc_info:
         with suppress(Exception):  # The handlers report an error that cannot be formatted.
             text = logging.Formatter().formatException(record.exc_info)
@@ -175,9 +178,10 @@ _warnings: Final = Counter[str]()
 
 
 class WarningAges:
-    """`Ports.warnings`. `log_event` may read no clock, because it also runs in simulations and within commands.
+    """Tells how many seconds ago each event was last logged as a warning or an error, for `Ports.warnings`.
 
-    So a warning counts from the first call after it.
+    `log_event` must not read a clock, because it also runs in simulations and within commands. So an age counts from
+    the first call of this object after the warning.
     """
 
     def __init__(self) -> None:
@@ -205,7 +209,7 @@ def message_of(event: str, fields: Mapping[str, Any]) -> str:
 
 
 def _format_value(value: Any) -> Any:
-    """Lists with commas. Control characters in text of peers and users are escaped."""
+    """Format a field of a log message: join a list with commas, and escape control characters from peers and users."""
     if isinstance(value, str):
         return "".join(char if char.isprintable() else repr(char)[1:-1] for char in value)
     return ", ".join(str(_format_value(each)) for each in value) if isinstance(value, Sequence) else value
@@ -214,7 +218,10 @@ def _format_value(value: Any) -> Any:
 def log_event(
     level: int, event: str, fields: Mapping[str, Any], *, error: BaseException | None = None
 ) -> None:
-    """Log an event with the logger `totora`. error: the traceback, and the default of the field `cause`."""
+    """Log an event with the logger `totora`.
+
+    error: the exception whose traceback is logged. It is also the default of the field `cause`.
+    """
     if level >= logging.WARNING:
         _warnings[event] += 1
     if _LOGGER.isEnabledFor(level):

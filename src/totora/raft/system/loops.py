@@ -12,7 +12,10 @@ from .native_threads import uses_gevent
 
 
 def new_event_loop(*, use_uvloop: bool = True) -> asyncio.AbstractEventLoop:
-    """A new event loop; that of uvloop if it is wanted and installed. It would block the greenlets of gevent."""
+    """Create an event loop, with uvloop if that is wanted and installed.
+
+    uvloop is never used with gevent, because it would block the greenlets.
+    """
     if use_uvloop and not uses_gevent():
         try:
             import uvloop

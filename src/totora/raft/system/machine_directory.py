@@ -12,12 +12,15 @@ from ...ports import DiskUsage
 from .files import temporary_directory
 
 MACHINE_DIRECTORY: Final = "machine"
-"""Its name in the data directory."""
+"""The name of the subdirectory of a data directory in which a state machine on disk keeps its files."""
 
 
 @contextmanager
 def machine_directory(data_dir: str | None) -> Generator[str]:
-    """`Ports.machine_directory`. data_dir: None: the log ends with the node, so the data must end with it too."""
+    """Provide the directory for the files of a state machine, for `Ports.machine_directory`.
+
+    Without `data_dir` it is temporary: the log ends with the node, so the machine's data must end with it too.
+    """
     if data_dir is None:
         with temporary_directory("totora-machine-") as folder:
             yield folder
@@ -28,7 +31,10 @@ def machine_directory(data_dir: str | None) -> Generator[str]:
 
 
 def disk_usage(data_dir: Path) -> DiskUsage:
-    """`Ports.disk_usage`. The directory of the machine may be on another disk, and then the fuller one counts."""
+    """Measure the used and free space of a data directory, for `Ports.disk_usage`.
+
+    The directory of the machine may be on another disk, and then the fuller one counts.
+    """
     machine = data_dir / MACHINE_DIRECTORY
     disks = (shutil.disk_usage(each) for each in (data_dir, machine) if each == data_dir or each.is_dir())
     disk = min(disks, key=lambda each: each.free)

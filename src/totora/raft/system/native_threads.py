@@ -24,7 +24,7 @@ HUB_WAIT_S: Final = 2.0
 
 _local: Final = threading.local()
 _ending: Final[set[threading.Lock]] = set()
-"""The locks that the threads with a hub release when they have destroyed it."""
+"""A lock for each ending thread that has a gevent hub. The thread releases it when it has destroyed the hub."""
 _is_exiting = False
 
 
@@ -62,7 +62,10 @@ def new_lock() -> threading.Lock:
 
 
 def new_reentrant_lock() -> RLock:
-    """Like `new_lock`. gevent changes what even the original `threading.RLock` returns."""
+    """Return a reentrant lock that blocks the native thread, also with gevent.
+
+    `unpatched` would not do, because gevent changes what even the original `threading.RLock` returns.
+    """
     return RLock()
 
 
@@ -125,7 +128,11 @@ class _WhenSuspending:
 
 
 def new_thread(run: Callable[[], None], name: str) -> threading.Thread:
-    """A daemon thread. As with pdb, it goes on at a breakpoint of another thread, because a query there needs it."""
+    """Create a daemon thread that keeps running while debugpy or PyCharm has stopped another thread, as it would with
+    pdb.
+
+    A query that the developer makes at the breakpoint needs this thread.
+    """
     thread = threading.Thread(target=run, name=name, daemon=True)
     vars(thread).update(pydev_do_not_trace=_WhenSuspending())
     return thread
@@ -162,7 +169,9 @@ def start_thread(run: Callable[[], None], name: str) -> Callable[[], object]:
 
 
 def start_plain_thread(run: Callable[[], None], name: str) -> Callable[[], object]:
-    """Like `start_thread`, for frequent work that needs no greenlets. gevent never frees the hub of a thread.
+    """Start a thread without a gevent hub, and return a function that waits for its end.
+
+    This is for frequent work that needs no greenlets, because gevent never frees the hub of a thread.
 
     Waiting for its end blocks the whole thread of the caller.
     """
@@ -187,7 +196,10 @@ def start_plain_thread(run: Callable[[], None], name: str) -> Callable[[], objec
 
 @atexit.register
 def _wait_for_hubs() -> None:
-    """The process aborts if Python's exit ends a thread while the greenlet of its hub runs."""
+    """Wait at exit for the threads that are destroying their gevent hubs.
+
+    The process aborts if Python's exit ends a thread while the greenlet of its hub runs.
+    """
     global _is_exiting
     _is_exiting = True
     for running in list(_ending):

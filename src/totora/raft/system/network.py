@@ -32,7 +32,7 @@ CONNECT_TIMEOUT_S: Final = 5.0
 RECEIVE_BYTES: Final = 256 << 10
 
 HANDSHAKES_MAX: Final = 128
-"""Connections that have not finished their TLS handshake; beyond that the oldest is dropped."""
+"""The maximum number of connections that have not finished their TLS handshake. Beyond it, the oldest is dropped."""
 
 HANDSHAKE_TIMEOUT_S: Final = 5.0
 ACCEPT_AGAIN_S: Final = 0.1
@@ -40,7 +40,10 @@ ACCEPT_AGAIN_S: Final = 0.1
 
 
 class _PerThread(threading.local):
-    """The streams of an event loop receive one after the other, so they share a buffer."""
+    """The receive buffer of each thread.
+
+    The streams of an event loop can share it, because they receive one at a time.
+    """
 
     def __init__(self) -> None:
         self.buffer = memoryview(bytearray(RECEIVE_BYTES))
@@ -50,9 +53,10 @@ _PER_THREAD: Final = _PerThread()
 
 
 class _Stream(asyncio.BufferedProtocol):
-    """`ports.Stream`, and the protocol of the event loop for it.
+    """Implements `ports.Stream` as a protocol of asyncio.
 
-    check: the stream reads nothing and has no handler until `admit` has applied it.
+    check: an optional check of the other side's certificate. The stream reads nothing and has no handler until `admit`
+        has applied it.
     """
 
     def __init__(
@@ -152,7 +156,7 @@ class _Stream(asyncio.BufferedProtocol):
         self._handler.lost(exc)
 
     def _call(self, callback: Callable[..., None], argument: object) -> None:
-        """An error in a handler closes this stream, and does not affect the event loop."""
+        """Call a method of the handler. If it raises an error, log that and close only this stream."""
         try:
             callback(argument)
         except Exception as error:
@@ -205,7 +209,7 @@ class _Stream(asyncio.BufferedProtocol):
 
 
 class _Late:
-    """Handles a connection to another address of a host that has answered already."""
+    """A handler that closes a redundant connection, because another address of the same host has answered first."""
 
     def connected(self, stream: Stream) -> None:
         stream.abort()
@@ -218,8 +222,10 @@ class _Late:
 
 
 class _Listener:
-    """Accepts connections. The server of the event loop would keep any number of connections without TLS for a minute, and would
-    not close those that it accepted while it is being closed.
+    """Accepts connections on listening sockets.
+
+    The server of the event loop is not used. It would keep any number of unfinished TLS handshakes for a minute, and
+    would not close the connections that it accepts while it is being closed.
     """
 
     def __init__(
@@ -237,7 +243,7 @@ class _Listener:
         self._accept = accept
         self.address = _name_of(sockets[0])
         self._closed = False
-        # Each with its socket, until the loop's transport looks after that.
+        # The tasks that open accepted connections, each with its socket until the loop's transport owns that.
         self._opening: dict[asyncio.Task[None], socket.socket | None] = {}
         hold()
         certificates.hold()
@@ -253,9 +259,9 @@ class _Listener:
         try:
             connection, _ = opened(sock.accept, leave=FOR_FILES)
         except (BlockingIOError, InterruptedError, ConnectionAbortedError):
-            return  # The caller has gone again.
+            return  # The other side has already closed the connection.
         except OSError:
-            # The system has no room; it would say so again at once.
+            # The system lacks resources. Pause, because the socket stays readable, and the loop would spin.
             remove_reader(self._loop, sock)
             self._loop.call_later(ACCEPT_AGAIN_S, self._watch, sock)
             return
@@ -316,11 +322,11 @@ def _name_of(sock: socket.socket) -> Address:
 
 
 class AsyncioNetwork:
-    """`ports.Network` on the running event loop.
+    """Implements `ports.Network` with real sockets on the running event loop.
 
-    tls: contexts for a server and a client. Both must require a certificate of the other side. The handshake checks the node ID
-        in it, so the client context need not check hostnames. If it does, the expected name is `node-<id>`. Contexts with a
-        `HostCheck` use that instead.
+    tls: contexts for a server and a client. Both must require a certificate of the other side. The handshake checks the
+        node ID in it, so the client context need not check hostnames. If it does, the expected name is `node-<id>`.
+        Contexts with a `HostCheck` use that instead.
     nodes: which node is expected at an address, for handlers that do not know it.
     other_addresses: `listen` also accepts connections there.
     shares_sockets: `connect` opens connections that can be lent to other threads (`SharedSocket`).
@@ -342,7 +348,10 @@ class AsyncioNetwork:
         self.shares_sockets = False
         self._dialler: Final = Dialler()
         self._context: Final = copy_context()
-        """That of the start. A connection must not keep the variables of the caller that first needs it alive."""
+        """The context variables at the creation of the network, with which connections are opened.
+
+        Otherwise a connection would keep the variables of the caller that first needs it alive.
+        """
         self._certificates: CertificateWatch | None = None
         self._listening: list[socket.socket] = []
         self._tasks: set[asyncio.Task[None]] = set()
@@ -394,7 +403,7 @@ class AsyncioNetwork:
         try:
             async with asyncio.timeout(CONNECT_TIMEOUT_S):
                 await self._dialler.connect(address, connect_to)
-        except Exception as error:  # whatever it is, the handler waits for an end
+        except Exception as error:  # The handler must learn of every failure, or it would wait for ever.
             of_tls = isinstance(error, ssl.SSLError | ConnectionResetError | ConnectionAbortedError)
             why = tls_failure(format_address(address), error) if tls is not None and of_tls else error
             if first:

@@ -45,7 +45,7 @@ class NodeDisk(RealDisk):
         self._missing: str | None = None
 
     def missing_file(self) -> str | None:
-        """Return a file that a restart needs, and that was deleted or replaced. None: there is none. Raises OSError."""
+        """Return a file that a restart needs, and that was deleted or replaced, or None. Raises OSError."""
         with self._mutex:
             self._missing = self._missing or self._find_missing()
             return self._missing

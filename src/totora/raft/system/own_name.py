@@ -16,7 +16,10 @@ from ...types import Address
 from .resolving import is_name, look_up
 
 ASK_AGAIN_S: Final = 30.0
-"""The names of other hosts may resolve only after those have started."""
+"""How often the unresolved names of other nodes are looked up again.
+
+They may resolve only once their hosts have started.
+"""
 
 
 async def warn_if_loopback(own: Address, others: Sequence[Address], warn: Callable[[str], None]) -> None:
@@ -42,7 +45,10 @@ async def warn_if_loopback(own: Address, others: Sequence[Address], warn: Callab
 
 
 async def _hosts_of(address: Address) -> list[str]:
-    """The IP addresses. A name that does not resolve has none; the attempt to listen or connect reports that."""
+    """Return the IP addresses of a host.
+
+    A name that does not resolve has none; the attempt to listen or connect reports that.
+    """
     try:
         return [str(sockaddr[0]) for *_, sockaddr in await look_up(address, socket.SOCK_STREAM)]
     except OSError:

@@ -30,7 +30,10 @@ class DialFailed(Exception):
 def check_dial(
     dial: object, authenticated: object, settings: Settings, *, ports: object, tls: object
 ) -> None:
-    """Raises ConfigurationError unless a node or client can use these arguments. tls: unless it is for a port."""
+    """Check that `dial` fits the other arguments of a node or client, and raise ConfigurationError otherwise.
+
+    tls: the `tls` argument, or None if that is for a TCP port that the node opens as well.
+    """
     if dial is None:
         if authenticated:
             raise ConfigurationError("authenticated=True concerns only the connections of dial=: omit it")
@@ -53,7 +56,7 @@ def check_dial(
 
 
 def check_connection(connection: object) -> None:
-    """Raises ConfigurationError if it lacks a method."""
+    """Check that the program's connection has `send`, `recv` and `close`, and raise ConfigurationError otherwise."""
     for name in "send", "recv", "close":
         if not callable(getattr(connection, name, None)):
             raise ConfigurationError(
@@ -68,7 +71,7 @@ async def close_connection(connection: Connection) -> None:
 
 
 def _cause(error: BaseException) -> str:
-    """The text may come from the other side, and is shown in terminals."""
+    """Describe an error briefly and without control characters, because it may quote the other side in a terminal."""
     text = f"{type(error).__name__}: {error}".removesuffix(": ")[:CAUSE_CHARS_MAX]
     return "".join(char if char.isprintable() else " " for char in text)
 
@@ -81,7 +84,10 @@ def _unanswered(error: Exception | None) -> DialFailed:
 
 
 class _Listener:
-    """port: that of TCP; None: the node has none."""
+    """The listener for the connections that the program passes to `serve`.
+
+    port: the node's additional TCP listener, or None if it has none.
+    """
 
     def __init__(self, address: Address, accept: Callable[[], StreamHandler], port: Listener | None) -> None:
         self.address: Final = address if port is None else port.address
@@ -95,10 +101,11 @@ class _Listener:
 
 
 class OwnNetwork:
-    """`ports.Network` on the running event loop. Call `finish` last.
+    """Implements `ports.Network` with connections that the program provides. Call `finish` last.
 
-    tcp: `listen` also binds its address in this network, for the command `totora`; None: it opens no port.
-    is_patient: silence does not end a dialled stream. It is for clients, which judge their nodes themselves.
+    tcp: a network in which `listen` also binds its address, for the command `totora`. With None, no port is opened.
+    is_patient: whether a dialled stream stays open when it is silent. This is for clients, which judge their nodes
+        themselves.
     """
 
     def __init__(self, dial: Dial, tcp: Network | None = None, *, is_patient: bool = False) -> None:
@@ -107,7 +114,10 @@ class OwnNetwork:
         self._tcp: Final = tcp
         self._listener: _Listener | None = None
         self._context: Final = copy_context()
-        """That of the start. A connection must not keep the variables of the caller that first needs it alive."""
+        """The context variables at the creation of the network, with which connections are opened.
+
+        Otherwise a connection would keep the variables of the caller that first needs it alive.
+        """
         self._tasks: Final[set[asyncio.Task[Any]]] = set()
         self._streams: Final[set[OwnStream]] = set()
         self._dial_timeouts: Final[set[asyncio.Timeout]] = set()
@@ -181,7 +191,7 @@ class OwnNetwork:
         except (
             Exception,
             asyncio.CancelledError,
-        ) as failure:  # Whatever it is, the handler waits for an end.
+        ) as failure:  # The handler must learn of every failure, or it would wait for ever.
             error = DialFailed(f"cannot be dialled: {_cause(failure)}")
         try:
             handler.lost(error)

@@ -29,36 +29,47 @@ from .log_messages import log_event
 T = TypeVar("T")
 
 _HEADER: Final = Struct("!BQQHI")
-"""The format of the record, the bytes that were sent and received before it, and the size and checksum of its data."""
+"""The header of a record: its format, the numbers of bytes sent and received before it, and the size and checksum of
+its data.
+"""
 
 _FORMAT: Final = 1
 
 RECORD_BYTES_MAX: Final = 64 << 10
-"""Of one `Connection.send`. Servers for WebSockets and gRPC refuse large messages, and slow lines must not look silent."""
+"""The maximum size of the data for one `Connection.send`.
+
+Servers for WebSockets and gRPC refuse large messages, and slow lines must not look silent.
+"""
 
 WINDOW_BYTES_MAX: Final = 4 << 20
-"""Of the data that was passed to a connection, and that the other side has not confirmed."""
+"""The maximum size of the data that was passed to a connection, and that the other side has not confirmed."""
 
 TICK_S: Final = 1.0
 
 SILENT_TICKS_MAX: Final = 5
-"""Ticks are counted instead of seconds, so that a pause of this event loop is not blamed on the other side."""
+"""The number of ticks of `TICK_S` without a received record after which a stream counts as lost.
+
+Ticks are counted instead of seconds, so that a pause of this event loop is not blamed on the other side.
+"""
 
 CLOSE_TIMEOUT_S: Final = 2.0
-"""For sending the rest of a closed stream, and again for `Connection.close`."""
+"""The timeout for sending the rest of a closed stream, and again for `Connection.close`."""
 
 
 def awaitable(result: Awaitable[T], name: str) -> Awaitable[T]:
-    """Raises ConfigurationError if this function of the program was not asynchronous."""
+    """Return the result of the program's function `name`, or raise ConfigurationError if it cannot be awaited."""
     if not isawaitable(result):
         raise ConfigurationError(f"`{name}` must be asynchronous, but returned {type(result).__name__}")
     return result
 
 
 class OwnStream:
-    """`ports.Stream` over a connection. It does not close the connection, which may belong to another event loop.
+    """Implements `ports.Stream` over a connection of the program.
 
-    is_patient: silence does not end it, because its handler knows when the other side may be busy for long.
+    It does not close the connection, which may belong to another event loop.
+
+    is_patient: whether the stream stays open when it is silent, because its handler knows when the other side may be
+        busy for long.
     """
 
     peer_names = None
@@ -83,7 +94,7 @@ class OwnStream:
         self._header: Final = bytearray()
         self._data = bytearray()
         self._missing_bytes = self._checksum = 0
-        """Of the data of the record that is arriving."""
+        """How many bytes of the arriving record's data are still missing, and the checksum that the data must have."""
         self.received_bytes = self._reported_bytes = 0
 
     # -- ports.Stream
@@ -103,7 +114,9 @@ class OwnStream:
         self._end(None)
 
     def sent(self) -> asyncio.Future[None]:
-        """Call it after `write`. It is done when `Connection.send` has returned for that data, or the stream has ended."""
+        """Return a future that is done when `Connection.send` has returned for all written data, or the stream has
+        ended.
+        """
         future: asyncio.Future[None] = self._loop.create_future()
         if self.buffered_bytes:
             self._awaited.append((self._sent_bytes + self.buffered_bytes, future))
@@ -114,9 +127,9 @@ class OwnStream:
     # -- life
 
     async def run(self, handler: StreamHandler) -> Exception | None:
-        """Carry the stream until it ends. Returns the reason; None: one side has closed it.
+        """Send and receive until the stream ends. Returns the error, or None if one side has closed it.
 
-        Its caller tells the handler that it is lost.
+        The caller must tell the handler that the stream is lost.
         """
         jobs = self._send, lambda: self._receive(handler), self._tick
         self._tasks = [task_of(self._end_after(job)) for job in jobs]
@@ -150,7 +163,10 @@ class OwnStream:
             self._awaited.popleft()[1].set_result(None)
 
     def _call(self, callback: Callable[[T], None], argument: T) -> None:
-        """An error in a handler is a bug, so it must not pass for an error of the connection."""
+        """Call a method of the handler. If it raises an error, log that and abort the stream.
+
+        An error in a handler is a bug, so it must not pass for an error of the connection.
+        """
         try:
             callback(argument)
         except Exception as error:
@@ -216,7 +232,10 @@ class OwnStream:
             raise ProtocolError(self.peer, f"`recv` returned {type(data).__name__}, not bytes") from None
 
     def _take_data(self, arrived: memoryview, handler: StreamHandler) -> memoryview:
-        """Returns the bytes after this record. Raises ProtocolError."""
+        """Consume the data of the current record, and pass it to the handler once it is complete.
+
+        Returns the bytes after this record. Raises ProtocolError for a wrong checksum.
+        """
         piece = arrived[: self._missing_bytes]
         self._missing_bytes -= len(piece)
         self._data += piece
@@ -230,7 +249,7 @@ class OwnStream:
         return arrived[len(piece) :]
 
     def _take_header(self, arrived: memoryview) -> memoryview:
-        """Returns the bytes after it. Raises ProtocolError."""
+        """Consume and check the header of the next record, and return the bytes after it. Raises ProtocolError."""
         needed_bytes = _HEADER.size - len(self._header)
         self._header.extend(arrived[:needed_bytes])
         if self._header[0] != _FORMAT:

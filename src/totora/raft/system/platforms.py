@@ -21,7 +21,7 @@ def posix_refusal(what: str) -> str:
 
 
 def require_posix(what: str) -> None:
-    """Raises ConfigurationError on Windows. what: the subject of its message."""
+    """Refuse a feature on Windows, with a ConfigurationError that calls it `what`."""
     if not IS_POSIX:
         raise ConfigurationError(posix_refusal(what))
 
@@ -43,7 +43,10 @@ def portable_source(source: bytes) -> bytes:
 
 
 def forbidden_character(path: str) -> str | None:
-    """One that the name of a file cannot have on this system. After a colon, NTFS would write to a hidden stream."""
+    """Return a character of this path that file names cannot have on this system, or None.
+
+    This includes the colon on Windows, after which NTFS would write to a hidden stream.
+    """
     if IS_POSIX:
         return None
     _, without_drive = ntpath.splitdrive(path)

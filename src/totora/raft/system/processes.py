@@ -27,7 +27,7 @@ if sys.platform == "win32":
 else:
 
     def stop_when_asked() -> None:
-        """Nothing is needed, because the parent process can send SIGTERM."""
+        """Do nothing on POSIX, where a parent process asks its child to stop with SIGTERM."""
 
     @contextmanager
     def sigint_blocked() -> Generator[None]:

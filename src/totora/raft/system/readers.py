@@ -32,7 +32,7 @@ class _WaitingThread:
         self._join: Final = start_thread(self._run, "totora-select")
 
     def stop(self) -> None:
-        """Returns when the thread no longer uses the socket."""
+        """Stop the thread, and wait until it no longer uses the socket."""
         self._is_stopped = True
         self._loop_end.close()
         self._join()
@@ -48,7 +48,7 @@ class _WaitingThread:
                     return
 
     def _wait_until_readable(self) -> bool:
-        """False: the thread was stopped."""
+        """Wait until the socket is readable. Returns False if the thread was stopped instead."""
         readable, _, _ = select.select([self._socket, self._thread_end], [], [])
         return self._thread_end not in readable
 
@@ -74,13 +74,13 @@ def add_reader(loop: asyncio.AbstractEventLoop, sock: socket.socket, callback: C
 
 
 def remove_reader(loop: asyncio.AbstractEventLoop, sock: socket.socket) -> None:
-    """Call this before the socket is closed. It need not have a reader."""
+    """Stop watching a socket, if it has a reader. Call this before the socket is closed."""
     stop_waiting_for(sock)
     with suppress(NotImplementedError):
         loop.remove_reader(sock.fileno())
 
 
 def stop_waiting_for(sock: socket.socket) -> None:
-    """Like `remove_reader`, for a socket whose event loop is closed."""
+    """Stop the thread that watches this socket, if there is one. This also works after the event loop is closed."""
     if (thread := _threads.pop(sock, None)) is not None:
         thread.stop()

@@ -1,4 +1,6 @@
-"""The real ports of a node: network, disk, clock, random numbers and threads."""
+"""Builds the `Ports` through which a node reaches the real operating system: network, disk, clock, random numbers and
+threads.
+"""
 
 from __future__ import annotations
 
@@ -53,10 +55,13 @@ class _Held:
 
     @property
     def is_released(self) -> bool:
-        return self._workers[0].is_closed  # As at the end of every node.
+        return self._workers[0].is_closed  # Every node closes its workers when it stops.
 
     def release(self) -> None:
-        """Release it without the event loop. The workers end first, because they may still write to the directory."""
+        """Release the resources without the event loop.
+
+        The workers end first, because they may still write to the directory.
+        """
         if self._calls is not None:
             self._calls.close()
         for worker in self._workers:
@@ -91,7 +96,10 @@ def node_ports(
     other_addresses: Sequence[Address] = (),
     hidden: frozenset[str] = frozenset(),
 ) -> Ports:
-    """The ports of a node, see `real_ports`. They are released if the event loop is closed."""
+    """Create `real_ports`, with the additions that only a node needs.
+
+    If the event loop is closed while the node runs, `release_abandoned` releases them.
+    """
     release_abandoned()
     from .call_threads import RealCallThreads  # Clients do not need these.
     from .crash_note import FileNote
@@ -122,9 +130,10 @@ def real_ports(
     other_addresses: Sequence[Address] = (),
     hidden: frozenset[str] = frozenset(),
 ) -> Ports:
-    """The ports on the running event loop. Logs go to the logger `totora`.
+    """Create the real network, clock, disk and threads for the running event loop. Logs go to the logger `totora`.
 
-    nodes, other_addresses: see `AsyncioNetwork`. hidden: see `RealDisk`.
+    nodes, other_addresses: see `AsyncioNetwork`.
+    hidden: see `RealDisk`.
     """
     loop = asyncio.get_running_loop()
     disk = None

@@ -21,10 +21,10 @@ from .native_threads import new_lock, start_thread, unpatched
 T = TypeVar("T")
 
 LOOKUPS_MAX: Final = 64
-"""Names that are looked up at the same time, each on its own thread."""
+"""The maximum number of names that are looked up at the same time, each on its own thread."""
 
 AddrInfo: TypeAlias = tuple[int, int, int, str, Any]
-"""One result of `socket.getaddrinfo`: family, type, protocol, canonical name, socket address."""
+"""A single result of `socket.getaddrinfo`: family, type, protocol, canonical name, socket address."""
 
 _pending: dict[Hashable, Future[Any]] = {}
 _lock = new_lock()
@@ -32,7 +32,7 @@ _lock = new_lock()
 
 @functools.lru_cache(maxsize=1_024)
 def is_name(host: str) -> bool:
-    """Whether `host` is a name that must be resolved. False: it is an IP address."""
+    """Whether `host` is a name that must be resolved, and not an IP address."""
     try:
         ipaddress.ip_address(host)
     except ValueError:
@@ -107,7 +107,7 @@ def _ask(question: tuple[Callable[..., Any], tuple[Hashable, ...]], answer: Futu
 
 
 def _forget() -> None:
-    """A forked child does not have the threads, so their requests would never end."""
+    """Forget the pending lookups in a forked child. It does not have their threads, so they would never end."""
     global _lock
     _lock = new_lock()
     _pending.clear()

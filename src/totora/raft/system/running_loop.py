@@ -6,7 +6,7 @@ from asyncio import AbstractEventLoop, get_running_loop
 
 
 def current_loop() -> AbstractEventLoop | None:
-    """None: no event loop runs in this thread."""
+    """Return the event loop that runs in this thread, or None if there is none."""
     try:
         return get_running_loop()
     except RuntimeError:

@@ -10,11 +10,17 @@ from .disk import RealDisk
 
 
 def files_to_hide(directory: Path) -> frozenset[str]:
-    """The files that must not prevent a first start or a restore. Raises ConfigurationError, OSError."""
+    """Return the files of other programs in a new data directory, which must not prevent a first start or a restore.
+
+    Raises ConfigurationError and OSError.
+    """
     names = RealDisk(str(directory)).list() if directory.is_dir() else []
     return frozenset() if IDENTITY in names else files_of_others(str(directory), names)
 
 
 def shared_disk(directory: Path) -> RealDisk:
-    """A disk that neither lists nor removes these files. Raises ConfigurationError, OSError."""
+    """A disk that neither lists nor removes the files of other programs in a new data directory.
+
+    Raises ConfigurationError, OSError.
+    """
     return RealDisk(str(directory), hidden=files_to_hide(directory))

@@ -20,7 +20,10 @@ from .platforms import IS_POSIX
 from .resolving import AddrInfo
 
 READ_BYTES: Final = 16 << 10
-"""The size of a TLS record. After a smaller read, data could wait in the TLS layer while the socket is not readable."""
+"""The size of each read, which is that of the largest TLS record.
+
+After a smaller read, data could wait in the TLS layer while the socket is not readable.
+"""
 
 WRITE_BYTES: Final = 256 << 10
 
@@ -33,7 +36,9 @@ def can_share_sockets() -> bool:
 
 
 class SharedSocket(asyncio.Transport):
-    """A transport. From `lend` until `take_back`, its event loop does not use the socket, and only collects what is written.
+    """An asyncio transport whose socket other threads can borrow.
+
+    From `lend` until `take_back`, its event loop does not use the socket, and only collects what is written.
 
     The borrowers use `send`, `wait` and `receive`, which change nothing that the event loop uses.
     """
@@ -84,7 +89,10 @@ class SharedSocket(asyncio.Transport):
         self._end(None)
 
     close = abort
-    """A client sends its requests again over the next connection, so none of its data has to arrive."""
+    """Close at once, and drop unsent data.
+
+    A client sends its requests again over the next connection, so none of its data has to arrive.
+    """
 
     def _read(self) -> None:
         try:
@@ -140,7 +148,10 @@ class SharedSocket(asyncio.Transport):
     # -- for the event loop
 
     def lend(self) -> bool:
-        """Stop using the socket. False: that is not possible now."""
+        """Stop using the socket on the event loop, so that other threads can.
+
+        Returns False if that is not possible now.
+        """
         if self._unsent or self._is_closed:
             return False
         if self._wake_ends is None:
@@ -162,7 +173,11 @@ class SharedSocket(asyncio.Transport):
             self._wake_ends[1].send(b"\0")
 
     def take_back(self, unsent: bytes = b"", unread: bytes = b"") -> None:
-        """Use the socket again. unsent, unread: what the last borrower has not sent, and has received without using it."""
+        """Use the socket on the event loop again, after `lend`.
+
+        unsent: the bytes that the last borrower has not sent.
+        unread: the bytes that it has received without using them.
+        """
         self._is_lent = False
         if self._is_closed:
             self._socket.close()
@@ -179,21 +194,24 @@ class SharedSocket(asyncio.Transport):
     # -- for the borrowers
 
     def send(self, data: bytes) -> bytes:
-        """Send without waiting. Returns the rest. Raises OSError."""
+        """Send as much as possible without waiting, and return the rest. Raises OSError."""
         try:
             return data[self._socket.send(data[:WRITE_BYTES]) :]
         except _NOT_NOW:
             return data
 
     def receive(self) -> bytes:
-        """What has arrived. It is empty if that is nothing, or the end of the connection. Raises OSError."""
+        """Read without waiting.
+
+        The result is empty if nothing has arrived, or the connection has ended. Raises OSError.
+        """
         try:
             return self._socket.recv(READ_BYTES)
         except _NOT_NOW:
             return b""
 
     def wait(self, timeout_ms: float) -> bool:
-        """Block until something has arrived or `wake` was called. False: the timeout has passed."""
+        """Block until something has arrived or `wake` was called. Returns False if the timeout has passed."""
         poll = self._spare.pop("poll", None)
         if poll is None:
             poll = select.poll()
@@ -225,7 +243,10 @@ class Descriptor:
 async def connect_shared(
     protocol: asyncio.BufferedProtocol, info: AddrInfo, tls: ssl.SSLContext | None, name: str | None
 ) -> None:
-    """Like `loop.create_connection`. name: the name in the certificate of the other side. Raises OSError."""
+    """Open a connection for `protocol`, with a `SharedSocket` as its transport. Raises OSError.
+
+    name: the name in the certificate of the other side.
+    """
     loop = asyncio.get_running_loop()
     family, *_, address = info
     sock = socket.socket(family, socket.SOCK_STREAM)

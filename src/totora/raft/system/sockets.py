@@ -21,10 +21,10 @@ BACKLOG: Final = 1024
 
 
 def tune(sock: socket.socket, *, idle_s: int, interval_s: int, timeout_ms: int = 0) -> None:
-    """Send small messages at once, and find out if the other host has gone.
+    """Set the options of a TCP socket, so that it sends small messages at once, and notices if the other host has gone.
 
     idle_s, interval_s: the time before the first of three probes, and between them.
-    timeout_ms: how long data may remain unacknowledged; 0: the default of the system.
+    timeout_ms: how long data may remain unacknowledged, or 0 for the default of the system.
     """
     sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
     sock.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
@@ -63,7 +63,10 @@ def for_event_loop(accepted: socket.socket) -> socket.socket:
 async def connect(
     protocol: asyncio.BufferedProtocol, info: AddrInfo, tls: ssl.SSLContext | None, name: str | None
 ) -> None:
-    """Open a connection on the running event loop. name: the name in the certificate of the other side. Raises OSError."""
+    """Open a connection on the running event loop. Raises OSError.
+
+    name: the name in the certificate of the other side.
+    """
     loop = asyncio.get_running_loop()
     family, *_, address = info
     if IS_POSIX:
@@ -83,7 +86,7 @@ async def connect(
 
 
 def bound(found: AddrInfo) -> socket.socket:
-    """A bound socket, which listens if it can. Raises OSError."""
+    """Return a socket that is bound to this address. A TCP socket also listens. Raises OSError."""
     family, kind, protocol, _, name = found
     sock = socket.socket(family, kind, protocol)
     try:

@@ -1,6 +1,7 @@
 """Reads and writes files, pipes and terminals by their descriptors, such as the standard streams.
 
-On Windows, the JSON that commands print is ASCII, because PowerShell decodes it with a code page. That in files is not.
+On Windows, the JSON that commands print is ASCII, because PowerShell decodes it with a code page. JSON that they write
+to files is not limited to ASCII.
 """
 
 from __future__ import annotations
@@ -68,7 +69,10 @@ def _adapted(stream: TextIO) -> TextIO:
 
 
 class _RedirectedOutput(io.FileIO):
-    """Windows reports EINVAL if the reader of a pipe has gone. Only here can that be told from other errors."""
+    """A redirected stdout or stderr on Windows, which raises BrokenPipeError as on POSIX.
+
+    Windows reports EINVAL if the reader of a pipe has gone. Only here can that be told from other errors.
+    """
 
     def write(self, data: Any, /) -> int:
         try:

@@ -57,13 +57,13 @@ _REMEDIES: Final = {
     62: "issue it for that name",  # X509_V_ERR_HOSTNAME_MISMATCH
     64: "issue it for that address",  # X509_V_ERR_IP_ADDRESS_MISMATCH
 }
-"""What to do, by OpenSSL's verification codes."""
+"""The advice for each code with which OpenSSL rejects the certificate of the other side."""
 
 _ALERT_REMEDIES: Final = {
     "certificate expired": _RENEW,
     "unsupported certificate": "issue it for servers and clients: a node is both",
 }
-"""The remedies by alerts, with which the other side rejects the certificate of this side."""
+"""The advice for each TLS alert with which the other side rejects the certificate of this side."""
 
 
 def tls_failure(peer: str, error: Exception | None) -> TlsFailed:
@@ -93,7 +93,7 @@ def _why(error: Exception | None) -> str:
 
 
 def common_name(certificate: Mapping[str, Any] | None) -> str:
-    """The common name in a certificate as `getpeercert` returns it; empty: there is none."""
+    """The common name in a certificate as `getpeercert` returns it, or "" if there is none."""
     subject = (certificate or {}).get("subject", ())
     return next((value for part in subject for name, value in part if name == "commonName"), "")
 
@@ -157,14 +157,16 @@ def current_context(context: ssl.SSLContext) -> ssl.SSLContext:
 
 
 def why_not_renewed(context: ssl.SSLContext) -> str | None:
-    """Why `current_context` could not use the present files. None: it could, or there are none."""
+    """Return why the changed certificate files of a context could not be loaded, or None if there is no such
+    failure.
+    """
     origin: tuple[_Files, int] | None = getattr(context, "_totora_files", None)
     failure = None if origin is None else origin[0].failure
     return None if failure is None else failure[1]
 
 
 def loaded_chain(context: ssl.SSLContext) -> tuple[str, list[Certificate]] | None:
-    """The file of a context's certificate, and what it contained. None: the context is not of this module."""
+    """The file of a context's certificate, and what it contained, or None if this module has not made the context."""
     return getattr(context, _CHAIN, None)
 
 
@@ -190,13 +192,14 @@ def tls_contexts(
 def tls_server_context(
     certificate: str | PathLike[str], key: str | PathLike[str], authority: str | PathLike[str] | None = None
 ) -> ssl.SSLContext:
-    """A context with TLS 1.2 or later for `Etcd.listen` and `Monitor.listen`, independent of the certificates of nodes::
+    """A context with TLS 1.2 or later for `Etcd.listen` and `Monitor.listen`, independent of the certificates of
+    nodes::
 
         async with kv.listen("10.0.0.1:2379", tls=tls_server_context("host.pem", "host.key")):
             ...
 
     certificate, key: PEM files. The certificate has the host names or addresses that clients connect to.
-    authority: PEM file of a CA. Clients must show a certificate that it signed. None: they need no certificate.
+    authority: PEM file of a CA. Clients must show a certificate that it signed. With None, they need no certificate.
 
     New connections use the current content of the files. Raises ConfigurationError.
     """
@@ -211,7 +214,10 @@ def adjusted_context(
     *,
     is_server: bool,
 ) -> ssl.SSLContext:
-    """A context that follows its files. `adjust` is called whenever they are loaded. Raises ConfigurationError."""
+    """Create a TLS context that is loaded again when its files change.
+
+    `adjust` gets each newly loaded context. Raises ConfigurationError.
+    """
 
     def load() -> Sequence[ssl.SSLContext]:
         context = _load(certificate, key, authority, is_server=is_server)
@@ -234,9 +240,10 @@ def _load_pair(certificate: _Path, key: _Path, authority: _Path) -> Sequence[ssl
 def _load(
     certificate: _Path, key: _Path, authority: _Path | None, *, is_server: bool, trusts_issuer: bool = False
 ) -> ssl.SSLContext:
-    """Make one context. Raises ConfigurationError.
+    """Create one TLS context from PEM files. Raises ConfigurationError.
 
-    trusts_issuer: the CA of the own certificate needs no root. That does not suit a port whose certificate is from a public CA.
+    trusts_issuer: whether the CA that has issued `certificate` is trusted without its root. That does not suit a port
+        whose certificate is from a public CA.
     """
 
     def has_no_password() -> NoReturn:
@@ -254,7 +261,7 @@ def _load(
     try:
         context.load_cert_chain(certificate, key, has_no_password)
     except ssl.SSLError as error:
-        # It does not say which of both files it means; a certificate alone can be tried as an authority's.
+        # OpenSSL does not say which of the two files is invalid. Loading the certificate as a CA file tests it alone.
         _load_authority(ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT), "certificate", certificate)
         if error.reason == "KEY_VALUES_MISMATCH":
             raise ConfigurationError(
@@ -265,7 +272,10 @@ def _load(
 
 
 def _require_certificates(context: ssl.SSLContext, authority: _Path, own: Certificate | None) -> None:
-    """Accept only certificates of the CAs in this file. own: its issuer needs no root. Raises ConfigurationError."""
+    """Make a context accept only certificates of the CAs in this file. Raises ConfigurationError.
+
+    own: a certificate whose issuer is trusted without its root.
+    """
     _check_readable("authority", authority)
     pem = _beginning_of(authority)
     if pem and _lacks_roots(authority, pem):
@@ -278,7 +288,10 @@ def _require_certificates(context: ssl.SSLContext, authority: _Path, own: Certif
 
 
 def _lacks_roots(authority: _Path, pem: bytes) -> bool:
-    """It asks OpenSSL, which may read more of the file than `certificates_in` does."""
+    """Whether a CA file has only intermediate CAs.
+
+    This asks OpenSSL, which may read more of the file than `certificates_in` does.
+    """
     trial = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     _load_authority(trial, "authority", authority)
     return has_only_intermediates(trial, pem)

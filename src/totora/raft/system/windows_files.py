@@ -24,10 +24,16 @@ from .native_threads import new_lock
 
 ATTEMPTS_MAX: Final = 40
 RETRY_S: Final = 0.05
-"""A file cannot be replaced while it is open, and virus scanners open each new file for a moment."""
+"""The pause between two attempts to replace or remove a file.
+
+A file cannot be replaced while it is open, and virus scanners open each new file for a moment.
+"""
 
 LOCKED_OFFSET: Final = 1 << 40
-"""Nobody else can read a locked byte, so it is far beyond the end of the file."""
+"""The offset of the byte that `lock_file` locks.
+
+It is far beyond the end, because nobody else can read a locked byte.
+"""
 
 _GENERIC_READ: Final = 0x8000_0000
 _GENERIC_WRITE: Final = 0x4000_0000
@@ -48,7 +54,10 @@ _lock_range: Final = _KERNEL.LockFile
 _lock_range.argtypes = HANDLE, DWORD, DWORD, DWORD, DWORD
 
 _seeking: Final = new_lock()
-"""Held from a seek to the end of its read or write. One lock serves all files, because duplicates share their position."""
+"""The lock that is held from a seek to the end of its read or write.
+
+One lock serves all files, because duplicates share their position.
+"""
 
 
 def open(path: str, flags: int, mode: int = 0o777) -> int:  # noqa: A001
@@ -125,7 +134,10 @@ def lock_file(descriptor: int) -> None:
 
 
 def read_locked_file(path: Path) -> bytes:
-    """Locks refuse ordinary reads, but do not apply to a mapping."""
+    """Read a file even if a database has locked parts of it.
+
+    Such locks refuse ordinary reads, but not a memory mapping.
+    """
     with suppress(PermissionError):
         return path.read_bytes()
     with path.open("rb") as file:

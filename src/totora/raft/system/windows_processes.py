@@ -21,7 +21,7 @@ from typing import Any, Final
 from .native_threads import start_thread
 
 STOP_EVENT: Final = "TOTORA_STOP_EVENT"
-"""The variable with the name of the event by which a parent asks its child to stop."""
+"""The environment variable with the name of the event by which a parent asks its child to stop."""
 
 _CREATE_SUSPENDED: Final = 4
 _PROCESS_ALL_ACCESS: Final = 0x1F_FFFF
@@ -41,7 +41,7 @@ _KERNEL: Final = ctypes.WinDLL("kernel32", use_last_error=True)
 
 
 def _function(name: str, result: Any, *arguments: Any) -> Callable[..., int]:
-    """A function of Windows that returns 0 if it fails. It then raises OSError."""
+    """Wrap a function of the Windows API that returns 0 if it fails, so that it raises OSError instead."""
     function = _KERNEL[name]
     function.restype = result
     function.argtypes = arguments
@@ -101,7 +101,7 @@ class ProcessTree:
 
     @property
     def exit_code(self) -> int | None:
-        """That of the first process, and 130 as on POSIX if Ctrl-C has ended it. None: it still runs."""
+        """The exit code of the command's first process, or None while it runs. After Ctrl-C it is 130, as on POSIX."""
         code = self._first.poll()
         return 128 + signal.SIGINT if code == _ENDED_BY_CTRL_C else code
 
@@ -113,7 +113,7 @@ class ProcessTree:
         return bool(active)
 
     def ask_to_stop(self) -> None:
-        """Only a process that has called `stop_when_asked` notices this."""
+        """Ask the command to stop. Only a process that has called `stop_when_asked` notices this."""
         _set_event(self._stop_event)
 
     def kill(self) -> None:
