@@ -115,8 +115,9 @@ def test_update_that_adds_no_page_needs_room_in_the_wal(disk, serve, monkeypatch
         await write(database, "DELETE FROM items WHERE rowid = 1")
 
 
-def test_update_of_many_rows_needs_room_although_it_fits_into_the_cache(disk, serve, monkeypatch):
-    monkeypatch.setattr(space, "BRIEF_NS", 0)
+@pytest.mark.parametrize("brief_ns", [0, HANG_S * 10**9])
+def test_update_of_many_rows_needs_room_although_it_fits_into_the_cache(brief_ns, disk, serve, monkeypatch):
+    monkeypatch.setattr(space, "BRIEF_NS", brief_ns)
 
     @serve
     async def _(database, node):

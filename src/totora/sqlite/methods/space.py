@@ -42,7 +42,7 @@ class SpaceCheck:
         self._store, self._node, self._first_changes = store, node, first_changes
         self._first_wal_bytes = store.changes.wal_bytes
         self._checked_bytes = store.known_pages * PAGE_BYTES
-        """The size of the database plus that of the record, when the files were last looked at."""
+        """The size of the database, of the record and of a page for each changed row, when the files were last looked at."""
         self._unchecked_ns = 0
         self._is_large = self._is_near_limit = False
 
@@ -57,7 +57,7 @@ class SpaceCheck:
         if self._node is None or (disk_usage := self._node.ports.disk_usage) is None:
             return
         pages = count_pages(writer)
-        size_bytes = pages * PAGE_BYTES + record_bytes
+        size_bytes = (pages + writer.total_changes - self._first_changes) * PAGE_BYTES + record_bytes
         self._unchecked_ns += spent_ns
         has_grown = size_bytes - self._checked_bytes >= SMALL_BYTES or self._unchecked_ns >= BRIEF_NS
         if has_grown or self._is_near_limit or (is_last and self._is_large):

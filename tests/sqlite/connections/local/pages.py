@@ -339,6 +339,26 @@ def renew(folder):
         assert views()[0] == 5
 
 
+def renew_behind_writer(folder):
+    def body():
+        before = views()
+        election(host)
+        host.far.execute("BEGIN IMMEDIATE")
+        host.far.execute(WRITE)
+        assert views() == before
+        assert connection.connection._state.transaction.timeout_s == 0, "the read has waited for the writer"
+        host.far.rollback()
+        count_view()
+
+    with site(folder, 3) as host, patch.object(router, "RENEW_NS", 0):
+        elect(host, 2)
+        await_local(host)
+        get("/a/1", count_view)
+        rows("PRAGMA busy_timeout = 5000")
+        get("/a/1", body)
+        assert views()[0] == 2
+
+
 def blind_write():
     with suppress(OperationalError):
         rows(WRITE)

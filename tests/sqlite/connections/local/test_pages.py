@@ -26,5 +26,9 @@ def test_local_reads_under_the_lock_are_no_pause(tmp_path):
     run("renew", tmp_path)
 
 
+def test_local_read_does_not_wait_for_a_lock_that_was_lost(tmp_path):
+    run("renew_behind_writer", tmp_path)
+
+
 def test_write_can_follow_the_random_numbers_of_django(tmp_path):
     run("draw", tmp_path)
