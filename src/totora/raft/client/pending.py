@@ -174,7 +174,7 @@ class RequestQueue:
             self._queued.add(state.request_id)
 
     def blocked_ns(self, now: int) -> int:
-        """For how long a running query of this client has kept other calls waiting at the node; 0: none does."""
+        """For how long a running query of this client has kept other calls waiting at the node, or 0."""
         return now - self.running.get(self._blocking_id, now)
 
     def remember(self, request_id: int, now: int) -> None:

@@ -12,7 +12,10 @@ from ..system.worker import on_worker
 
 CHECK_NS: Final = 500_000_000
 DELETION_NS: Final = 250_000_000
-"""How long a deletion may take to get from the files of a stored machine to those of the log."""
+"""How long to wait for a deletion of the data directory to reach the log, after a state machine on disk has failed.
+
+The machine's own files may be deleted first.
+"""
 DELETION_CHECK_S: Final = 0.02
 
 
@@ -41,11 +44,14 @@ class DirectoryWatch:
             self._timer = None
 
     async def check_now(self) -> StorageError | None:
-        """Return the error that describes a deletion. None: there was none."""
+        """Check the data directory now. Returns an error that names a deleted file, or None if none is missing."""
         return None if self._ports.missing_file is None else await on_worker(self._ports.writer, self._check)
 
     async def check_for_a_while(self, ended: asyncio.Event) -> StorageError | None:
-        """Like `check_now`, for a deletion that may be under way. ended: ends the wait early."""
+        """Repeat `check_now` for up to `DELETION_NS`, to notice a deletion that is still in progress.
+
+        ended: ends the wait early.
+        """
         clock = self._ports.clock
         until_ns = clock.now_ns() + DELETION_NS
         while (deletion := await self.check_now()) is None:

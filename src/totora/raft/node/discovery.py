@@ -34,7 +34,7 @@ UNIDENTIFIED_MAX: Final = 128
 """The maximum number of connections that have not identified themselves. Beyond it the oldest one is closed."""
 
 ROUND_NS: Final = 1_000_000_000
-"""How long a round waits for answers. Later ones count in the next round."""
+"""How long a round of discovery waits for answers. Later ones count in the next round."""
 
 PAUSE_MIN_NS: Final = 100_000_000
 PAUSE_MAX_NS: Final = 1_000_000_000
@@ -42,7 +42,10 @@ PAUSE_MAX_NS: Final = 1_000_000_000
 RESOLVE_NS: Final = 5_000_000_000
 
 WHY_CHARS_MAX: Final = 200
-"""The maximum length of a reason for clients. It must fit into a frame of the handshake in any script."""
+"""The maximum length of the text that tells a client why the cluster has not begun.
+
+The text must fit into a frame of the handshake, even if each character takes several bytes.
+"""
 
 T = TypeVar("T")
 
@@ -94,7 +97,7 @@ class BootstrapRunner:
         self._types = types
         self._node_types = NodeTypes(types.fingerprint, types, takes_fingerprint=True)
         self._of_another_type: Address | None = None
-        """Where a node refused this one's entry type in this round."""
+        """The address of a node that has refused this node's entry type in the current round."""
         self._ports = ports
         self._clock = ports.clock
         self._settings = settings
@@ -113,7 +116,10 @@ class BootstrapRunner:
         self._closed = False
 
     async def run(self) -> None:
-        """Raises ConfigurationError and StorageError. Nothing stays open."""
+        """Search until the node can start, and then close all connections and the directory.
+
+        Raises ConfigurationError and StorageError.
+        """
         try:
             await self._run()
         finally:
@@ -161,7 +167,10 @@ class BootstrapRunner:
             await self._sleep(int(pause_ns * (0.5 + ports.random.random() / 2)))
 
     def _open(self) -> DataDirectory:
-        """Runs on the worker, which remembers the directory, so that it can be released if the caller has given up."""
+        """Open and lock the data directory. This runs on the worker.
+
+        The directory is also stored in a field, so that its lock can be released if the caller was cancelled meanwhile.
+        """
         disk = self._ports.disk
         if disk is None:
             raise ConfigurationError(
@@ -172,7 +181,10 @@ class BootstrapRunner:
         return self._directory
 
     def _release(self) -> None:
-        """Runs on the worker, so after an opening that nobody waits for any more."""
+        """Release the data directory.
+
+        This runs on the worker, so it follows even an `_open` whose caller was cancelled.
+        """
         if self._directory is not None:
             self._directory.release()
 
@@ -189,7 +201,7 @@ class BootstrapRunner:
         self._ports.log(level, event, {"node": self._id, **fields})
 
     def _log_if_changed(self, why: str) -> bool:
-        """Log the state if it has changed. Returns whether it has."""
+        """Log why the node waits if that reason has changed, and return whether it has."""
         if why == self.why_waiting:
             return False
         self.why_waiting = why
@@ -209,7 +221,7 @@ class BootstrapRunner:
             timer.cancel()
 
     async def _within(self, what: Awaitable[T], duration_ns: int) -> T:
-        """Raises TimeoutError."""
+        """Await `what` for at most `duration_ns` of the node's clock. Raises TimeoutError."""
         task = asyncio.ensure_future(what)
         timer = self._clock.call_at(self._clock.now_ns() + duration_ns, lambda: _cancel(task))
         late = False
@@ -226,7 +238,7 @@ class BootstrapRunner:
     # -- asking
 
     async def _poll(self) -> None:
-        """One round: resolve the names, and ask all addresses."""
+        """Run one round of discovery: resolve the names, and ask each address which node is there."""
         addresses: dict[Address, None] = {}
         unresolved: dict[str, str] = {}
         for name in self._discovery.names:
@@ -251,7 +263,10 @@ class BootstrapRunner:
             await self._take_fingerprint(self._of_another_type)
 
     async def _take_fingerprint(self, address: Address) -> None:
-        """A node of the first release rejects others with another fingerprint, so ask for its own (`NodeTypes`)."""
+        """Adopt the fingerprint of the entry type that the node at `address` uses; see `NodeTypes`.
+
+        A node of the first release rejects every other fingerprint, even one of the same type.
+        """
         directory = self._directory
         assert directory is not None, "a node has a directory before it asks"
         if (fingerprint := await ask_fingerprint(self._ports, address, self._types, ROUND_NS)) is not None:
@@ -282,7 +297,7 @@ class BootstrapRunner:
     def _accept(self) -> StreamHandler:
         end = Accepted(self, self._clock, self._settings.handshake_timeout_ns, self._on_hello, _unexpected)
         if self._closed:
-            end.abort()  # It was on its way when the listener was closed.
+            end.abort()  # The connection was being accepted when the listener was closed.
             return end
         self._accepted[end] = None
         if len(self._accepted) > UNIDENTIFIED_MAX:
@@ -310,7 +325,7 @@ class BootstrapRunner:
     # -- StreamOwner
 
     def flush_soon(self, end: StreamEnd) -> None:
-        """A node that asks gets one answer, which `close` sends."""
+        """Do nothing, because each stream gets only one answer, which `close` sends."""
 
     def failed(self, end: StreamEnd, error: ProtocolError) -> None:
         if isinstance(end, _Inquiry):

@@ -27,14 +27,19 @@ READ_BYTES: Final = 1 << 20
 
 
 def types_taken_from(hello: Hello, own: NodeTypes) -> NodeTypes | None:
-    """The types of a new node after it has admitted this peer. None: they stay as they are."""
+    """Return a new node's types with the fingerprint of this peer of the first release, or None if they stay
+    unchanged.
+    """
     if hello.commands is not None or not own.takes_fingerprint or hello.fingerprint == own.fingerprint:
         return None
     return NodeTypes(hello.fingerprint, own.program)
 
 
 async def ask_fingerprint(ports: Ports, address: Address, types: EntryTypes, timeout_ns: int) -> bytes | None:
-    """The fingerprint of a node that rejects ours. None: it does not answer, or it cannot have these types."""
+    """Ask a node that rejects our entry type for its fingerprint, which the answer to `BeginBackup` contains.
+
+    Returns None if it does not answer, or if its fingerprint cannot belong to these types.
+    """
     question = BeginBackup(1, timeout_ns * 7 // 8)
     answer = await probe(ports, timeout_ns, address, ClientIdentity(b""), question)
     if isinstance(answer, BackupStarted) and types.may_have(answer.fingerprint):
@@ -45,7 +50,7 @@ async def ask_fingerprint(ports: Ports, address: Address, types: EntryTypes, tim
 def require_decodable(
     path: str, store: WriteAheadLog, recovered: Recovered, entries: EntryCodec[Any]
 ) -> None:
-    """Raises ConfigurationError if an entry has another type."""
+    """Decode every user's entry in the log, and raise ConfigurationError if one has another type."""
     for batch in batches_after(store, recovered.base_index, recovered):
         for index, payload in enumerate(
             batch.each_payload() if batch.kind == Kind.ENTRIES else (), batch.first_index
@@ -61,7 +66,7 @@ def require_decodable(
 
 
 def batches_after(store: WriteAheadLog, index: LogIndex, recovered: Recovered) -> Iterator[Batch]:
-    """The rest of a log that was just opened."""
+    """Yield the batches after `index` of a log that was just opened."""
     while index < recovered.last_index:
         for batch in store.read(index + 1, recovered.last_index, READ_BYTES):
             index = batch.last_index

@@ -16,7 +16,10 @@ from ..wire.handshake import Refusal
 from .node_context import NodeContext
 
 ANSWER_WAIT_NS: Final = 2_000_000_000
-"""A listed node that is silent counts as down after this time. That is enough to repeat a lost packet or a refusal over UDP."""
+"""How long an empty node waits for a silent listed node before it takes part in founding a cluster.
+
+That is enough time to repeat a lost packet, or a refusal over UDP.
+"""
 
 
 class Founding:
@@ -30,22 +33,28 @@ class Founding:
         """The listed nodes that have not answered, and are not known to be down."""
         self._until_ns = 0
         self._in_other_cluster: set[NodeId] = set()
-        """A node stays here while it is down, because its restart must not let a second cluster begin."""
+        """The listed nodes that belong, or may belong, to another cluster.
+
+        A node stays here while it is down, because its restart must not let a second cluster begin.
+        """
         self._held: dict[tuple[NodeId, type[Message]], Message] = {}
-        """The latest message of each peer and kind."""
+        """The election messages that wait until all listed nodes have answered: the latest of each peer and kind."""
 
     @property
     def is_over(self) -> bool:
         return self._raft.log.last_index > 0
 
     def start(self) -> None:
-        """The node begins to connect to its peers."""
+        """Begin to wait for the answers of the listed nodes. Call this when the node begins to connect to them."""
         # A member with a known directory has agreed to this cluster already, during the discovery.
         self._awaited = {member.id for member in self._raft.link_peers if member.store_id is None}
         self._until_ns = self._clock.now_ns() + ANSWER_WAIT_NS
 
     def received(self, peer: NodeId, message: Message) -> None:
-        """Raises ProtocolError for a message that no correct peer sends."""
+        """Pass a peer's message to the engine, but delay or drop it if it could help to found a second cluster.
+
+        Raises ProtocolError for a message that no correct peer sends.
+        """
         if not self.is_over and _elects_founder(message):
             if self._in_other_cluster:
                 return

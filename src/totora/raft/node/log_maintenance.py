@@ -10,7 +10,7 @@ from ..storage.segment import is_shortage
 from .node_context import NodeContext
 
 AGAIN_NS: Final = 1_000_000_000
-"""How long nothing is prepared after there was no room or no file descriptor for it."""
+"""The pause before the next log file is prepared again, after a lack of disk space or file descriptors."""
 
 
 class LogMaintenance:
@@ -33,7 +33,7 @@ class LogMaintenance:
         return self._is_short
 
     def stop(self) -> None:
-        """The log will be closed."""
+        """Begin no further work, because the log is about to be closed."""
         self._stopped = True
 
     def reserve(self) -> None:

@@ -25,7 +25,7 @@ class Verifying:
 
 
 class Serving:
-    """The start has succeeded."""
+    """The phase of normal operation, after the start has succeeded."""
 
 
 class HandingOver:

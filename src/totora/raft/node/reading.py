@@ -25,11 +25,11 @@ from ..storage.store import LogStore
 from ..system.worker import on_worker
 
 READ_CHUNK_BYTES: Final = 1 << 20
-"""Storage is read in pieces of about this size."""
+"""The approximate size of each read of the log from storage."""
 
 LOADS_MAX: Final = 4
 LOAD_WAIT_NS: Final = 10_000_000_000
-"""Requests for ranges that read from storage at the same time, each up to 8 MiB. Further ones wait at most so long."""
+"""How long a read of ranges may wait while `LOADS_MAX` others read from storage, each up to 8 MiB."""
 
 AGAIN_NS: Final = 100_000_000
 """How long to wait after a read for which there was no file descriptor."""
@@ -41,7 +41,7 @@ Loaded: TypeAlias = Callable[[list[Batch] | RaftError], None]
 
 
 class _Found:
-    """Batches for several ranges, each once."""
+    """Collects the batches for several ranges without duplicates, up to the size of one response."""
 
     def __init__(self) -> None:
         self.ranges = 0
@@ -93,11 +93,11 @@ class LogReader:
     def load(
         self, bounds: Sequence[LogIndex], loaded: Callable[[int, list[Batch] | RaftError], None]
     ) -> None:
-        """Load the committed batches for ranges, which are given by their first and last indexes. If memory has them, this
-        happens at once.
+        """Load the committed batches for ranges, which are given by their first and last indexes. If memory has them,
+        this happens at once.
 
-        `loaded` is called once: with the number of ranges, at least one, and their batches, up to 8 MiB; or with the error of the
-        first range. RangeTooLarge: it alone exceeds 8 MiB.
+        `loaded` is called once: with the number of ranges, at least one, and their batches, up to 8 MiB; or with the
+        error of the first range. That error is RangeTooLarge if the range alone exceeds 8 MiB.
         """
         found = _Found()
         for at in range(0, len(bounds), 2):
@@ -191,9 +191,9 @@ class LogReader:
         return await self._stored(start, min(end, self.log.durable_index), READ_CHUNK_BYTES, until_ns)
 
     async def _stored(self, start: LogIndex, end: LogIndex, max_bytes: int, until_ns: int) -> list[Batch]:
-        """Batches from storage.
+        """Read batches from storage in a thread. Raises StorageError and Unavailable.
 
-        until_ns: how long to wait for a free file descriptor. Raises StorageError, Unavailable.
+        until_ns: the time until which it waits for a free file descriptor.
         """
         while True:
             try:
@@ -226,7 +226,7 @@ class LogReader:
 
 
 Answered: TypeAlias = Callable[[int, Sequence[Batch] | RaftError], None]
-"""Receives the outcome of this many of the requested ranges, from the first one on."""
+"""A callback that gets a number of ranges, counted from the first requested one, and their batches or their error."""
 
 Confirm: TypeAlias = Callable[[int, Callable[[LogIndex | RaftError], None], Level], None]
 
@@ -246,7 +246,7 @@ class RangeReads:
         self._pending = 0
 
     def open(self, deadline_ns: int, resolve: ResolveRanges, level: Level = LINEARIZABLE) -> RangeGroup:
-        """A group for this iteration of the event loop. Raises Overloaded."""
+        """Open a group for the ranges that are read in this iteration of the event loop. Raises Overloaded."""
         room = PENDING_READS_MAX - self._pending - sum(group.count for group in self.opened)
         if room <= 0:
             raise Overloaded(PENDING_READS_MAX, "reads")
@@ -255,7 +255,10 @@ class RangeReads:
         return group
 
     def hand_over(self) -> None:
-        """The iteration has ended: confirm its groups. A later read could otherwise see a log that is older than itself."""
+        """Close the groups of this iteration of the event loop, and have their reads confirmed.
+
+        No read may join a group after that. It could miss a write that was acknowledged before it began.
+        """
         groups, self.opened = self.opened, []
         for group in groups:
             group.room = 0

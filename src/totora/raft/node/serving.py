@@ -18,7 +18,7 @@ from ..system.running_loop import current_loop
 
 
 class _Relayed:
-    """A connection of the running event loop, for the event loop of the node."""
+    """Lets the node's event loop use a connection, by relaying each call to the event loop that has accepted it."""
 
     def __init__(self, connection: Connection) -> None:
         self._connection: Final = connection
@@ -42,7 +42,7 @@ class Serving:
         self._started: tuple[OwnNetwork, Portal] | None = None
 
     def start(self, network: OwnNetwork) -> None:
-        """Call this on the event loop of the node."""
+        """Begin to pass connections to this network. Call this on the event loop of the node."""
         self._started = network, Portal(asyncio.get_running_loop())
 
     async def finish(self) -> None:

@@ -1,4 +1,4 @@
-"""`UdpSocket`: sends and receives the UDP datagrams of a node."""
+"""`UdpSocket`: sends and receives the UDP datagrams of a node, for the module `network`."""
 
 from __future__ import annotations
 

@@ -21,14 +21,18 @@ from ...storage.store import LogStore
 from .value_checks import StoredValues
 
 FORMER_PROGRAMS_MAX: Final = 3
-"""The last checkpoints of this many earlier programs are kept, so that a node can go back to them."""
+"""The number of earlier programs whose last checkpoint is kept, so that a node can be rolled back to them."""
 
 
 class OwnData(Protocol):
     """The data that a stored machine keeps on disk. The calls block, and raise ConfigurationError for foreign data."""
 
     def open(self, ports: Ports, owner: str, stack: ExitStack) -> None:
-        """Open the machine. owner: see `stored.Claimable`. stack: closes it."""
+        """Open the machine.
+
+        owner: see `stored.Claimable`.
+        stack: closes it.
+        """
         ...
 
     @property
@@ -45,12 +49,15 @@ class OwnData(Protocol):
         ...
 
     def find_start(self, store: LogStore, recovered: Recovered, saved_index: LogIndex) -> LogIndex:
-        """The entry after which the applier begins. saved_index: the end of the saved state; 0: there is none."""
+        """Return the index after which entries must be applied to the data.
+
+        saved_index: the last entry of the newest snapshot or checkpoint, or 0 if there is none.
+        """
         ...
 
     @property
     def failed(self) -> FailedCommands | None:
-        """The last commands since this start, if they have left no index in the data."""
+        """The latest commands since this start, if they have failed and so have not advanced the index in the data."""
         ...
 
     def record_failed(self, audit: AuditFile) -> None:
@@ -63,12 +70,14 @@ class OwnData(Protocol):
 
 
 class Restore(NamedTuple):
-    """A state machine for a start.
+    """What the start of a node needs to restore its state machine.
 
     restore: takes the parts of a snapshot, which was verified before.
-    program: the fingerprint of its program. has_snapshots: it can read checkpoints.
+    program: the fingerprint of the machine's program.
+    has_snapshots: whether the machine can read checkpoints.
     may_refuse: whether `restore` may refuse these parts, because another program has written them.
-    values: those that its objects decode later. own_data: None: its state is in memory.
+    values: the checks for the values that the machine's objects decode only later.
+    own_data: the machine's data on disk, or None if its state is in memory.
     """
 
     restore: Callable[[Iterator[bytes]], None]
@@ -80,7 +89,10 @@ class Restore(NamedTuple):
 
 
 class Replay(NamedTuple):
-    """The entries that lead from a saved state to a checkpoint. read_base: None: from the initial state."""
+    """A plan to reach the state of a checkpoint by applying the entries after an earlier saved state again.
+
+    read_base: reads that earlier state. It is None if the replay begins with the initial state.
+    """
 
     base_index: LogIndex
     read_base: Callable[[], Iterator[bytes]] | None
@@ -91,12 +103,13 @@ class Replay(NamedTuple):
 class Origin(NamedTuple):
     """Where the state of a starting node comes from.
 
-    checkpoint: the one that was restored; None: the snapshot was, if there is one.
-    label: of that checkpoint, or else of the newest. former_checkpoints: the last ones of other programs.
-    replay: nothing is restored yet, because this must lead to the checkpoint.
-    outdated_index: of the snapshot, if this program may be unable to restore it; otherwise 0.
+    checkpoint: the checkpoint that was restored. With None, the snapshot was restored, if there is one.
+    label: the label of that checkpoint, or else of the newest one.
+    former_checkpoints: the last checkpoints of other programs.
+    replay: if this is set, nothing is restored yet, and a replay of the log must lead to the checkpoint.
+    outdated_index: the index of the snapshot if this program may be unable to restore it, and otherwise 0.
     skipped: a newer checkpoint of another program, which this one cannot restore. The replay must agree with it.
-    rejected: see `Audit`.
+    rejected: the snapshots of a state that a repair has replaced.
     stored_index: the data of a stored machine includes the entries up to this one, so they are not read.
     """
 
@@ -123,9 +136,12 @@ def with_audit(
     *,
     has_data: bool = False,
 ) -> Origin:
-    """Add what the node has found out since its checkpoint.
+    """Add to `origin` the differences from other replicas that the node has recorded in its audit file.
 
-    snapshots, checkpoints: the files in the directory. has_data: a stored machine continues with its own data.
+    They may be newer than its checkpoint, so a restart would otherwise end a quarantine.
+
+    snapshots, checkpoints: the files in the directory.
+    has_data: a stored machine continues with its own data.
     """
     rejected = audit.rejected
     if audit.download is not None and audit.download.checkpoint in checkpoints:
@@ -165,7 +181,10 @@ def explained(files: CheckpointFiles) -> Generator[None]:
 
 
 class Restorer:
-    """Restores one state machine. snapshot: the one that the log continues."""
+    """Restores a state machine from the best of its checkpoints, or from its snapshot.
+
+    snapshot: the snapshot that the log continues.
+    """
 
     def __init__(
         self, machine: Restore, snapshot: Snapshot | None, snapshots: SnapshotFiles, files: CheckpointFiles
@@ -174,7 +193,9 @@ class Restorer:
         self._snapshot, self._snapshots, self._files = snapshot, snapshots, files
 
     def restore_newest(self, usable: list[Labelled], former: Catalog | None) -> Origin:
-        """Raises the errors of the state machine, and ConfigurationError if an edit would change stored values.
+        """Restore the newest state that this program can use, or plan a replay that leads to it.
+
+        Raises the errors of the state machine, and ConfigurationError if an edit would change stored values.
 
         usable: the checkpoints, newest first.
         former: the catalog of the directory.
@@ -227,7 +248,10 @@ class Restorer:
         return None
 
     def _plan_replay(self, own: Labelled, usable: list[Labelled]) -> Replay | None:
-        """None: no replay is needed, or the state that the program began with is gone."""
+        """Plan a replay of the log up to the program's own checkpoint, if that checkpoint may lack data.
+
+        Returns None if no replay is needed, or the state that the program began with is gone.
+        """
         snapshot, last_index = self._snapshot, index_of(own.checkpoint)
         base_index = max(own.label.base_index, index_of(snapshot))
         states: dict[LogIndex, Callable[[], Iterator[bytes]] | None] = {

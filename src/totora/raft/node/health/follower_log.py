@@ -15,11 +15,12 @@ from .space import snapshot_bytes_of
 
 
 class FollowerLog:
-    """Measures the free space while the node keeps such a log.
+    """Watches the free disk space while a node keeps old entries only for its followers, and removes them if needed.
 
     The removal ends a download, so it happens as late as possible. `Space` warns much earlier.
 
-    due_bytes: the size of the log from which a write must call `measure`, because a burst can fill a disk within a second.
+    due_bytes: the size of the log from which a write must call `measure`, because a burst can fill a disk within a
+        second.
     dropped: the followers whose download was ended, and that still need a snapshot. Any thread may read it.
     """
 
@@ -33,7 +34,10 @@ class FollowerLog:
         self.dropped: tuple[NodeId, ...] = ()
 
     def measure(self) -> None:
-        """Call this once a second, and see `due_bytes`."""
+        """Begin to check the free space, if the node keeps entries only for its followers.
+
+        Call this once a second, and when the log reaches `due_bytes`.
+        """
         node, state = self._node, self._state
         self.dropped = tuple(peer for peer in self._downloading() if peer in self.dropped)
         if self._is_measuring:
@@ -50,7 +54,10 @@ class FollowerLog:
             node.ports.reader.submit(self._usage, partial(node.guard, self._measured, needed_bytes))
 
     def _measured(self, log_needs_bytes: int, usage: DiskUsage | None, error: BaseException | None) -> None:
-        """An error is ignored, because the log reports a disk that fails."""
+        """Remove the entries that are kept only for followers, if the measured free space is too small.
+
+        An error is ignored, because the log reports a disk that fails.
+        """
         node = self._node
         self._is_measuring = False
         # Some network file systems report no size.
@@ -71,7 +78,7 @@ class FollowerLog:
 
 
 def why_dropped(peer: NodeId) -> str:
-    """Return the end of a sentence that begins with the leader."""
+    """Explain why a follower's download was ended, as the rest of a sentence that begins with the leader's name."""
     return (
         f"lacked the disk space to keep its log while node {peer} downloaded a snapshot, so that download begins again: "
         f"free disk space, or check the network line of node {peer}"

@@ -16,7 +16,10 @@ from .delays import SECOND_NS, Delays
 from .state_health import StateHealth, StateSample
 
 WINDOW_NS: Final = 30 * SECOND_NS
-"""Writes must be late for this time. That is longer than a failover or a leader's step aside takes."""
+"""How long writes must be late before that counts as a fault.
+
+That is longer than a failover or a leader's step aside takes.
+"""
 
 LATE_WRITES: Final = (
     "has had mostly late writes for 30 s: compare the network lines of the hosts, and stop the leader or follower whose "
@@ -54,11 +57,11 @@ class LateWrites:
         self._accepted_ns = 0
         """When a leader last committed a proposal of this node."""
         self._since_ns: int | None = None
-        """Since when most verdicts have been late."""
+        """The time since which most samples have found the writes late."""
         self.is_found = False
 
     def sample(self, state: StateSample, now_ns: int) -> None:
-        """Call this once a second."""
+        """Judge the writes since the last sample, and update `is_found`. Call this once a second."""
         engine, verdicts = self._engine, self._verdicts
         marks = _Marks(
             engine.raft.log.last_index,

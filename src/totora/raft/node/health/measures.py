@@ -33,7 +33,7 @@ PAUSE_NS: Final = 10_000_000
 """After a measured write, none is measured for this time. So measuring costs almost nothing under load."""
 
 EVENTS_MAX: Final = 200
-"""The latest events that are kept."""
+"""The number of recent log events that a node keeps in memory."""
 
 
 class Histogram:
@@ -55,13 +55,16 @@ class Histogram:
         self._longest_s = max(self._longest_s or 0.0, duration_s)
 
     def take_longest(self) -> float | None:
-        """The longest duration since the last call. None: there was none."""
+        """The longest duration since the last call, or None if there was none."""
         longest_s, self._longest_s = self._longest_s, None
         return longest_s
 
 
 class Event(NamedTuple):
-    """An event that the node has logged. time_s: seconds since 1970."""
+    """An event that the node has logged.
+
+    time_s: seconds since 1970.
+    """
 
     time_s: float
     level: str
@@ -92,7 +95,7 @@ class Measures:
         self.next_ns = 0
         """The next write after this time is measured."""
         self.write_ns = 0
-        """When the measured write began; 0: the current write is not measured."""
+        """When the measured write began, or 0 if the current write is not measured."""
         self.commit_index: LogIndex = FAR_NS
         """The entry whose commit ends the current measurement."""
         self._commit_ns = 0
@@ -104,7 +107,7 @@ class Measures:
 
     @property
     def leaderless_s(self) -> float:
-        """For how many seconds this node has known no leader; 0: it knows one."""
+        """For how many seconds this node has known no leader, or 0 if it knows one."""
         return 0.0 if self._has_leader else (self._clock.now_ns() - self._leader_lost_ns) / 1e9
 
     def begin_write(self, now_ns: int, last_index: LogIndex, *, leads: bool) -> None:
@@ -122,7 +125,7 @@ class Measures:
         self.commit_index = FAR_NS
 
     def became(self, leader: NodeId | None) -> None:
-        """The role or the leader has changed. leader: None: there is none."""
+        """Record a change of the node's role or leader. `leader` is None if it knows none."""
         self.commit_index = FAR_NS  # A new leader may replace the entries.
         if leader is not None and (leader != self._leader or not self._has_leader):
             self.leaders_found += 1

@@ -11,11 +11,12 @@ RESTARTING: Final = "its command is being restarted"
 
 @dataclass(slots=True)
 class ProgramState:
-    """`totora run` writes this, and the node publishes it.
+    """The state of the command that `totora run` starts beside a node. `totora run` writes it, and the node publishes
+    it.
 
-    problem: why the host is not ready; None: the command has stayed up, and has answered its probe.
-    delay: says that a command which has worked answers its probe too late; None: it does not. The host stays ready,
-        because the probe waits behind the requests of users, so that load would make all hosts unready together.
+    problem: why the host is not ready, or None if the command has stayed up, and has answered its probe.
+    delay: says that a command which has worked answers its probe too late, or is None. The host stays ready, because
+        the probe waits behind the requests of users, so that load would make all hosts unready together.
     failures: how often the command has ended by itself, or could not be started.
     """
 

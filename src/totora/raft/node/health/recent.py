@@ -16,7 +16,7 @@ class RecentCount:
         self._before_window = 0
 
     def note(self, total: int, now_ns: int) -> None:
-        """The counter has this value now. Call this regularly."""
+        """Record the present value of the counter. Call this regularly."""
         if total > self._total:
             self._rises.append((now_ns, self._total))
             self._total = total

@@ -12,20 +12,32 @@ from ...core.state import State
 from .delays import PROBE_NS, SECOND_NS
 
 WAIT_MIN_NS: Final = 5 * SECOND_NS
-"""The default timeout of a request. A write that would succeed within it is never disturbed, whatever the settings are."""
+"""The shortest wait for a commit before a leader's log counts as stuck.
+
+It is the default timeout of a request, so a write that would succeed within that is never disturbed.
+"""
 
 WAIT_ELECTIONS: Final = 5
-"""The wait in election timeouts, if that is longer. Operators raise those on slow networks."""
+"""The number of election timeouts before a leader's log counts as stuck, if that is longer than `WAIT_MIN_NS`.
+
+Operators raise the election timeout on slow networks.
+"""
 
 RATE_MIN_BYTES: Final = 256 << 10
-"""The wait grows by a second for this many bytes. So no load is too much for a line that carries them in a second."""
+"""The bytes per second that a good network line carries at least.
+
+The wait for a commit grows by the time that its entries take at this rate, so load alone never makes the log stuck.
+"""
 
 
 class StuckLog:
-    """Notes the last entry of a leader, measures the time until its commit, and then notes the last entry again.
+    """Detects a leader whose entries are not committed for too long, although its followers answer.
 
-    Time counts only while a majority without the leader answers. The leader can then commit without any one follower, so
-    no single follower can make the log stuck. Time is counted in probes, so that a pause of this process hardly counts.
+    It notes the last entry of a leader, measures the time until its commit, and then notes the last entry again.
+
+    Time counts only while a majority without the leader answers. The leader can then commit without any one follower,
+    so no single follower can make the log stuck. Time is counted in probes, so that a pause of this process hardly
+    counts.
     """
 
     def __init__(self, state: State) -> None:

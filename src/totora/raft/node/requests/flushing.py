@@ -14,7 +14,7 @@ from ....ports import Clock
 from ..reading import RangeReads
 
 COLLECT_NS_MAX: Final = 5_000_000
-"""Requests wait for no further iteration of the event loop after this time."""
+"""The longest time for which a busy node collects requests over several iterations of the event loop."""
 
 
 class Flusher:
@@ -27,7 +27,10 @@ class Flusher:
     def __init__(self, clock: Clock, reads: RangeReads, flush: Callable[[], None]) -> None:
         self._clock, self._reads, self._flush = clock, reads, flush
         self._last_client: Callable[[], object] = lambda: None
-        """A weak reference, so that the buffers of a closed connection are freed."""
+        """The client of the latest request.
+
+        The reference is weak, so that the buffers of a closed connection are freed.
+        """
         self._is_scheduled = self._expects_more = False
         self._until_ns = 0
 
@@ -39,14 +42,17 @@ class Flusher:
             self._clock.call_soon(self._end_iteration)
 
     def collect(self) -> None:
-        """A request needs a flush, and may wait for those of further clients."""
+        """Schedule a flush for a request that may wait for the requests of further clients."""
         if not self._is_scheduled:
             self._is_scheduled, self._expects_more = True, False
             self._until_ns = self._clock.now_ns() + COLLECT_NS_MAX
             self._clock.call_soon(self._end_iteration)
 
     def came_from(self, client: object) -> None:
-        """The request that was just collected belongs to this client."""
+        """Record the client of the request that was just collected.
+
+        A change of the client makes the flush wait for more.
+        """
         if client is not self._last_client():
             self._last_client, self._expects_more = ref(client), True
 

@@ -96,7 +96,7 @@ class StateRequests:
         resolve(None)
 
     def acknowledge(self, resolve: Callable[[tuple[str, ...] | RaftError], None]) -> None:
-        """Forget the differences that this node has found. They are the result."""
+        """Forget the differences between replicas that this node has found, and pass them to `resolve`."""
         self.check_open()
         resolve(())
 

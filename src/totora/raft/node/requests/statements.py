@@ -20,26 +20,31 @@ from ...core.roles import Leader
 from ..node_context import NodeContext
 
 LOOK_NS: Final = 50_000_000
-"""At this interval, a step without an answer looks for a new leader."""
+"""How often an unanswered step of a SQL transaction checks for a new leader."""
 
 RESEND_NS: Final = 1_000_000_000
-"""The leader answers sooner, so a message was lost if it has not."""
+"""The time after which an unanswered step is sent to the leader again. It answers sooner unless a message was lost."""
 
 STEPS_BYTES_MAX: Final = 64 << 20
-"""Of the steps that wait at this node for a leader, or for its answer."""
+"""The maximum total size of the SQL steps that wait at this node for a leader, or for its answer."""
 
 _NO_SQL: Final = "the leader does not accept SQL: its class must be a totora.sqlite.SqlDatabase"
 _EARLIER_RULES: Final = "connections need release 0.9.0 in force on all members: finish the upgrade"
 
 Respond: TypeAlias = Callable[[bytes | RaftError], None]
 TakeStep: TypeAlias = Callable[[bytes, Respond, Callable[[], bool], bool], None]
-"""Gets a step at the leader, the function for its one answer, a test of whether its client is gone, and `is_repeated`."""
+"""The function that executes a step of a SQL transaction at the leader.
+
+It gets the body, a callback for the one answer, a test of whether the client is gone, and `is_repeated`.
+"""
 
 
 class _Step(Struct):
-    """why: it has no answer yet. sent_to, sent_ns: of its last message that may still be answered.
+    """A step of a SQL transaction that waits for the leader's answer.
 
-    is_repeated: see `RunStatement`.
+    is_repeated: whether a node has got it before, and was lost without an answer.
+    why: the reason why it has no answer yet.
+    sent_to, sent_ns: the receiver and the time of its last message that may still be answered.
     """
 
     body: bytes
@@ -54,8 +59,9 @@ class _Step(Struct):
 
 
 class Statements:
-    """take: None: the state machine of this node has no transactions.
+    """Routes the steps of open SQL transactions to the leader, and repeats them until they have an answer.
 
+    take: executes a step on this node. It is None if the state machine has no transactions.
     is_for_this_node: whether `take` gets this body here, whichever node leads.
     """
 
@@ -67,14 +73,17 @@ class Statements:
         self._steps: Final[dict[int, _Step]] = {}
         self._size_bytes = 0
         self._last_id = self._clock.wall_ns()
-        """An answer for an earlier process of this node must match no step."""
+        """The ID of the latest step.
+
+        It starts at the time, so that an answer for an earlier process of this node matches no step.
+        """
         self.take: TakeStep | None = None
         self.is_for_this_node: Callable[[bytes], bool] = lambda _: False
 
     def send(
         self, body: bytes, deadline_ns: int, respond: Respond, is_gone: Callable[[], bool], is_repeated: bool
     ) -> None:
-        """A step of this process, or of one of its clients. Raises Overloaded."""
+        """Route a step of this process, or of one of its clients, to the node that executes it. Raises Overloaded."""
         if self.take is not None and self.is_for_this_node(body):
             self.take(body, respond, is_gone, is_repeated)
             return
@@ -109,7 +118,7 @@ class Statements:
         now = self._clock.now_ns()
         if (rules := self._raft.state.rules.get(leader)) is None:
             step.why = f"node {leader}, the leader, is not connected"
-        elif rules < Rule.SQL_CONNECTIONS:  # It would close the link.
+        elif rules < Rule.SQL_CONNECTIONS:  # An earlier release would close the link.
             step.why = _EARLIER_RULES
         elif self._send(leader, RunStatement(id, step.deadline_ns - now, step.body, step.is_repeated)):
             step.sent_to, step.sent_ns = leader, now
@@ -120,7 +129,7 @@ class Statements:
             )
 
     def _taker(self) -> TakeStep | None:
-        """None: this node takes no step now."""
+        """Return the function that executes steps, or None unless this node leads and can serve SQL connections."""
         has_rules = self._raft.log.summary.rules >= Rule.SQL_CONNECTIONS
         return self.take if has_rules and isinstance(self._raft.role, Leader) else None
 
