@@ -43,7 +43,7 @@ _LENGTH: Final = struct.Struct("<I")
 HEADER_BYTES: Final = _HEADER.size
 VERSION: Final = 1
 BYTE_MAX: Final = 0xFF
-"""The limit of `Batch.rules` and `Batch.versions_ahead`."""
+"""The highest value of `Batch.rules` and `Batch.versions_ahead`, which have one byte each in the header."""
 
 
 class Kind(IntEnum):
@@ -56,7 +56,10 @@ class Kind(IntEnum):
     CONFIGURATION = 3
     """The members of the cluster (section 6)."""
     EFFECTS = 4
-    """What the calls in the following batches did at the leader. Only logs that require rules 7 have this kind."""
+    """A chunk of the changes that the calls in the following batches made when the leader executed them.
+
+    Only logs that require feature level 7 have this kind.
+    """
 
 
 def join_payloads(payloads: Sequence[bytes]) -> bytes:
@@ -205,7 +208,7 @@ class Batch:
         )
 
     def upto(self, last_index: LogIndex) -> Batch:
-        """Return the batch without its entries after this one. This is for copies of a log."""
+        """Return the batch without its entries after `last_index`. This is only for copies of a log."""
         if self.last_index <= last_index:
             return self
         assert self.kind == Kind.ENTRIES, "other batches have one entry"
@@ -241,7 +244,7 @@ class Batch:
         return split_payloads(memoryview(self.data)[HEADER_BYTES:], self.count)
 
     def only_payload(self) -> bytes:
-        """Return a copy of the entry of a batch that has one. Raises ProtocolError if its length does not match."""
+        """Return a copy of the entry of a single-entry batch. Raises ProtocolError if its length does not match."""
         payload = self.data[HEADER_BYTES + 4 :]
         if self.data[HEADER_BYTES : HEADER_BYTES + 4] != _LENGTH.pack(len(payload)):
             raise ProtocolError("batch", f"a body of {self.size_bytes - HEADER_BYTES} bytes is not one entry")
@@ -285,7 +288,7 @@ class LogClock:
     node, whatever the clocks of the nodes show.
 
     The time between two batches of the same term counts. The time between two terms does not. All times of a term are from one
-    leader, and they never jump (`roles.Leader.time_ns`). The difference between two terms would include the difference between
+    leader, and they never jump (`Leader.epoch_ns`). The difference between two terms would include the difference between
     the clocks of two hosts. So a log is never older than the time that has passed.
 
     term: the term of the latest batch.

@@ -38,9 +38,14 @@ def commit_learned(state: State, event: CommitLearned) -> None:
         event.leader_id,
         event.term,
     ):
-        return  # The response is from another leadership. It proves nothing about the entries in this log.
+        # The response is not from the current leader and term, so it proves nothing about the entries in this log.
+        return
     if event.index <= state.commit_index or state.configuration.member(state.id) is None:
-        return  # The leader notifies a removed server itself, and waits for its response.
+        # A removed server must learn of that commit from the leader's removal notice, because the leader waits for its
+        # response.
+        return
+    # Only the entries up to `verified_index` are known to equal the leader's. An entry after it may be left over from
+    # an earlier term, and must not be committed just because it has the right index.
     end = state.log.end_of_batch(event.index) if event.index <= role.verified_index else None
     if end is None:
         commit_awaited(state)  # The entry has not arrived yet.

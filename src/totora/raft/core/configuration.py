@@ -132,7 +132,7 @@ class Configuration(msgspec.Struct, frozen=True, array_like=True):
 
     @property
     def demoted(self) -> frozenset[NodeId]:
-        """The members that were demoted last, and that no change has asked to vote since."""
+        """The recently demoted members, except those that a later change has asked to vote again."""
         return frozenset(id for id in self.removed if self.member(id) is not None)
 
     def demoted_by(self, change: Change) -> frozenset[NodeId]:
@@ -162,7 +162,7 @@ class Configuration(msgspec.Struct, frozen=True, array_like=True):
         )
 
     def refusal(self, change: Change) -> str | None:
-        """Return why the change is invalid, as a sentence. None: it is valid."""
+        """Return a sentence that says why the change is invalid, or None if it is valid."""
         return next(self._refusals(change), None)
 
     def _refusals(self, change: Change) -> Iterator[str]:
@@ -325,7 +325,7 @@ def _seconds(time_ns: int) -> str:
 
 
 def _address_problem(wanted: Wanted) -> str | None:
-    """Return why an address is invalid. None: it is valid.
+    """Return why the requested address is invalid, or None if it is valid.
 
     An invalid address must not get into the log, because every member would try to connect to it.
     """

@@ -81,7 +81,11 @@ def _current_lease(state: State, leader: Leader) -> LeaderLease:
 
 
 def round_started(state: State, leader: Leader) -> None:
-    """Store when a round was sent. A lease counts from this time, not from the responses."""
+    """Record when the current round of heartbeats was sent, because a lease counts from that time.
+
+    Each voter's promise begins when the heartbeat arrives. Counted from the responses, which may be delayed, the
+    leader's lease could outlast those promises.
+    """
     if asked_ns(state, leader):
         _current_lease(state, leader).rounds.append((leader.round, state.now))
 

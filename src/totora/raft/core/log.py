@@ -23,7 +23,7 @@ More are kept if they are not durable.
 """
 
 TAIL_BATCHES_MAX: Final = 16_384
-"""The same for their number. A small batch takes several times its size in memory."""
+"""The number of batches that are kept in memory. A small batch takes several times its size there."""
 
 _FIRST_INDEX: Final = attrgetter("first_index")
 
@@ -70,6 +70,8 @@ class RaftLog:
         self.last_index: LogIndex = recovered.last_index
         self.durable_index: LogIndex = recovered.last_index
         self.summary = recovered.summary
+        # Terms rarely change, so they are stored as runs: `_terms[i]` is the term of the entries from `_starts[i]` on.
+        # Checking whether two logs match therefore never needs the disk.
         self._starts = [first_index for first_index, _ in recovered.runs]
         self._terms = [term for _, term in recovered.runs]
         self.last_term: Term = self._terms[-1] if self._terms else self.base_term
@@ -83,9 +85,10 @@ class RaftLog:
         return self.base_index + 1
 
     def term_at(self, index: LogIndex) -> Term | None:
-        """Return the term of the entry at `index`. None: the entry is not in the log, or no longer."""
+        """Return the term of the entry at `index`, or None if the entry is compacted or beyond the end of the log."""
         if index == self.last_index:
             return self.last_term
+        # The last compacted entry keeps its term, because AppendEntries names the entry before the first one it sends.
         if index == self.base_index:
             return self.base_term
         if not self.base_index < index < self.last_index:
@@ -130,6 +133,8 @@ class RaftLog:
         del self._starts[keep:], self._terms[keep:]
         self.last_term = self._terms[-1] if self._terms else self.base_term
         self.last_index = index
+        # Other entries will take these indexes. They must not count as durable, and be acknowledged, before they have
+        # been written themselves.
         self.durable_index = min(self.durable_index, index)
         self.summary.truncate_after(index)
 
@@ -156,17 +161,19 @@ class RaftLog:
         self._starts, self._terms = [], []
         self._tail, self.tail_bytes = [], 0
         self.summary = base.summary.copy()
+        # The peers and the lease are cached by generation. The copy starts at 0, so it must continue the old count, or
+        # those caches could miss that the members have changed.
         self.summary.generation = generation + 1
 
     def end_of_batch(self, index: LogIndex) -> LogIndex | None:
-        """Return the last index of the batch that contains `index`. None: the batch is not in memory."""
+        """Return the last index of the batch that contains `index`, or None if that batch is not in memory."""
         at = bisect_right(self._tail, index, key=_FIRST_INDEX) - 1
         return self._tail[at].last_index if at >= 0 and index <= self.last_index else None
 
     def batches_from(
         self, index: LogIndex, max_bytes: int, last_index: LogIndex | None = None
     ) -> list[Batch] | None:
-        """Return batches from memory, starting with the one that contains `index`. None: it must be read from storage.
+        """Return batches from memory, starting with the one that contains `index`, or None if that one is only on disk.
 
         max_bytes: the maximum total size. At least one batch is returned, whatever its size.
         last_index: no batch after this index is returned. Default: no limit.
@@ -188,11 +195,17 @@ class RaftLog:
 
     @property
     def needs_trim(self) -> bool:
-        """Whether twice the limit is in memory. Removing many batches at once costs no more than removing one."""
+        """Whether the batches in memory exceed twice their limit, so that `trim` is due.
+
+        Waiting this long saves time, because removing many batches from the list costs about as much as removing one.
+        """
         return self.tail_bytes > 2 * self._tail_bytes_max or len(self._tail) > 2 * TAIL_BATCHES_MAX
 
     def trim(self) -> None:
-        """Remove the oldest durable batches from memory, until the rest is within both limits."""
+        """Remove the oldest durable batches from memory, until the rest is within both limits.
+
+        A batch that is not durable stays whatever its size, because it could not yet be read back from storage.
+        """
         drop, excess = 0, len(self._tail) - TAIL_BATCHES_MAX
         while (self.tail_bytes > self._tail_bytes_max or drop < excess) and self._tail[
             drop

@@ -110,13 +110,13 @@ def _cancel(state: State, leader: Leader, event: ChangeRequested) -> None:
 
 
 def _refusal(state: State, configuration: Configuration, change: Change) -> str | None:
-    """Return why the change is invalid. None: it is valid."""
+    """Return why the change is invalid, or None if it is valid."""
     limit_ns = state.settings.election_min_ns
     if change.lease_ns is not None and change.lease_ns >= limit_ns:
         return f"a lease is shorter than election_min_s, {limit_ns / 1e9:g} s"
     why = configuration.refusal(change)
     if why is None and configuration.demoted_by(change) and state.log.summary.rules < Rule.DEMOTION:
-        # A leader of an earlier release would continue to lead as a learner.
+        # A leader of an earlier release does not step down when it is demoted, and would continue to lead as a learner.
         return "a voter can be demoted once all members run totora 0.7.0 or later: upgrade them, and finalize a held upgrade"
     return why
 
@@ -321,7 +321,7 @@ def check_change(state: State, leader: Leader) -> None:
 
 
 def _why_stuck(state: State, leader: Leader, joiner: NodeId, catch_up: CatchUp) -> str | None:
-    """Return why the leader stops waiting for a new voter. None: it continues to wait."""
+    """Return why the leader should stop waiting for a new voter, or None if it should continue to wait."""
     progress, timeout_ns = leader.progress[joiner], STALL_TIMEOUTS * state.settings.election_min_ns
     silent_ns = state.now - max(progress.contact_ns, catch_up.moved_ns)
     if silent_ns > timeout_ns:

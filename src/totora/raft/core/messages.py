@@ -4,7 +4,8 @@ The response to a `RemoteProcedureCall` is one `RemoteProcedureResponse`, `Accep
 `term` of the responder, and the leader that it knows (`current_leader`). Field names are those of Figure 2.
 """
 
-# Annotations are not postponed here: each process would compile them again at its first connection.
+# This module does without `from __future__ import annotations`, because each process would then have to compile the
+# annotations of all messages again at its first connection.
 from typing import Literal, TypeAlias
 
 import msgspec
@@ -348,12 +349,14 @@ class ReadRejected(msgspec.Struct, frozen=True, array_like=True, tag=25):
 
 
 class StateView(msgspec.Struct, frozen=True, array_like=True):
-    """What a node has found at the leader's checksums in entry `index`.
+    """The result of comparing a node's own checksums with those that the leader has logged in entry `index`.
 
-    checksum: 0: the same. Nodes that differ in the same way have the same value.
-    is_replayed: it results from commands that were executed again after a start.
-    point_index: the comparison point at which the states were compared. 0: the results were, or it runs release 0.8.0.
-    snapshot_checksum: of a snapshot there, if equal states may have other bytes. Only equal values show anything. 0: none.
+    checksum: 0 if the node agrees with the leader. Nodes that differ in the same way have the same value.
+    is_replayed: the result comes from commands that were executed again after a start.
+    point_index: the entry at which the states were compared. It is 0 if the results of commands were compared instead,
+        or if the node runs release 0.8.0.
+    snapshot_checksum: the checksum of a snapshot at that entry, or 0. It is set if equal states may have different
+        bytes, so only equal values prove anything.
     """
 
     index: Number
@@ -364,9 +367,10 @@ class StateView(msgspec.Struct, frozen=True, array_like=True):
 
 
 class Halt(msgspec.Struct, frozen=True, array_like=True):
-    """A node cannot repeat the record in entry `index`.
+    """A node has stopped applying at entry `index`, because it cannot reproduce what the leader has recorded there.
 
-    outcome: a checksum of what it gets instead. 0: it cannot continue with that, for example because it lacks the syntax.
+    outcome: a checksum of the result that the node gets instead. It is 0 if the node could not continue with its own
+        result, for example because its database does not know the syntax.
     """
 
     index: LogIndex
@@ -376,11 +380,11 @@ class Halt(msgspec.Struct, frozen=True, array_like=True):
 class Provenance(msgspec.Struct, frozen=True, array_like=True):
     """Where the state of a node comes from.
 
-    is_changed: since the last comparison that agreed, it has executed entries with another program or build than the one
-        that acknowledged them.
-    copied_from: the member whose state it has taken, until a comparison confirms that.
-    judged_index: it has compared or skipped the checksum entries up to this one.
-    continued: how it has last ended a halt with its own rows.
+    is_changed: since the last comparison that agreed, the node has executed entries with another program or build than
+        the one that acknowledged them.
+    copied_from: the member whose state the node has copied, until a comparison confirms the copy.
+    judged_index: the node has compared or skipped the leader's checksums up to this entry.
+    continued: how the node has last ended a `Halt` by continuing with its own rows.
     """
 
     is_changed: bool = False
@@ -391,10 +395,11 @@ class Provenance(msgspec.Struct, frozen=True, array_like=True):
 
 
 class FileCheck(msgspec.Struct, frozen=True, array_like=True):
-    """The check of the whole file of a `SqliteMachine`, which `totora compare` begins with.
+    """The progress of checking the whole file of a `SqliteMachine`, which is the first step of `totora compare`.
 
-    wanted: a leader asks for the check with this number; 0: for none.
-    done: the number of the last check of this node. failure: the end of a sentence about it. Empty: the file was sound.
+    wanted: the number of the check that the leader asks for, or 0 if it asks for none.
+    done: the number of the last check of this node.
+    failure: what that check has found, as the end of a sentence. It is empty if the file was sound.
     """
 
     wanted: int = 0
@@ -403,14 +408,15 @@ class FileCheck(msgspec.Struct, frozen=True, array_like=True):
 
 
 class DataReport(msgspec.Struct, frozen=True, array_like=True):
-    """What a node knows about the data of its stored machine.
+    """What a node reports to its peers about the data of its on-disk state machine.
 
-    original_index: the data is known to have the acknowledged effect of the entries up to this one.
-    own_index: its program gives the commands after this entry that effect. None: no such entry is known.
-    awaited_index: asks the leader to log its results up to this entry; 0: for none.
-    unlogged_index: the first entry whose result it could still log.
-    derived_difference: the derived values that differed at its last comparison. Empty: none did.
-    check: None: it runs release 0.9.0 or earlier.
+    original_index: up to this entry, the data is known to have the effects that were acknowledged to the callers.
+    own_index: after this entry, the node's own program gives commands their acknowledged effects. It is None if no such
+        entry is known.
+    awaited_index: the entry up to which the node asks the leader to log its results, or 0.
+    unlogged_index: the first entry whose result the node could still log.
+    derived_difference: the derived values that differed at the node's last comparison, if any.
+    check: the progress of checking the whole file. Releases up to 0.9.0 do not send it.
     """
 
     original_index: LogIndex
@@ -422,29 +428,35 @@ class DataReport(msgspec.Struct, frozen=True, array_like=True):
 
 
 class StateReport(msgspec.Struct, frozen=True, array_like=True, tag=15):
-    """What a node knows about its state machine. It is no part of Raft, and is only sent to peers with rules 4.
+    """What a node tells a peer about its state machine, so that diverged replicas are found and repaired.
 
-    difference: a description of its first view that differs.
-    is_trusted: its state is not the unconfirmed result of a replay.
-    can_supply: it would send its state to the receiver.
-    unconfirmed_index: asks the leader for a comparison of the states after this entry; 0: for none.
-    wanted_index: asks the receiver for its state after this entry; 0: for none.
+    The message is no part of Raft, and is only sent to peers that know feature level 4.
+
+    views: the results of the sender's comparisons with the leader's checksums.
+    difference: a description of the first of them that differs.
+    is_trusted: the sender's state is not the unconfirmed result of a replay.
+    can_supply: the sender would send its state to the receiver.
+    unconfirmed_index: the entry after which the sender asks the leader to compare the states, or 0.
+    wanted_index: the entry after which the sender asks for the receiver's state, or 0.
     checkpoint: the file with the state that the receiver has asked for.
-    diverged: a sentence about a difference that is not resolved. Empty: it knows none, or runs an earlier release.
+    diverged: a sentence about an unresolved difference. It is empty if none is known, or in an earlier release.
 
-    Earlier releases do not send these:
-    unacknowledged: a sentence about a difference that no operator has seen yet. Empty: there is none.
-    applied_index: the last entry that it has executed.
+    Earlier releases do not send the remaining fields:
+
+    unacknowledged: a sentence about a difference that no operator has seen yet, if there is one.
+    applied_index: the last entry that the sender has executed.
     failed_mark_index: the last comparison point at which it could not compute the checksums of its state.
     program: the fingerprint of its program.
-    changed_index: the end of its log when it started with a changed program. 0: the program is unchanged.
-        The greatest number: the node has joined with it.
-    was_repaired: an operator has just repaired it, and so has seen that the members differed.
-    data: None: its state is in memory.
-    provenance: None: it runs release 0.8.0 or earlier, or stores the leader's bytes of transactional classes.
-    saved_steps: rises while it comes closer to the `checkpoint`.
-    chosen_halt: an operator has chosen the state of the members with this halt. Its source then continues.
-    chosen_index: the index of that halt if this node has saved its rows, and asks the leader to end it; otherwise 0.
+    changed_index: the end of its log when it started with a changed program. It is 0 if the program is unchanged, and
+        the greatest number if the node has joined with that program.
+    was_repaired: an operator has just repaired the sender, and so has seen that the members differed.
+    data: the report of an on-disk state machine, or None if the state is in memory.
+    provenance: where the state comes from. It is None up to release 0.8.0, and if the sender stores the leader's bytes
+        of transactional classes.
+    saved_steps: a counter that rises while the sender works towards the `checkpoint`.
+    chosen_halt: an operator has chosen the state of the members with this halt. The source of that state then
+        continues.
+    chosen_index: the index of that halt if the sender has saved its rows and asks the leader to end it, or else 0.
     """
 
     views: tuple[StateView, ...] = ()
@@ -471,7 +483,7 @@ class StateReport(msgspec.Struct, frozen=True, array_like=True, tag=15):
 
 
 class ExecutorReport(msgspec.Struct, frozen=True, array_like=True):
-    """The part of a `HealthReport` for a stored machine whose commands only the leader executes.
+    """The part of a `HealthReport` for an on-disk state machine whose commands only the leader executes.
 
     engine_version: a later version of the database has a higher number.
     is_healthy: the node would keep the leadership if it got it.
@@ -482,12 +494,16 @@ class ExecutorReport(msgspec.Struct, frozen=True, array_like=True):
 
 
 class HealthReport(msgspec.Struct, frozen=True, array_like=True, tag=14):
-    """How well a node could lead. It is no part of Raft, and is only sent to peers with rules 4.
+    """A node tells a peer how well it could lead.
 
-    priority: its leader priority at present.
-    delay_ns: the delays that are to be expected of its event loop and its disk.
-    is_quarantined: it refuses calls. is_unusable: it does so for a reason in `NodeStatus.unusable`.
-    applied_index: the last entry that its callers can see; 0: it answers no calls. None: release 0.7.0 or earlier.
+    The message is no part of Raft, and is only sent to peers that know feature level 4.
+
+    priority: the sender's current leader priority.
+    delay_ns: the expected delay of its event loop and its disk.
+    is_quarantined: it refuses calls.
+    is_unusable: it refuses them for a reason in `NodeStatus.unusable`.
+    applied_index: the last entry that its callers can see, or 0 if it answers no calls. Releases up to 0.7.0 do not
+        send it.
     """
 
     priority: Number
@@ -506,29 +522,42 @@ class ClockReport(msgspec.Struct, frozen=True, array_like=True, tag=13):
 
 
 class RequestClock(msgspec.Struct, frozen=True, array_like=True, tag=80):
-    """Asks a peer with rules 6 for its wall clock. It is no part of Raft. asked_ns: the monotonic time of the sender."""
+    """A request for the wall clock of a peer that knows feature level 6. It is no part of Raft.
+
+    asked_ns: the monotonic time of the sender, which `ClockAnswer` returns so that the age of the reading is known.
+    """
 
     asked_ns: int
 
 
 class ClockAnswer(msgspec.Struct, frozen=True, array_like=True, tag=81):
-    """asked_ns: that of the request. wall_ns: the wall clock of the sender, in nanoseconds since the epoch."""
+    """The response to `RequestClock`.
+
+    asked_ns: the value in the request.
+    wall_ns: the wall clock of the responder, in nanoseconds since the epoch.
+    """
 
     asked_ns: int
     wall_ns: Number
 
 
 class InterfaceReport(msgspec.Struct, frozen=True, array_like=True, tag=85):
-    """The encoded `Interface` of a node. Empty: asks a peer whose handshake has another digest. It is no part of Raft."""
+    """A node sends its encoded `Interface` to a peer, or asks for that of the peer. It is no part of Raft.
+
+    An empty `interface` is the request. It goes to a peer whose handshake has the digest of another interface.
+    """
 
     interface: bytes = b""
 
 
 class RunStatement(msgspec.Struct, frozen=True, array_like=True, tag=86):
-    """A step of an open SQL transaction, from a client or a follower, for the leader. It is no part of Raft, and may be repeated.
+    """A client or follower asks the leader to run a step of an open SQL transaction.
 
-    body: only `totora.sqlite.connections` reads it.
-    is_repeated: a node has got it before, and was lost without an answer. So only a leader that knows it may go on with it.
+    The message is no part of Raft, and may be repeated.
+
+    body: the encoded step, which only `totora.sqlite.connections` reads.
+    is_repeated: the step was sent before, to a node that was lost without an answer. So only a leader that already
+        knows it may continue with it.
     """
 
     request_id: int
@@ -538,7 +567,10 @@ class RunStatement(msgspec.Struct, frozen=True, array_like=True, tag=86):
 
 
 class StatementAnswered(msgspec.Struct, frozen=True, array_like=True, tag=87):
-    """refusal: why the step has not reached a leader that takes it. The body is empty then."""
+    """The response to `RunStatement`.
+
+    refusal: why the step has not reached a leader that accepts it. If it is set, the body is empty.
+    """
 
     request_id: int
     body: bytes

@@ -43,7 +43,7 @@ snapshot: nothing, while the follower downloads a snapshot.
 
 @dataclass(slots=True)
 class DownloadProgress:
-    """Tells a download that advances from one that only repeats its requests.
+    """The progress of a follower's snapshot download, by which the leader tells a slow download from a stuck one.
 
     advanced_ns: when it last advanced. The offer of another file does not count, or a stuck download would look new each time.
     steps: the follower's last count of its work, see `RequestChunk`.
@@ -57,7 +57,8 @@ class DownloadProgress:
     def requested(self, call: RequestChunk, now: int) -> None:
         """Record a request for the offered file."""
         steps = self.steps if call.size_bytes else call.offset
-        # Releases up to 0.11.0 count no steps, so only the leader's disk limits their downloads.
+        # Releases up to 0.11.0 report no steps, so each of their requests counts as progress. Only the leader's disk
+        # space then limits how long the log is kept for them.
         if steps != self.steps or not steps:
             self.pause_ns = max(self.pause_ns, now - self.advanced_ns)
             self.steps, self.advanced_ns = steps, now
@@ -110,7 +111,7 @@ class Progress:
 
     @property
     def arriving_bytes(self) -> int:
-        """The size of the oldest message in transit. 0: there is none."""
+        """The size of the oldest message in transit, or 0 if there is none."""
         return self._in_flight[0][1] if self._in_flight else 0
 
     def sent(self, last_index: LogIndex, size_bytes: int, now: int) -> None:

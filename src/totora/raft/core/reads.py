@@ -3,6 +3,10 @@
 The leader returns a read index when it has committed an entry of its own term, and a majority has responded to a heartbeat that
 was sent after the read arrived. All reads that arrive during a round share the next one. If a lease is sufficient for a read, it
 does not wait for a round while the leader holds one (`leases`).
+
+Both conditions are needed. A leader may have been deposed without knowing it, and would then miss the writes of its
+successor; the heartbeats rule that out. And a new leader has all committed entries, but does not know which of its
+entries these are until it has committed one itself.
 """
 
 from __future__ import annotations
@@ -37,12 +41,18 @@ def read_requested(state: State, key: RequestKey | WaitingCondition, *, leased: 
     ):
         state.emit(ReadReady(key, state.commit_index))
     else:
+        # The read cannot join a round that is in flight. Its responses may have been sent before the read arrived, and
+        # another leader may have committed a write in between.
         leader.reads_waiting.append(key)
         advance_reads(state, leader)
 
 
 def refuse_condition(state: State, leader: Leader, key: RequestKey) -> None:
-    """Refuse a conditional append, once the last user entry is committed and the leadership is confirmed."""
+    """Refuse a conditional append, once the last user entry is committed and the leadership is confirmed.
+
+    The refusal tells the caller where the log ends, so it is a read, and must be linearizable like one. A deposed
+    leader would name an outdated entry, and an uncommitted entry may still be replaced.
+    """
     summary = state.log.summary
     condition = WaitingCondition(key, summary.last_user_index, summary.last_user_term)
     read_requested(state, condition)
@@ -51,6 +61,7 @@ def refuse_condition(state: State, leader: Leader, key: RequestKey) -> None:
 def advance_reads(state: State, leader: Leader) -> None:
     """Respond to the reads whose round a majority has confirmed, and start a round for the reads that wait."""
     pending, configuration = leader.reads_pending, state.log.summary.configuration
+    # This is a loop because a single voter confirms a new round at once, and no response will call this again.
     while True:
         while pending and is_confirmed(state, leader, configuration, pending[0].round):
             read = pending.popleft()
@@ -62,7 +73,8 @@ def advance_reads(state: State, leader: Leader) -> None:
         if leader.conditions:
             _answer_conditions(state, leader)
         if pending or not (leader.reads_waiting and state.commit_index >= leader.first_index):
-            # Wait for the no-op: until it is committed, this leader may not know which entries earlier leaders have committed.
+            # Only one round of reads is in flight at a time. The first also waits for the commit of this leader's first
+            # entry: until then, its commit index may lack writes that earlier leaders have acknowledged.
             return
         if not _is_upgraded(state, leader):
             return
@@ -73,11 +85,12 @@ def advance_reads(state: State, leader: Leader) -> None:
 
 
 def _is_upgraded(state: State, leader: Leader) -> bool:
-    """Whether the outcome of the last upgrade is committed, if reads wait for one."""
+    """Whether no upgrade holds up reads, which wait for its commit so that they see the migrated state."""
     return leader.allows_reads or (leader.upgrade is None and state.commit_index >= leader.upgrade_index)
 
 
 def _answer_conditions(state: State, leader: Leader) -> None:
+    """Refuse each failed conditional append as soon as the entry that its refusal names is committed."""
     waiting = []
     for condition in leader.conditions:
         if condition.last_index <= state.commit_index:

@@ -66,14 +66,15 @@ def lead(state: State, role: Candidate) -> None:
         append_own(state, leader, Kind.CONFIGURATION, founded.encode())
     else:
         append_own(state, leader, Kind.NOOP, b"")
-    # At once, so that no call after a restart of all nodes gets the previous version.
+    # Begin a due upgrade in this step. Otherwise, after all nodes have restarted with a new program, the first calls
+    # would still be executed with the previous version.
     if is_upgrade_due(state):
         begin_upgrade(state, leader)
         leader.is_comparing = is_comparison_due(state)
 
 
 def begin_upgrade(state: State, leader: Leader) -> None:
-    """Prepare the entry with the latest version and rules that all members know, see `upgrades`."""
+    """Prepare the entry with the latest version and feature level that all members know, see `upgrades`."""
     leader.upgrade = own_batch(state, leader, Kind.NOOP, b"", final_version(state), final_rules(state))
     leader.upgrade_index, leader.is_comparing = leader.upgrade.first_index, False
     leader.allows_reads = False
@@ -95,6 +96,7 @@ def append_own(
 def own_batch(
     state: State, leader: Leader, kind: Kind, payload: bytes, machine_version: int, rules: int
 ) -> Batch:
+    """Build the next batch of the log with a single entry of the leader itself, without appending it."""
     return Batch.build(
         kind,
         state.current_term,
@@ -146,6 +148,7 @@ def append(state: State, leader: Leader, batch: Batch) -> None:
 def replicate(state: State, leader: Leader, batches: tuple[Batch, ...]) -> None:
     """Send the batches that this step has appended to the followers, while they are being written (thesis 10.2.1).
 
+    Not waiting for the leader's own disk is safe, because `advance_commit` counts the leader only for durable entries.
     Followers that lack nothing else get the same message object, so that it is encoded once.
     """
     size_bytes = sum(map(_SIZE_BYTES, batches))
@@ -184,7 +187,8 @@ def heartbeat(state: State, leader: Leader) -> None:
         elif progress.phase == "probed":
             if prev_log_index < state.log.base_index:
                 offer_snapshot(state, peer, progress)
-            elif prev_log_index > progress.match_index:  # Otherwise the heartbeat was the probe.
+            # The heartbeat above already asks about `match_index`, so only a later entry needs a probe of its own.
+            elif prev_log_index > progress.match_index:
                 send_probe(state, leader, peer, prev_log_index)
         elif timeout_ns and progress.has_in_flight and state.now - progress.progress_ns > timeout_ns:
             progress.lost(state.now)
@@ -193,7 +197,11 @@ def heartbeat(state: State, leader: Leader) -> None:
 
 
 def check_quorum(state: State, leader: Leader) -> None:
-    """Step down if no majority has responded within an election timeout (thesis 6.2)."""
+    """Step down if no majority has responded within an election timeout (thesis 6.2).
+
+    A leader that can send but not receive commits nothing, while its heartbeats keep the followers from electing
+    another (`election.hears_leader`). Without this check, the cluster would stay unavailable.
+    """
     leader.quorum_ns = state.now + state.settings.election_min_ns
     if not has_quorum(state.configuration, lambda voter: answers(state, leader, voter)):
         follow(state, state.current_term, None)
@@ -236,6 +244,7 @@ def _send_entries(state: State, leader: Leader, peer: NodeId, progress: Progress
 
 
 def _append_bytes_max(state: State, progress: Progress) -> int:
+    """Return the size limit of the next message to a follower. It may be lower for a while after a message was lost."""
     settings = state.settings
     is_small = state.now < progress.small_until_ns
     limit_bytes = settings.join_limit_bytes if is_small else settings.batch_limit_bytes
@@ -275,6 +284,8 @@ def on_entries_read(state: State, event: EntriesRead) -> None:
         return
     progress.reading = False
     batches = event.batches
+    # The read took time. Meanwhile the follower may have moved on, and this server may even have lost these entries and
+    # been elected again. So the batches are sent only if they are still needed and still in the log.
     if (
         batches
         and progress.may_send(state.in_flight_limit_bytes)
@@ -302,7 +313,9 @@ def on_append_accepted(state: State, sender: NodeId, response: AppendAccepted) -
     """Record that a follower has all entries up to `match_index`, and commit what a majority has (Figure 2, leaders)."""
     leader = state.role
     if not isinstance(leader, Leader) or response.term != state.current_term or sender not in leader.progress:
-        return  # The response is from an earlier term or leadership. It proves nothing about this one.
+        # A response from an earlier term is about the log of that term, which may have had other entries at these
+        # indexes. Counting it could commit an entry that no majority has.
+        return
     if response.match_index > state.log.last_index:
         raise ProtocolError(
             sender, f"acknowledges {response.match_index}, the log ends at {state.log.last_index}"
@@ -316,6 +329,7 @@ def on_append_accepted(state: State, sender: NodeId, response: AppendAccepted) -
     progress.matched(response.match_index, state.now)
     if has_advanced:
         progress.matched_round = leader.round
+    # The response to a heartbeat only repeats `match_index`. It does not end a probe further ahead, or a download.
     if progress.phase != "stream" and response.match_index >= progress.next_index - 1:
         progress.confirmed()
     if has_advanced and progress.match_index > state.commit_index:
@@ -338,16 +352,21 @@ def on_append_rejected(state: State, sender: NodeId, response: AppendRejected) -
     progress = leader.progress[sender]
     if sender in state.linked:
         progress.contact_ns = state.now
+    # The follower rejects an entry that it has acknowledged. Heartbeats and entries travel separately, so responses may
+    # merely have overtaken each other. The round of the rejected request tells whether that is the cause.
     if response.prev_log_index <= progress.match_index:
         if response.round <= progress.matched_round:
             return  # The log has matched there since, so this response is outdated.
-        # The request was sent after the acknowledgement had arrived, so the follower has lost entries.
+        # The request was sent after the acknowledgement had arrived, so the follower has lost entries, for example
+        # because it runs with an old copy of its data directory. It would never get them again if `match_index` stayed.
         state.emit(RolledBack(sender, progress.match_index))
         progress.match_index = 0
     elif progress.phase != "stream" and response.prev_log_index != progress.next_index - 1:
         return  # This is the response to an earlier probe.
     if progress.phase == "stream":  # The logs have matched before, so an earlier message is missing.
         progress.lost(state.now)
+    # Skip all entries that cannot match the follower's hint. One round trip for each entry would make the repair of a
+    # long conflict very slow. The `min` ensures that the next probe is earlier than the rejected one.
     index, _ = state.log.last_at_or_before(response.hint_index, response.hint_term)
     progress.probe(min(index + 1, response.prev_log_index))
     _send_entries(state, leader, sender, progress)
@@ -364,8 +383,13 @@ def advance_commit(state: State, leader: Leader) -> None:
     if leader.reached_index <= state.commit_index and len(configuration.voters) > 1:
         return  # A majority includes a follower, and no follower has stored more than what is committed.
     match_index = {peer: progress.match_index for peer, progress in leader.progress.items()}
+    # Entries are sent before the leader has synced them. If it counted those too, its crash could leave an acknowledged
+    # entry on less than a majority.
     match_index[state.id] = state.log.durable_index
     index = committed_index(configuration, match_index)
+    # An entry of an earlier term is not safe even on a majority: a server whose log ends in a later term can still be
+    # elected and overwrite it (Figure 8). An entry of the current term on a majority prevents that election, and so
+    # commits everything before it.
     if index > state.commit_index and state.log.term_at(index) == state.current_term:
         state.commit(index)
         uncommitted = leader.uncommitted
@@ -383,11 +407,13 @@ def advance_commit(state: State, leader: Leader) -> None:
 def on_append_entries(state: State, sender: NodeId, call: AppendEntries) -> None:
     """AppendEntries RPC, receiver implementation (Figure 2)."""
     if call.term < state.current_term:
-        # Without the round, which the sender could take for one of the current term.
+        # The rejection tells a deposed leader the new term. It leaves out the round: the sender may lead that new term
+        # by now, and would mistake the old number for one of its current rounds.
         state.answer(
             sender, AppendRejected(state.current_term, state.leader_id, call.prev_log_index, 0, 0, 0)
         )
         return
+    # Validate the whole message first, so that an invalid one changes nothing.
     require_leader(state, sender, call.term, call.leader_id)
     _check_batches(state, sender, call)
     follower = follow_leader(state, sender, call.term)
@@ -401,20 +427,27 @@ def on_append_entries(state: State, sender: NodeId, call: AppendEntries) -> None
         return
     for batch in call.batches:
         _store(state, batch)
+    # The message proves that the logs match only up to its last entry. Later entries here may be left over from a
+    # deposed leader, so they are neither committed nor acknowledged.
     verified = call.batches[-1].last_index if call.batches else call.prev_log_index
+    # Keep the highest values from this leader, because a heartbeat with a commit index may overtake the entries.
     follower.verified_index = max(follower.verified_index, verified)
     follower.leader_commit = max(follower.leader_commit, call.leader_commit)
     commit_index = min(follower.leader_commit, follower.verified_index)
     if commit_index > state.commit_index:
         state.commit(commit_index)
     accepted = AppendAccepted(state.current_term, sender, verified, call.round, state.awaited_commits > 0)
+    # The leader commits on this acknowledgement, so it waits until the entries are durable. The response to a heartbeat
+    # names entries that are durable already, and need not wait for a slow write of later ones.
     state.answer(sender, accepted, up_to=verified)
 
 
 def _check_batches(state: State, sender: NodeId, call: AppendEntries) -> None:
-    """Raise ProtocolError for entries that no correct leader sends. It has all committed entries (Leader Completeness).
+    """Validate the batches of an AppendEntries message before any of them is stored.
 
-    Raises ConfigurationError, which stops this node, for a batch of an unknown kind or for a newer state machine.
+    Raises ProtocolError for batches that no correct leader sends, such as one that conflicts with a committed entry
+    (Leader Completeness). Raises ConfigurationError, which stops this node, for a batch of an unknown kind or for a
+    newer state machine.
     """
     next_index, term = call.prev_log_index + 1, call.prev_log_term
     known_version = state.known_version
@@ -441,9 +474,10 @@ def _contains(state: State, index: LogIndex, term: Term) -> bool:
 
 
 def _store(state: State, batch: Batch) -> None:
-    """Append a batch if it is missing.
+    """Append a batch of the leader if it is missing, and first remove any entries that conflict with it (section 5.3).
 
-    Only conflicting entries are removed, so an old message removes nothing (section 5.3).
+    A batch that is already there must remove nothing. Otherwise a delayed or duplicated message would cut off later
+    entries that this follower has acknowledged, and that the leader may have committed.
     """
     if _contains(state, batch.last_index, batch.term):
         return

@@ -15,10 +15,13 @@ from ...types import FAR_NS, LogIndex
 from .summary import Snapshot
 
 SNAPSHOTS_MAX: Final = 32
-"""The maximum number of snapshots of such a log. A longer log has them further apart, so it is deleted in larger steps."""
+"""The most snapshots that a log without a state machine keeps.
+
+A longer log has them further apart, so it is deleted in larger steps.
+"""
 
 SNAPSHOTS_MIN: Final = 3
-"""The oldest snapshot, the newest one, and one to which the log can be compacted next."""
+"""The lowest limit for the number of snapshots: the oldest, the newest, and one to which to compact the log next."""
 
 
 class Retention:
@@ -32,7 +35,10 @@ class Retention:
         self._snapshots_max = max(SNAPSHOTS_MIN, settings.threshold(SNAPSHOTS_MAX))
         self._sizes = dict(sizes)
         self._needed_index: LogIndex = 1 if settings.keep_until_trimmed else FAR_NS
-        """The first entry that the program needs. It is not stored, so a server deletes nothing after its start."""
+        """The first entry that the program needs.
+
+        It is not stored, so with `keep_until_trimmed` a restarted server deletes nothing until the program trims again.
+        """
 
     @property
     def snapshots(self) -> list[Snapshot]:
@@ -57,15 +63,18 @@ class Retention:
         }
 
     def trim(self, before: LogIndex) -> None:
-        """The program no longer needs the entries before this index."""
+        """Record that the program no longer needs the entries before this index."""
         self._needed_index = max(self._needed_index, before)
 
     def allows(self, snapshot: Snapshot, committed_bytes: int) -> bool:
-        """Whether the log may be compacted to this snapshot. committed_bytes: `LogSummary.settled_bytes`."""
+        """Whether the log may be compacted to this snapshot.
+
+        committed_bytes: the size of all committed batches since the log began (`LogSummary.settled_bytes`).
+        """
         is_followed = committed_bytes - self._sizes[snapshot] >= self._promised_bytes
         return is_followed and snapshot.last_included_index < self._needed_index
 
     def due_bytes(self, committed_bytes: int) -> int:
-        """Return the size of the log at which enough entries follow one more snapshot."""
+        """Return the size that the log must reach before it can be compacted to one more snapshot."""
         ends = (size + self._promised_bytes for size in self._sizes.values())
         return next((end for end in ends if end > committed_bytes), FAR_NS)

@@ -30,10 +30,10 @@ No log is expected to reach an index that is further than this after its end.
 
 
 _FIRST_NS: Final = 1_796_083_200_000_000_000
-"""1 December 2026. No released cluster is older."""
+"""The time from which `resume_index` counts: 1 December 2026. No cluster of a released version is older."""
 
 _NEEDED_RULES: Final = max(Rule.SKIPPED_NUMBERS, Rule.RESTORED_EVENTS)
-"""Skipped indexes need these rules even if earlier ones are in force."""
+"""The lowest feature level that a state machine needs for skipped indexes, even if an earlier one is in force."""
 
 _COUNT_MAX: Final = (1 << 32) - 1
 """The highest `count` that fits into the header of a batch."""
@@ -59,7 +59,8 @@ def skip(term: Term, first_index: LogIndex, end: LogIndex, machine_version: int,
     """
     needed = Rule.LATER_NUMBERS if rules >= Rule.LATER_NUMBERS else _NEEDED_RULES
     version = joined(machine_version, library_version(needed)) if machine_version else 0
-    rules = max(rules, library_of(version))  # As in `versions.next_rules`.
+    # A batch never has a lower feature level than its version needs, as in `versions.final_rules`.
+    rules = max(rules, library_of(version))
     batches: list[Batch] = []
     while first_index < end:
         count = min(_COUNT_MAX, end - first_index)
@@ -81,7 +82,7 @@ def skip(term: Term, first_index: LogIndex, end: LogIndex, machine_version: int,
 
 
 def skips_to(batch: Batch) -> LogIndex | None:
-    """Return the index at which the log continues, if this batch contains skipped indexes. None: it contains entries."""
+    """Return the index at which the log continues after a batch of skipped indexes, or None for any other batch."""
     if batch.kind != Kind.NOOP or batch.count == 1:
         return None
     return int.from_bytes(batch.data[HEADER_BYTES:], "little")

@@ -37,7 +37,7 @@ from .versions import require_known
 STALL_TIMEOUTS: Final = 10
 
 CHUNK_NS_MAX: Final = 600_000_000_000
-"""The longest time for a chunk that a leader concludes from earlier pauses of a download."""
+"""The limit up to which a leader extends its timeout for a snapshot chunk because earlier chunks were slow."""
 
 
 # -- of this server
@@ -87,7 +87,7 @@ def limit_compaction(state: State, event: CompactionLimited) -> None:
 
 
 def snapshot_requested(state: State, key: RequestKey) -> None:
-    """Take a snapshot of all committed entries, independent of the marks.
+    """Take a snapshot of all committed entries now, without waiting until one is due.
 
     If the newest snapshot contains them, return that one.
     """
@@ -127,7 +127,7 @@ def compact(state: State, *, spares_followers: bool = True) -> None:
 
 
 def _unneeded(state: State, allowed: list[Snapshot], spares_followers: bool) -> LogIndex:
-    """Return the last entry of these snapshots, or an earlier one if a connected follower needs the entries after it.
+    """Return the last entry that can be compacted: the end of the `allowed` snapshots, or less if a follower needs it.
 
     The log is kept for a slow follower only if it has the entries of the last snapshot but one, which limits the size of the log.
     A download has no such limit. So the node watches its disk while the log begins before `State.removable_index`.
@@ -148,7 +148,7 @@ def _unneeded(state: State, allowed: list[Snapshot], spares_followers: bool) -> 
 
 def _is_advancing(state: State, progress: Progress, snapshot: Snapshot) -> bool:
     """Return whether a follower still asks for this snapshot, and receives or verifies it."""
-    # A line may be even slower than `chunk_ns` assumes.
+    # The network may be even slower than `chunk_ns` assumes, so allow twice the longest pause of this download.
     allowed_ns = max(chunk_ns(state, snapshot), min(2 * progress.download.pause_ns, CHUNK_NS_MAX))
     due_ns = min(progress.progress_ns, progress.download.advanced_ns + allowed_ns)
     return state.now - due_ns < _stall_timeout_ns(state)
@@ -202,7 +202,10 @@ def _best_snapshot(state: State) -> Snapshot | None:
 
 
 def _await_snapshot(state: State, progress: Progress) -> None:
-    """Let a follower wait, because all usable files are lost. Their replacement may have failed, so it is requested again."""
+    """Let a follower wait for a new snapshot, because all usable files are lost.
+
+    Taking the new snapshot may have failed, so it is requested again after a timeout.
+    """
     progress.await_snapshot()
     if state.now - progress.progress_ns >= _stall_timeout_ns(state):
         progress.progress_ns = state.now
@@ -254,7 +257,7 @@ def snapshot_fetched(state: State, event: SnapshotFetched) -> None:
     snapshot = event.snapshot
     index, term = snapshot.last_included_index, snapshot.last_included_term
     if index <= state.commit_index:
-        return  # An older snapshot removes nothing.
+        return  # The log has caught up meanwhile. Installing the snapshot could move the state backwards.
     require_known(event.summary.machine_version, state.known_version)
     if state.log.term_at(index) != term:
         assert not isinstance(state.role, Leader), "a leader holds what is committed (Leader Completeness)"

@@ -47,7 +47,7 @@ class Snapshot(msgspec.Struct, frozen=True, array_like=True):
 
 
 Run: TypeAlias = tuple[int, LogIndex, int, Term]
-"""One batch of a session: (sequence, first_index, count, term)."""
+"""The position of one batch of a session: (sequence, first_index, count, term)."""
 
 
 HOLDER_BITS: Final = 51
@@ -94,7 +94,7 @@ class Session:
         return Session(self.number, deque(self.runs, RUNS_MAX), self.age_ns, owner)
 
     def find(self, sequence: int, count: int) -> Run | None:
-        """Return the batch that contains these sequence numbers. None: it is no longer stored."""
+        """Return the batch that contains these sequence numbers, or None if no stored batch contains them all."""
         for run in reversed(self.runs):
             if run[0] <= sequence:
                 return run if sequence + count <= run[0] + run[2] else None
@@ -102,7 +102,7 @@ class Session:
 
 
 Forgotten: TypeAlias = tuple[LogIndex, list[Session]]
-"""The horizon of a table before an append, and the sessions that the append deleted."""
+"""What is needed to undo the deletion of sessions: the former `SessionTable.horizon`, and the deleted sessions."""
 
 
 class SessionTable:
@@ -118,13 +118,13 @@ class SessionTable:
         self.horizon = horizon
         self._owner = object()
         self._latest: Session | None = None
-        """The session that appended last, if it is at the end and only this table refers to it."""
+        """A cache of the session that appended last, so that its next append needs no lookup."""
         self._oldest_ns = 0
         """A lower bound for `age_ns` of all sessions."""
         self.former_age_ns = 0
         """The age of the log at the previous append of the session that has appended last."""
         self.forgotten: Forgotten | None = None
-        """The sessions that the last append deleted. None: there are none."""
+        """The sessions that the last append deleted, or None if it deleted none."""
 
     def __len__(self) -> int:
         return len(self._sessions)
@@ -161,7 +161,8 @@ class SessionTable:
                 return known
             if known.owner is not self._owner:
                 known = known.copy(self._owner)
-            self._sessions[holder] = self._latest = known  # Moves it to the end.
+            # Inserting the session again moves it to the end of the order.
+            self._sessions[holder] = self._latest = known
         self.former_age_ns, known.age_ns = known.age_ns, age_ns
         runs = known.runs
         dropped = runs[0] if len(runs) == RUNS_MAX else None
@@ -234,6 +235,8 @@ class SessionTable:
 
 
 class _Undo(msgspec.Struct):
+    """The values of a summary before one batch was appended, so that a truncation can restore them."""
+
     first_index: LogIndex
     kind: int
     session: int
@@ -265,9 +268,10 @@ class _Encoded(msgspec.Struct, array_like=True):
 
 
 class _EncodedWithRules(_Encoded, array_like=True):
-    """A separate type, so that a log without rules has the same bytes as in release 0.1.0.
+    """An encoded summary with a feature level.
 
-    So nodes of both releases can share snapshots.
+    This is a separate type so that a log at level 0 has the same bytes as in release 0.1.0, and nodes of both releases
+    can share snapshots.
     """
 
     rules: int = 0
@@ -303,7 +307,7 @@ class LogSummary:
 
     @property
     def cluster_id(self) -> bytes | None:
-        """The ID of the cluster. None: the entry that contains it is not settled.
+        """The ID of the cluster, or None until the entry that contains it is known to be committed.
 
         Before that, two leaders may each have created an ID, and only one of them remains.
         """
@@ -316,12 +320,12 @@ class LogSummary:
 
     @property
     def settled_version(self) -> int:
-        """The version of the state machine in the settled part of the log. It cannot be reverted."""
+        """The version of the state machine in the committed part of the log. It cannot be reverted."""
         return self._undo[0].machine_version if self._undo else self.machine_version
 
     @property
     def settled_bytes(self) -> int:
-        """`log_bytes` of the settled part of the log."""
+        """The size of all committed batches since the log began."""
         return self._undo[0].log_bytes if self._undo else self.log_bytes
 
     def append(self, batch: Batch) -> None:
@@ -355,7 +359,7 @@ class LogSummary:
             self.generation += 1
 
     def truncate_after(self, index: LogIndex) -> None:
-        """Revert every batch after `index`. None of them may be settled."""
+        """Revert every batch after `index`. None of them may be committed."""
         if not self._undo or self._undo[-1].first_index <= index:
             return
         while self._undo and self._undo[-1].first_index > index:
@@ -385,13 +389,14 @@ class LogSummary:
     def marked(
         self, last_index: LogIndex, commit_index: LogIndex, step_bytes: int, step_ns: int
     ) -> LogIndex | None:
-        """Return the last mark: the end of the last batch with which the log passes a multiple of a step. None: there is no mark.
+        """Return the last index at which a snapshot is due, or None if there is none.
 
-        Only batches that are not settled and end at or before `commit_index` count.
+        A snapshot is due at the end of each batch with which the log passes a multiple of a step. Only batches that are
+        not settled yet and end at or before `commit_index` count.
 
         last_index: the last index of the log.
         step_bytes: the step for the size of the log.
-        step_ns: the step for the age of the log. 0: the age does not matter.
+        step_ns: the step for the age of the log, or 0 if the age does not matter.
         """
         log_bytes, age_ns = self.log_bytes, self.clock.age_ns
         for undo in reversed(self._undo):
@@ -478,7 +483,7 @@ def log_bytes_in(summary: bytes) -> int:
 
 
 def time_in(summary: bytes) -> int:
-    """Return `Batch.leader_time_ns` at the end of an encoded summary, without decoding its sessions. 0: it is unknown."""
+    """Return the latest leader time in an encoded summary, or 0 if unknown, without decoding its sessions."""
     try:
         return _DECODER.decode(summary).time_ns
     except msgspec.MsgspecError:

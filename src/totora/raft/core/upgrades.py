@@ -43,7 +43,10 @@ def upgrade_changed(state: State, event: UpgradeBegun | UpgradeEnded | Migration
 
 
 def _is_possible(state: State, leader: Leader, batch: Batch) -> bool:
-    """A change of the members is not delayed by an upgrade, and a member may have gone back meanwhile."""
+    """Whether the prepared entry can still be appended: all members know its version, and the leader is not leaving.
+
+    During the preparation, the members may have changed, or one may have returned to an earlier release.
+    """
     is_known = includes(final_version(state), batch.machine_version) and final_rules(state) >= batch.rules
     return is_known and not leader.is_leaving
 
@@ -56,10 +59,11 @@ def _end(state: State, leader: Leader, batch: Batch, event: UpgradeEnded) -> Non
         batch = batch.with_payloads([event.note]) if event.note else batch
         append(state, leader, batch)
         replicate(state, leader, (batch,))
-    elif awaits_first_version(state):  # There is no previous version to serve.
+    elif awaits_first_version(state):  # A new cluster has no previous version to serve, so it tries again.
         begin_upgrade(state, leader)
     elif (event.note or has_pieces) and not leader.is_leaving:
-        append_own(state, leader, Kind.NOOP, event.note)  # It also makes the pieces before it void.
+        # This entry also cancels the chunks of the failed migration that are already in the log.
+        append_own(state, leader, Kind.NOOP, event.note)
         leader.upgrade_index = state.log.last_index
     else:
         leader.upgrade_index = 0
@@ -67,7 +71,10 @@ def _end(state: State, leader: Leader, batch: Batch, event: UpgradeEnded) -> Non
 
 
 def _append_effects(state: State, leader: Leader, prepared: Batch, event: MigrationProposed) -> None:
-    """No entry comes between the last piece and the version, because this is one step."""
+    """Append chunks of the effects of migrations and, after the last one, the entry with the new version.
+
+    No entry can come between the last chunk and the version, because this is one step.
+    """
     if not can_continue(state, event.after) or not _is_possible(state, leader, prepared):
         _end(state, leader, prepared, UpgradeEnded())
         return
@@ -75,7 +82,8 @@ def _append_effects(state: State, leader: Leader, prepared: Batch, event: Migrat
     batches: list[Batch] = []
     required = joined(summary.machine_version, library_version(Rule.EFFECTS))
     rules = max(summary.rules, prepared.rules)
-    # Earlier releases cannot read effects. Only a successful attempt gets here, so a failed one ends no hold.
+    # Earlier releases cannot read effects, so the log first requires the feature level for them. Only a successful
+    # migration gets here, so a failed one does not prevent a rollback of a held upgrade.
     if (required, rules) != (summary.machine_version, summary.rules):
         batches.append(_append_empty(state, leader, required, rules))
     batches += [append_piece(state, leader, piece) for piece in event.pieces]

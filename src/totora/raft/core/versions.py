@@ -1,4 +1,4 @@
-"""The version of the state machine and the rules that are in force. They change at the same position in the log on all replicas.
+"""The active version of the state machine and feature level, which change at the same index on all replicas.
 
 `Batch.machine_version` contains the version of the state machine. It never decreases. The leader raises it when it can reach
 every member and all of them know the later version (docs/design/rules.md).
@@ -33,12 +33,12 @@ def common_version(state: State) -> int:
 
 
 def is_held(state: State) -> bool:
-    """Whether a reachable member holds upgrades. An unreachable one prevents them anyway."""
+    """Whether a reachable member holds upgrades back (`Settings.hold`). An unreachable one prevents them anyway."""
     return any(member.id in state.holding for member in state.configuration.members)
 
 
 def final_version(state: State) -> int:
-    """Return the version that can come into force, regardless of holds and migrations."""
+    """Return the version that all members could use, ignoring whether the upgrade is held or needs migrations."""
     known = min(state.machine_versions.values()) if awaits_first_version(state) else common_version(state)
     return joined(state.log.summary.machine_version, known)
 
@@ -53,10 +53,11 @@ def awaits_first_version(state: State) -> bool:
 
 
 def versions_ahead(state: State) -> int:
-    """Return by how many versions of the program all members are ahead of the one in force, for the next batch of commands.
+    """Return by how many versions of the program all members are ahead of the one in force, for the next batch.
 
-    Only a conversion needs this (docs/design/transactions.md#conversion), so it is 0 at other times. Earlier releases take any
-    other number for later rules. That changes no entry under rules 6, but it would confuse their clients.
+    Only the conversion of a plain class to a transactional one needs this (docs/design/transactions.md#conversion), so
+    it is 0 at other times. Releases before 0.5.0 read any other number as a later feature level. That changes no entry
+    at level 6, but it would confuse their clients.
     """
     if not state.conversion_versions:
         return 0
@@ -78,7 +79,7 @@ def may_have_older_members(batch: Batch, version: int, latest_version: int) -> b
 
 
 def converts(state: State, version: int) -> bool:
-    """Whether the conversion of a plain class lies between the version in force and this one."""
+    """Whether a plain class becomes transactional between the version in force and this one."""
     in_force = program_of(state.log.summary.machine_version)
     return any(in_force < each <= program_of(version) for each in state.conversion_versions)
 
@@ -95,7 +96,7 @@ def must_prepare(state: State, version: int) -> bool:
 
 
 def is_upgrade_due(state: State) -> bool:
-    """Whether only its preparation keeps a version from coming into force."""
+    """Whether the leader should begin to prepare an upgrade, because nothing else keeps the new version waiting."""
     return must_prepare(state, final_version(state)) and (awaits_first_version(state) or not is_held(state))
 
 
@@ -130,7 +131,7 @@ def next_version(state: State) -> int:
 
 
 def next_rules(state: State) -> int:
-    """Return the rules for the next entry of the leader itself. A hold lets them fall, but not rise."""
+    """Return the feature level for the leader's next own entry. While upgrades are held, it can fall but not rise."""
     rules = final_rules(state)
     is_kept = state.configuration.cluster_id is not None and is_held(state)
     return min(rules, state.log.summary.rules) if is_kept else rules
@@ -166,7 +167,7 @@ def needed_version(state: State, machine_version: int) -> int:
 
 
 def known_rules() -> int:
-    """Return the latest rules that a node of this release tells the other members that it knows."""
+    """Return the latest feature level of this release, which a node announces to the other members."""
     return RULES
 
 
