@@ -15,16 +15,20 @@ from ..core.events import Proposed
 from ..core.messages import Propose
 
 HOLD_NS: Final = 5_000_000
-"""Nothing waits for a write that has lasted this long. The followers can commit without the disk of the leader."""
+"""The longest duration of a leader's write for which arriving proposals wait.
+
+After that they are appended and sent, because the followers can commit without the leader's disk.
+"""
 
 HELD_BYTES_MAX: Final = 64 << 10
-"""A group is complete at this size. A larger one would hardly cost less for each byte."""
+"""The size at which waiting proposals are appended at once. A larger group would hardly cost less for each byte."""
 
 
 class Executes(Protocol):
-    """Executes calls before they are appended (`classes.node.execution`).
+    """The part of a leader that executes calls before they are appended (`classes.node.execution`).
 
-    is_active: it must get all proposals. is_appending: it has begun to append effects, and another entry would void them.
+    is_active: all proposals must go to this executor instead of the core.
+    is_appending: it has appended a part of the effects of some calls, and another entry would cancel them.
     """
 
     @property
@@ -38,12 +42,12 @@ class Executes(Protocol):
     def unappended(self) -> list[Proposed]: ...
 
     def abandon(self) -> None:
-        """This node no longer leads."""
+        """Give up all calls that are not appended, because this node no longer leads."""
         ...
 
 
 class Admits(Protocol):
-    """Checks the calls of other releases (`classes.node.requests.admission`)."""
+    """Checks the calls of callers that run another release of the program (`classes.node.requests.admission`)."""
 
     def for_leader(self, message: Propose) -> Propose: ...
 
@@ -74,7 +78,7 @@ class Arrivals:
         return is_alone or self._size_bytes >= HELD_BYTES_MAX
 
     def wait_for_write(self, began_ns: int, now: int) -> bool:
-        """Let the group wait for the write that began at this time. False: it has lasted too long."""
+        """Set the deadline for waiting on the write that began at `began_ns`. Returns False if it has passed."""
         self.due_ns = began_ns + HOLD_NS
         return now < self.due_ns
 

@@ -23,19 +23,19 @@ from ..core.configuration import MEMBERS_MAX, Member
 from ..wire.presence import Present, digest_of, match_member
 
 ADDRESSES_MAX: Final = 2 * MEMBERS_MAX
-"""Addresses that a name may stand for: each member may have one of each family."""
+"""The most addresses that a discovery name may resolve to: one for IPv4 and one for IPv6 for each member."""
 
 
 @dataclass(frozen=True, slots=True)
 class Wait:
-    """Nothing can be done yet. why: the current state, for the log."""
+    """A step of the bootstrap: nothing can be done yet. `why` describes the current state, for logging."""
 
     why: str
 
 
 @dataclass(frozen=True, slots=True)
 class Promise:
-    """Write durably that this node votes for these members, or for none, then call `promised_durably`."""
+    """A step of the bootstrap: store durably that this node votes for these members, then call `promised_durably`."""
 
     members: tuple[Member, ...]
 
@@ -49,7 +49,10 @@ class Begin:
 
 @dataclass(frozen=True, slots=True)
 class Join:
-    """There is a cluster. Start, and wait to be added or contacted. why: which cluster."""
+    """A step of the bootstrap: a cluster exists, so start and wait to be added or contacted.
+
+    why: a sentence that names a node of that cluster.
+    """
 
     why: str
 
@@ -58,9 +61,13 @@ Step: TypeAlias = Wait | Promise | Begin | Join
 
 
 class Bootstrap:
-    """The part of one node. Its owner asks all addresses repeatedly, passes the answers on, and does what `step` returns.
+    """The decisions of one node while it agrees with others on the members of a new cluster.
 
-    me: this node, with its directory. expect: the number of members of the new cluster. promised: the vote in the directory.
+    Its owner asks all addresses repeatedly, passes the answers on, and does what `step` returns.
+
+    me: this node, with the ID of its data directory.
+    expect: the number of members of the new cluster.
+    promised: the list of members that the data directory has already voted for, if any.
     """
 
     def __init__(self, me: Member, expect: int, promised: tuple[Member, ...] = ()) -> None:
@@ -75,7 +82,7 @@ class Bootstrap:
     # -- what happened
 
     def set_addresses(self, addresses: Iterable[Address], unresolved: Mapping[str, str]) -> None:
-        """The current addresses of possible nodes, and the names that could not be resolved, with the reasons."""
+        """Set the addresses of possible members, and the names that could not be resolved, each with the reason."""
         found = dict.fromkeys(addresses)
         if len(found) > ADDRESSES_MAX:
             raise ConfigurationError(
@@ -86,13 +93,13 @@ class Bootstrap:
         self._unresolved = dict(unresolved)
 
     def heard(self, address: Address, present: Present) -> None:
-        """The node at this address answered. It was asked after this node was started."""
+        """Record the answer of the node at this address. It must have been asked after this node was started."""
         if address in self._answers:
             self._answers[address] = present
         self._note(present)
 
     def missed(self, address: Address, why: str) -> None:
-        """No node answered at this address."""
+        """Record that no node answered at this address."""
         if address in self._answers:
             self._answers[address] = why
 
@@ -104,14 +111,17 @@ class Bootstrap:
                 self._note(answer)
 
     def _note(self, present: Present) -> None:
-        """Votes of other nodes for this list never change, so an old answer counts too."""
+        """Remember the vote of a node in the list that this node voted for.
+
+        Votes never change, so an old answer counts too.
+        """
         if present.promised and match_member(self.promised, present.node_id, present.store_id) == "same":
             self._promises[present.store_id] = present.promised
 
     # -- what is said
 
     def present(self, version: int, id: NodeId, store_id: bytes) -> Present:
-        """The answer for node `id`, which asks."""
+        """Return this node's answer to the discovery request of node `id`."""
         assert self.me.store_id is not None, "a node opens its directory before it answers"
         return Present(
             version,
@@ -128,7 +138,7 @@ class Bootstrap:
     # -- what follows
 
     def step(self) -> Step:
-        """What to do next. Raises ConfigurationError for errors that a person must correct."""
+        """Return what to do next. Raises ConfigurationError for errors that a person must correct."""
         others = self._others()
         known = [(address, other) for address, other in others if other.has_cluster]
         return self._join_existing(known) or (
@@ -157,7 +167,7 @@ class Bootstrap:
         return Join(f"{_node_at(address, other)} belongs to a cluster")
 
     def _await_votes(self, others: list[tuple[Address, Present]]) -> Step:
-        """This node has voted. It starts when all others have voted too."""
+        """Return `Begin` if all others have voted for the same list as this node, or else `Wait`."""
         mine = digest_of(self.promised)
         missing = [
             member
@@ -217,7 +227,7 @@ class Bootstrap:
             )
 
     def _blocker(self) -> str | None:
-        """Why this node does not see exactly the nodes that it expects."""
+        """Return why this node does not see exactly the nodes that it expects, or None if it does."""
         others = self._others()
         here = {other.node_id: (address, other) for address, other in others}
         if len(here) < len(others):

@@ -17,7 +17,7 @@ import msgspec
 from ...errors import Overloaded
 
 REQUESTS_MAX: Final = 1_024
-"""Requests that were sent and not yet taken by the node."""
+"""The maximum number of requests that were sent and not yet taken by the node."""
 
 RESPONSES_MAX: Final = 65_536
 """The maximum number of unread responses and pending requests together."""
@@ -77,13 +77,13 @@ class Channel(Generic[Req, Resp]):
         return True
 
     def close(self) -> None:
-        """No more requests will be sent. Those that were sent are still answered."""
+        """Close the sender's end. Requests that were already sent are still answered."""
         self.closed = True
 
     # -- the node's end
 
     def take(self) -> list[tuple[Ticket[Resp], Req]]:
-        """The next reads or the next appends. There are none while they must wait for requests of the other kind."""
+        """Take the next consecutive reads or appends. Returns none while requests of the other kind are in flight."""
         queued, read_type = self._queued, self._read_type
         if not queued:
             return []
@@ -100,7 +100,7 @@ class Channel(Generic[Req, Resp]):
         return taken
 
     def answer(self, tickets: Sequence[Ticket[Resp]], responses: Sequence[Resp]) -> bool:
-        """The responses to some requests that were taken. Returns whether there are new responses to read."""
+        """Store the responses to requests from `take`. Returns whether there are new responses to read."""
         for ticket, response in zip(tickets, responses, strict=True):
             ticket.response = response
         self._in_flight -= len(tickets)
@@ -128,7 +128,7 @@ class Channel(Generic[Req, Resp]):
         return bool(self._queued) or self.closed
 
     def abandon(self, response: Resp) -> None:
-        """The node stops. Requests that it has not taken get `response`, each in its turn."""
+        """Close the channel because the node stops. Each request that it has not taken gets `response`, in order."""
         self.closed = True
         self._tickets += [Ticket(response) for _ in self._queued]
         self._queued.clear()
@@ -137,7 +137,7 @@ class Channel(Generic[Req, Resp]):
     # -- the receiver's end
 
     def poll(self) -> Resp | None:
-        """The next response, in the order of the requests; None: it is not there yet."""
+        """Take the next response in the order of the requests, or return None if it is not there yet."""
         return self._ready.popleft() if self._ready else None
 
     @property

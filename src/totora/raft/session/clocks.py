@@ -26,27 +26,37 @@ TOLERANCE_NS: Final = 600_000_000
 """A leader corrects its time by whole seconds if it is off by more than this."""
 
 TEST_LEAD_NS: Final = 500_000_000
-"""This makes the leader of a test round a correction up, so that a frozen midnight does not give the previous day."""
+"""The time that a leader adds to a clock that a test controls, so that its correction in whole seconds rounds up.
+
+Otherwise a clock that is frozen at midnight could give the previous day.
+"""
 
 CHECK_NS: Final = 100_000_000
 """A leader compares its time with the clocks this often."""
 
 ASK_NS: Final = 1_000_000_000
 RECENT_NS: Final = 3_000_000_000
-"""Peers are asked at the first interval, and an answer counts until its request has the second age."""
+"""How long a reading of a peer's clock counts, from the time of its request. Peers are asked every `ASK_NS`."""
 
 REPORT_NS: Final = 30_000_000_000
-"""Release 0.3.0 answers no requests. It reports its clock this often, and whenever it is set."""
+"""The interval at which a node of release 0.3.0 reports its clock, besides whenever it is set. It cannot be asked."""
 
 JUMP_NS: Final = 500_000_000
-"""A larger change of a reading or of the estimate is a jump."""
+"""The change of a clock reading or of the estimated time above which it counts as a jump."""
 
 SET_NS: Final = 100_000_000
-"""The wall clock was set if it has gained or lost this much against the monotonic clock, beyond an eighth of the time."""
+"""The drift of the wall clock against the monotonic clock above which the wall clock counts as having been set.
+
+An eighth of the elapsed time is allowed on top of it.
+"""
 
 
 class _Reading(NamedTuple):
-    """offset_ns: a wall clock minus `Clocks._steady_ns`. asked_ns: it was read after this monotonic time."""
+    """A reading of a wall clock.
+
+    offset_ns: that clock minus `Clocks._steady_ns`.
+    asked_ns: the monotonic time of the request. The clock was read after it.
+    """
 
     offset_ns: int
     asked_ns: int
@@ -69,7 +79,7 @@ class Clocks:
         self._jump_ns = -FAR_NS
         """When this node has last noticed that a clock was set ahead."""
         self._unsure_ns: int | None = None
-        """Since when there are too few recent readings; None: there are enough."""
+        """The time since which there have been too few recent clock readings, or None if there are enough."""
         self._epoch_ns = self._last_ns[1] - self._last_ns[0]
         """The latest estimate minus the monotonic time."""
         self._ask_ns = 0
@@ -78,26 +88,35 @@ class Clocks:
         self.is_of_test = False
 
     def start(self) -> None:
-        """The commands of this node can read the time. Other nodes only answer requests."""
+        """Begin to ask the peers for their clocks. Only a node whose commands can read the time needs this."""
         self.due_ns = self._ask_ns = self._clock.now_ns()
 
     def ask_soon(self) -> None:
-        """Do not wait for the end of the interval."""
+        """Ask the peers for their clocks without waiting for the end of the interval, if this node asks them at all."""
         if self.due_ns < FAR_NS:
             self.start()
 
     def begin_term(self) -> None:
-        """This node has become a candidate. A voter answers at once, but votes only after a sync."""
+        """Ask for the clocks at once, because this node has become a candidate.
+
+        The readings usually arrive before it leads, because a voter answers at once, but votes only after a sync.
+        """
         self._unsure_ns = None
         self.ask_soon()
 
     @property
     def awaits_answers(self) -> bool:
-        """Whether commands should wait for readings, as after a pause. A network that stays slow does not stop them."""
+        """Whether commands should wait because too few clock readings are recent, as after a pause of this process.
+
+        They wait for at most `ASK_NS`, so that a network that stays slow does not stop them.
+        """
         return self._unsure_ns is not None and self._clock.now_ns() < self._unsure_ns + ASK_NS
 
     def outgoing(self, rules: Mapping[NodeId, int]) -> list[tuple[NodeId, RequestClock | ClockReport]]:
-        """The messages to send now. rules: the latest ones that each reachable member knows."""
+        """Return the clock messages to send now, each with its receiver.
+
+        rules: the latest feature level that each reachable member knows.
+        """
         now = self._clock.now_ns()
         self.due_ns = now + CHECK_NS
         if now < self._ask_ns and not self.awaits_answers:
@@ -112,7 +131,11 @@ class Clocks:
     # -- readings
 
     def link_up(self, peer: NodeId, wall_ns: int, rules: int) -> None:
-        """wall_ns: the time in the handshake, whose age is unknown; 0: the peer has an earlier release."""
+        """Record the clock of a newly connected peer, and ask for a fresh reading.
+
+        wall_ns: the time in the handshake, whose age is unknown, or 0 if the peer's release sends none.
+        rules: the latest feature level that the peer knows.
+        """
         if wall_ns and rules >= Rule.CLOCK_REQUESTS:
             self._readings[peer] = _Reading(wall_ns - self._steady_ns(), -FAR_NS)
         elif wall_ns:
@@ -123,11 +146,14 @@ class Clocks:
         self._readings.pop(peer, None)
 
     def reported(self, peer: NodeId, wall_ns: int) -> None:
-        """A peer of release 0.3.0 has sent its time. It would report a change, so this holds until the next report."""
+        """Record the time that a peer of release 0.3.0 has sent.
+
+        The peer would report a change of its clock, so the reading counts until its next report is due.
+        """
         self._store(peer, _Reading(wall_ns - self._steady_ns(), self._clock.now_ns() + REPORT_NS))
 
     def answered(self, peer: NodeId, answer: ClockAnswer) -> None:
-        """The clock of a peer showed this time at some moment between the request and now."""
+        """Record a peer's clock reading, unless it is outdated. It was taken between the request and now."""
         now, former = self._clock.now_ns(), self._readings.get(peer)
         if not now - RECENT_NS <= answer.asked_ns <= now or (former and former.asked_ns > answer.asked_ns):
             return
@@ -143,7 +169,10 @@ class Clocks:
             self.ask_soon()
 
     def _steady_ns(self) -> int:
-        """The wall clock of this node without its jumps. Unlike the monotonic clock, it has the right rate if it is right."""
+        """Return the wall clock of this node without its jumps.
+
+        The monotonic clock would not do, because it may run at the wrong rate even while the wall clock is right.
+        """
         now, wall_ns = self._clock.now_ns(), self._clock.wall_ns()
         passed_ns = now - self._last_ns[0]
         gain_ns = wall_ns - self._last_ns[1] - passed_ns
@@ -155,10 +184,11 @@ class Clocks:
     # -- the estimate
 
     def utc_ns(self, voters: Collection[NodeId]) -> int:
-        """The latest time that the clocks of a majority have reached.
+        """Estimate UTC as the latest time that the clocks of a majority have reached.
 
-        Every majority contains a clock of every other one. So while a majority is right, this is never ahead.
-        Without recent readings of a majority, the last estimate continues. Before the first, the earliest clock counts.
+        Any two majorities share a clock. So while the clocks of a majority are right, the estimate is never ahead.
+        Without recent readings of a majority, the last estimate continues. Before the first one, the earliest clock
+        counts.
         """
         steady_ns, now = self._steady_ns(), self._clock.now_ns()
         self._store(self._id, _Reading(self._set_by_ns, FAR_NS))
@@ -182,7 +212,7 @@ class Clocks:
         return sorted((each.offset_ns for each in readings if each.asked_ns >= since_ns), reverse=True)
 
     def _agreed_ns(self, voters: Collection[NodeId], now: int) -> int | None:
-        """The offset on which the recent readings agree; None: there are too few."""
+        """Return the clock offset that a majority of the voters has reached, or None if too few readings are recent."""
         majority, recent = len(voters) // 2 + 1, self._offsets_ns(voters, now - RECENT_NS)
         if len(recent) < majority:
             return None
@@ -194,7 +224,8 @@ class Clocks:
             again = self._offsets_ns(voters, max(self._jump_ns, now - RECENT_NS))
             return max([last.offset_ns, *again[majority - 1 : majority]])
         if offset_ns < last.offset_ns - JUMP_NS:
-            # Where voters are missing, a minority that is behind does not outvote a clock that continues.
+            # While some voters are missing, a minority of clocks that were set back must not outvote a clock that still
+            # agrees with the last estimate.
             others = [each for each in recent if each >= last.offset_ns - JUMP_NS]
             if len(recent) - len(others) < majority and others and others[-1] <= last.offset_ns + JUMP_NS:
                 return others[-1]

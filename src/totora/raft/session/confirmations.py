@@ -17,7 +17,10 @@ CONFIRMATIONS_MAX: Final = 64
 
 @dataclass(slots=True)
 class _Confirmation:
-    """index: the leader's response; until then, one that no log reaches."""
+    """A background request for a read index.
+
+    index: the leader's response. Until that arrives, it is an index that no log reaches.
+    """
 
     request_id: int
     asked_ns: int
@@ -25,7 +28,7 @@ class _Confirmation:
 
 
 class Confirmations:
-    """A record of these requests, oldest first.
+    """The background requests for read indexes, oldest first, which show how recent the state of this node is.
 
     Nothing waits for a response. A request is sent once, and the next is due by the clock alone, so no lost or rejected
     message can stop the requests or multiply them.
@@ -41,11 +44,11 @@ class Confirmations:
         return not self._records or now >= self._records[-1].asked_ns + CONFIRM_EVERY_NS
 
     def asked(self, request_id: int, now: int, applied_index: LogIndex) -> None:
-        """Record a request before it is sent. Those before the latest one that is applied are of no more use."""
+        """Record a request before it is sent, and forget those before the latest one whose index is applied."""
         records = self._records
         del records[: max((at for at, each in enumerate(records) if each.index <= applied_index), default=0)]
         if len(records) >= CONFIRMATIONS_MAX:
-            # The oldest are the next to be applied, and the newest may still be answered.
+            # Drop one from the middle: the oldest are the next to be applied, and the newest may still be answered.
             del records[len(records) // 2]
         records.append(_Confirmation(request_id, now))
 
@@ -55,7 +58,7 @@ class Confirmations:
                 each.index = min(each.index, read_index)
 
     def proven(self, since_ns: int, commit_index: LogIndex) -> LogIndex | None:
-        """An index that was the commit index at some time since `since_ns`, and is committed here; None: none is known."""
+        """Return a read index that was requested since `since_ns` and is committed here, or None if there is none."""
         for each in self._records:
             if each.asked_ns >= since_ns and each.index <= commit_index:
                 return each.index

@@ -84,10 +84,10 @@ class Deadlines(Generic[K]):
         return iter(self._order)
 
     def all_after(self, end_ns: int, key: K) -> Iterator[tuple[int, K]]:
-        """Like `in_order`, for those that follow this deadline, including the hidden ones."""
+        """Iterate in order over the deadlines and keys that follow this pair, including the hidden ones."""
         return merge(self._order.after((end_ns, key)), self._hidden_order.after((end_ns, key)))
 
     def earliest(self) -> int | None:
-        """The earliest deadline; None: there is none."""
+        """Return the earliest deadline that is not hidden, or None if there is none."""
         first = self._order.first()
         return None if first is None else first[0]

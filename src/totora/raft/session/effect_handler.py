@@ -41,11 +41,11 @@ class EffectHandler(SnapshotHandler, Protocol):
     def became(self, role: RoleName, term: Term, leader_id: NodeId | None) -> None: ...
 
     def rolled_back(self, peer: NodeId, why: str) -> None:
-        """A peer runs with an old copy of its data directory. why: the evidence."""
+        """Report that a peer runs with an old copy of its data directory. `why` describes the evidence."""
         ...
 
     def reported(self, peer: NodeId, report: Report) -> None:
-        """A peer has sent a report about its state machine, its health or its release."""
+        """Handle a peer's report on its state, health or release, or its message about a SQL statement."""
         ...
 
     def reconfigured(self, configuration: Configuration, link_peers: Sequence[Member]) -> None: ...

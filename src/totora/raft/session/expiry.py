@@ -12,8 +12,10 @@ from ...types import FAR_NS
 
 FEW: Final = 64
 SCAN_NS: Final = 2_000
-"""The minimum time between two searches for each pending request. It is many times what the search takes, so that an overloaded
-node, where many requests are late, spends little of its time on them."""
+"""The time that each pending request adds to the minimum interval between two searches for expired requests.
+
+It is many times what the search takes, so an overloaded node with many late requests spends little time on searching.
+"""
 
 
 def too_late() -> Overloaded:
@@ -26,9 +28,7 @@ def too_late() -> Overloaded:
 
 
 def next_scan_ns(deadlines: Sequence[int], now: int) -> int:
-    """The time of the next search, after one at `now` that left these deadlines: the earliest deadline, or a little later if
-    there are many.
-    """
+    """Return when to search for expired requests next: at the earliest deadline, or later if there are many."""
     if not deadlines:
         return FAR_NS
     earliest_ns = min(deadlines)

@@ -21,7 +21,7 @@ LATE_S: Final = 1.0
 def explain(
     raft: Raft, linked: AbstractSet[NodeId], now: int, refusals: Mapping[NodeId, Explanation]
 ) -> Explanation | None:
-    """Why requests cannot be answered, as far as this node knows; None: no reason is known."""
+    """Return why requests cannot be answered, or None if this node knows no reason."""
     why, disk = _explain_cluster(raft, linked, now, refusals), _stalled_disk(raft, now)
     if why is None:
         return None if disk is None else Explanation(disk)

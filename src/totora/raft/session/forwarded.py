@@ -42,7 +42,7 @@ class ForwardedRequest:
 
 
 class ForwardedRequests:
-    """The requests by the IDs under which they were forwarded. All have the same timeout, so the first one is the oldest.
+    """The client requests that this node has forwarded, by their new request IDs and in the order of their deadlines.
 
     may_duplicate: the network may deliver a message twice.
     """
@@ -61,7 +61,7 @@ class ForwardedRequests:
         return len(self.in_flight)
 
     def add(self, client: ClientKey, call: Propose, now: int) -> Propose:
-        """Return the message for the leader, which has a request ID of this node."""
+        """Record a client's proposal, and return the message for the leader, which has a request ID of this node."""
         request_id = self._next_request_id()
         self.in_flight[request_id] = ForwardedRequest(client, call.request_id, now + self._timeout_ns)
         return msgspec.structs.replace(call, request_id=request_id)
@@ -69,7 +69,7 @@ class ForwardedRequests:
     def answered(
         self, answer: ProposeAccepted | ProposeRejected, now: int
     ) -> tuple[ClientKey, ProposeAccepted | ProposeRejected] | None:
-        """Return the client and the response for it. None: the response is not for a client, or is no longer waited for."""
+        """Return the client that waits for this answer of the leader and the response for it, or None if none waits."""
         request = self.in_flight.pop(answer.request_id, None)
         if request is None:
             return None
@@ -82,13 +82,13 @@ class ForwardedRequests:
         return request.client, answer
 
     def deadline(self) -> int:
-        """When the oldest one counts as lost."""
+        """Return when the oldest forwarded request counts as lost."""
         if not self.in_flight:
             return FAR_NS
         return next(iter(self.in_flight.values())).deadline_ns
 
     def expired(self, now: int) -> list[ForwardedRequest]:
-        """Remove and return those that count as lost."""
+        """Remove and return the requests whose deadline has passed."""
         lost = []
         while self.in_flight:
             passed_on_as, relay = next(iter(self.in_flight.items()))
@@ -99,7 +99,7 @@ class ForwardedRequests:
         return lost
 
     def take_all(self) -> list[ForwardedRequest]:
-        """Remove and return all, because their leader can no longer be reached."""
+        """Remove and return all requests, because their leader can no longer be reached."""
         taken = list(self.in_flight.values())
         self.in_flight.clear()
         return taken

@@ -15,11 +15,11 @@ from ..core.batch import join_payloads
 from ..core.messages import Propose, ProposeRejected
 
 LENGTH_BYTES: Final = 4
-"""The size of an entry in a batch without its payload."""
+"""The size of the length field that each entry has in a batch."""
 
 
 DEADLINES_MAX: Final = 100
-"""The number of different deadlines in a proposal. They fit into a datagram beside the largest batch."""
+"""The maximum number of different deadlines in a proposal. So many fit into a datagram beside the largest batch."""
 
 GIVEN_UP_MAX: Final = 8
 """The number of earlier attempts of a proposal whose late responses still count."""
@@ -35,14 +35,16 @@ class Appended(msgspec.Struct, frozen=True):
 Resolve: TypeAlias = Callable[[Appended | RaftError], None]
 
 ResolvePart: TypeAlias = Callable[[int, int, Appended | RaftError], None]
-"""Receives the outcome of the requests of a group from one position up to another one, which is excluded."""
+"""A callback that gets `(start, stop, outcome)`: the outcome of the requests `start:stop` of a `RequestGroup`."""
 
 
 @dataclass(slots=True)
 class Request:
-    """Entries to append, all or none.
+    """A request to append entries, all or none.
 
-    resolve: None after the outcome. count: the number of user requests that it contains. number: its position among all requests.
+    resolve: the callback for the outcome. It is set to None when it is called.
+    count: the number of user requests that this one contains.
+    number: its position among all requests, which restores their order if they are queued again.
     """
 
     payloads: Sequence[bytes]
@@ -54,7 +56,7 @@ class Request:
     number: int = 0
 
     def parts(self) -> list[Request]:
-        """The request itself; for a group, its single requests."""
+        """Return the single requests of which this one consists. Only a `RequestGroup` has several."""
         return [self]
 
 
@@ -74,7 +76,8 @@ class RequestGroup(Request):
         def resolve_all(outcome: Appended | RaftError) -> None:
             resolve_part(0, len(taken), outcome)
 
-        # Nothing here refers to itself: what a group holds is to go with it, not with the next garbage collection.
+        # Avoid a reference cycle through `self`, so that the entries are freed with the group, without a garbage
+        # collection.
         super().__init__(taken, room_bytes, None, deadline_ns, resolve_all)
         self.taken = taken
         self.room_bytes = room_bytes
@@ -97,13 +100,17 @@ class RequestGroup(Request):
 class Proposal(msgspec.Struct):
     """Requests that are sent together and become one batch of the log.
 
-    number: its position in the session. timeout_ns: the latest deadline of its requests.
-    request_id: of the latest attempt; 0: that was answered or given up, and the next one gets a new ID.
-    given_up: request IDs of attempts that were not answered before the next one.
-    unanswered: attempts that may have had an effect. refusal: the latest rejection.
-    is_sent: it was sent to the current leader at `last_sent_ns`, and not answered yet.
-    is_divisible: see `Propose`. deadlines: like its `timeouts`, as points in time.
-    is_rest: its first entries are committed, and no longer belong to it. rest_term: the term of the last of them.
+    number: its position among the batches of the session.
+    timeout_ns: the latest deadline of its requests.
+    is_divisible: the entries are independent calls, and the leader may answer for the first ones only.
+    deadlines: `Propose.timeouts`, as points in time.
+    is_rest: its first entries are committed, and no longer belong to it.
+    rest_term: the term of the last of those entries.
+    request_id: the ID of the latest attempt, or 0 if that was answered or given up, so that the next gets a new ID.
+    given_up: the IDs of attempts that were not answered before the next one began.
+    unanswered: the number of attempts that may have had an effect.
+    refusal: the latest rejection.
+    is_sent: it was sent to the current leader at `last_sent_ns`, and is not answered yet.
     """
 
     number: int
@@ -127,7 +134,7 @@ class Proposal(msgspec.Struct):
     last_sent_ns: int = 0
 
     def mark_for_resend(self) -> None:
-        """The latest attempt may be lost, or was rejected. Send it again with a new request ID, and the same numbers."""
+        """Give up the latest attempt, so that the unchanged proposal is sent again with a new request ID."""
         if self.request_id:
             self.given_up = (*self.given_up[1 - GIVEN_UP_MAX :], self.request_id)
         self.is_sent, self.request_id = False, 0
@@ -139,18 +146,21 @@ class Proposal(msgspec.Struct):
         return self.unanswered == latest
 
     def has_copies_only_at(self, term: Term) -> bool:
-        """Whether nobody can execute it except the leader of this term, if that has the latest attempt."""
+        """Whether only the leader of `term` can execute this proposal, given that it has the latest attempt."""
         if self.is_rest:
             return self.unanswered == 2 and self.rest_term == term
         return self.unanswered == 1
 
     @property
     def abandoned(self) -> bool:
-        """Whether no caller waits for it. It may still be committed."""
+        """Whether no caller waits for this proposal any more. It may still be committed."""
         return all(request.resolve is None for request in self.requests)
 
     def take_first(self, count: int, term: Term) -> list[Request]:
-        """Remove the first entries, of this term, and return their requests. The others must be sent again with their numbers."""
+        """Remove the first `count` entries, which were committed in `term`, and return their requests.
+
+        The remaining entries keep their sequence numbers, and must be sent again.
+        """
         singles = [part for request in self.requests for part in request.parts()]
         self.requests = singles[count:]
         self.is_rest = True
@@ -158,14 +168,16 @@ class Proposal(msgspec.Struct):
         self.count -= count
         self.body = join_payloads([request.payloads[0] for request in self.requests])
         self.mark_for_resend()
-        # Earlier attempts begin with a committed entry, so no leader queues them again. But that of this term may keep the rest.
+        # Earlier attempts begin with a committed entry, so no leader queues them again. But the leader of this term may
+        # still hold the remaining entries, which counts as one unanswered attempt.
         self.rest_term, self.unanswered, self.given_up = term, 1, ()
         return singles[:count]
 
     def withdraw(self, calls: range) -> list[Request]:
-        """Return the requests with these sequence numbers. Later attempts give them no time, so no leader begins them.
+        """Withdraw the calls with these sequence numbers, and return their requests.
 
-        The same happens to other calls with their deadline, because the number of deadlines is limited.
+        They stay in the proposal, but later attempts give them no time, so no leader begins them. The same happens to
+        other calls that share their deadline, because the number of deadlines is limited.
         """
         start, deadlines = self.sequence, []
         for stop, when_ns in self.deadlines or ((self.sequence + self.count, self.timeout_ns),):

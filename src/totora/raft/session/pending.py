@@ -30,7 +30,7 @@ from ..core.messages import Message, RequestChange, RequestTransfer
 from ..core.summary import Snapshot
 
 PENDING_MAX: Final = 64
-"""Limit for each kind of request."""
+"""The maximum number of pending requests of each kind: transfers, membership changes and snapshots."""
 
 RETRY_NS: Final = 50_000_000
 """A leader that cannot decide yet is asked again after this time."""
@@ -54,7 +54,7 @@ class PendingRequests(Generic[Q]):
         self.in_flight: dict[int, Q] = {}
 
     def add(self, request_id: int, request: Q) -> None:
-        """Raises Overloaded."""
+        """Add a request. Raises Overloaded if too many of its kind are pending."""
         if len(self.in_flight) >= PENDING_MAX:
             raise Overloaded(PENDING_MAX, self.what)
         self.in_flight[request_id] = request
@@ -66,7 +66,7 @@ class PendingRequests(Generic[Q]):
             request.resolve(outcome)
 
     def deadline(self) -> int:
-        """When to call `expire` next; FAR_NS: no request is pending."""
+        """Return when to call `expire` next, or FAR_NS if no request is pending."""
         return min((request.deadline_ns for request in self.in_flight.values()), default=FAR_NS)
 
     def expire(self, now: int, why: Callable[[], str]) -> None:
@@ -86,13 +86,17 @@ class PendingRequests(Generic[Q]):
 
 @dataclass(slots=True, kw_only=True)
 class _ToLeader(_Pending):
-    """sent: how often it was sent. again_ns: when to send it (again); FAR_NS: when the leader or the link to it changes."""
+    """A pending request that is sent to the leader.
+
+    sent: how often it was sent.
+    again_ns: when to send it next. FAR_NS means only when the leader or the link to it changes.
+    """
 
     sent: int = 0
     again_ns: int = 0
 
     def message(self, request_id: int, leader_id: NodeId, term: Term) -> Message | None:
-        """The message for this leader. None: it is not asked."""
+        """Return the message for this leader, or None if nothing should be sent to it."""
         raise NotImplementedError
 
 
@@ -120,7 +124,7 @@ class LeaderRequests(PendingRequests[L]):
         return due
 
     def leader_changed(self) -> None:
-        """There is another leader, or a new link to it. No answer may come, so all requests are sent again."""
+        """Mark all requests to be sent again, because after a change of the leader or its link no answer may come."""
         for request in self.in_flight.values():
             request.again_ns = 0
 
@@ -137,7 +141,7 @@ class LeaderRequests(PendingRequests[L]):
 
 @dataclass(slots=True, kw_only=True)
 class TransferRequest(_ToLeader):
-    """A request to the leader `leader_id` of `term`, and to no other. The outcome is the ID of the new leader."""
+    """A request to transfer the leadership, sent only to `leader_id` in `term`. The outcome is the new leader's ID."""
 
     target: NodeId | None
     leader_id: NodeId
@@ -154,13 +158,17 @@ class TransferRequests(LeaderRequests[TransferRequest]):
     what = "transfers"
 
     def refused(self, request_id: int, term: Term, why: str, reason: str | None) -> None:
-        """In a later term, the first copy of a repeated request may have succeeded. Then `led` decides."""
+        """Fail a transfer that the leader has refused.
+
+        The refusal of a repeated request in a later term is ignored, because the first copy may have succeeded. Then
+        `led` decides the outcome.
+        """
         request = self.in_flight.get(request_id)
         if request is not None and not (request.sent > 1 and term > request.term):
             self.end(request_id, with_reason(TransferFailed(why), reason))
 
     def led(self, leader_id: NodeId, term: Term) -> None:
-        """This node has learned that `leader_id` leads in `term`."""
+        """Decide the transfers that were requested in earlier terms, now that `leader_id` leads in `term`."""
         for request_id, request in list(self.in_flight.items()):
             if term > request.term:
                 outcome: NodeId | RaftError = leader_id
@@ -175,7 +183,10 @@ class TransferRequests(LeaderRequests[TransferRequest]):
 
 @dataclass(slots=True, kw_only=True)
 class ChangeRequest(_ToLeader):
-    """index: of the entry with the new members, which is not committed on this node yet."""
+    """A pending request to change the members.
+
+    index: the entry with the new members, once the leader has named it. The request then waits for its commit here.
+    """
 
     change: Change
     index: LogIndex | None = None
@@ -190,7 +201,7 @@ class ChangeRequests(LeaderRequests[ChangeRequest]):
     what = "changes of the members"
 
     def accepted(self, request_id: int, index: LogIndex, commit_index: LogIndex) -> None:
-        """The leader has made the change. The request ends when this node has committed it."""
+        """Record that the leader has made the change. The request ends when this node has committed it too."""
         if (request := self.in_flight.get(request_id)) is not None:
             request.index = index
             self.committed(commit_index)
@@ -201,7 +212,7 @@ class ChangeRequests(LeaderRequests[ChangeRequest]):
                 self.end(request_id, request.index)
 
     def refused(self, request_id: int, why: str, reason: str | None, *, again: bool, now: int) -> None:
-        """The leader rejects the change. again: it cannot decide yet."""
+        """Fail a change that the leader has rejected, or retry it soon if the leader cannot decide yet (`again`)."""
         request = self.in_flight.get(request_id)
         if request is None or request.index is not None:
             return
@@ -218,7 +229,7 @@ class ChangeRequests(LeaderRequests[ChangeRequest]):
 
 @dataclass(slots=True, kw_only=True)
 class SnapshotRequest(_Pending):
-    """A snapshot that contains the entry at `index`."""
+    """A pending request for a snapshot that contains the entry at `index`."""
 
     index: LogIndex
 
@@ -229,14 +240,14 @@ class SnapshotRequests(PendingRequests[SnapshotRequest]):
     what = "requests for snapshots"
 
     def taken(self, snapshot: Snapshot) -> list[int]:
-        """There is a new snapshot. Returns the requests that need a later one."""
+        """Resolve the requests that this new snapshot satisfies, and return the IDs of those that need a later one."""
         for request_id, request in list(self.in_flight.items()):
             if request.index <= snapshot.last_included_index:
                 self.end(request_id, snapshot)
         return list(self.in_flight)
 
     def failed(self, why: str) -> None:
-        """The current snapshot has failed."""
+        """Fail all requests, because the current snapshot has failed."""
         for request_id in list(self.in_flight):
             self.end(request_id, SnapshotFailed(why))
 

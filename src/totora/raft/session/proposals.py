@@ -50,7 +50,7 @@ from .groups import (
 PENDING_PROPOSALS_MAX: Final = 65_536
 PENDING_BYTES_MAX: Final = 64 << 20
 PROPOSALS_IN_FLIGHT_MAX: Final = RUNS_MAX
-"""The cluster remembers only this many proposals of a session."""
+"""The maximum number of unanswered proposals, because the cluster remembers no more batches of a session."""
 
 RENEW_NS: Final = SESSION_IDLE_NS // 2
 """After this idle time a new session is opened, before the cluster removes the old one."""
@@ -59,11 +59,11 @@ RETRY_NS: Final = 5_000_000
 """A proposal that was rejected for a temporary reason is sent again after this time."""
 
 SAME_DEADLINE_NS: Final = 1_000_000
-"""Successive calls whose deadlines rise by less than this share one, in a group and at the leader."""
+"""The difference below which successive calls share one deadline, in a `RequestGroup` and at the leader."""
 
 
 class Position(msgspec.Struct, frozen=True, gc=False):
-    """The numbers of the next proposal of a session that has none in flight."""
+    """The point at which an idle session continues, which lets a caller send the next proposal itself."""
 
     session: int
     sequence: int
@@ -72,7 +72,7 @@ class Position(msgspec.Struct, frozen=True, gc=False):
     has_calls: bool = False
 
     def call(self, request_id: int, payload: bytes, remaining_ns: int) -> Propose:
-        """The first attempt to append one entry here. `Proposals.adopt` makes all further attempts."""
+        """Return the first message that proposes one entry at this position. `Proposals.adopt` does any retries."""
         body = join_payloads((payload,))
         return Propose(
             request_id,
@@ -88,7 +88,7 @@ class Position(msgspec.Struct, frozen=True, gc=False):
         )
 
     def after(self, sent_ns: int) -> Position:
-        """The position after that entry is committed."""
+        """Return the next position, for use once the entry from `call` is committed."""
         return Position(self.session, self.sequence + 1, self.opened_at, sent_ns, self.has_calls)
 
 
@@ -144,7 +144,7 @@ class Proposals:
         self._last_sent_ns = 0
         self._earliest_ns = FAR_NS
         self.due_ns = FAR_NS
-        """`deadline` is not earlier than this."""
+        """A lower bound for `deadline()`, so that callers can usually skip computing it."""
         self._group: RequestGroup | None = None
         self.failures: Counter[str] = Counter()
         """The number of failed requests, by the type of the error."""
@@ -181,14 +181,15 @@ class Proposals:
     def open_group(
         self, need_bytes: int, limit_bytes: int, deadline_ns: int, resolve: ResolvePart
     ) -> RequestGroup:
-        """A group for entries of this iteration of the event loop, with room for at least `need_bytes` and at most `limit_bytes`.
+        """Open a group for the entries of this iteration of the event loop.
 
-        It is closed by `close_group`, by another request, and when it is sent. Raises Overloaded.
+        It has room for at least `need_bytes`, and otherwise for at most `limit_bytes`. It is closed by `close_group`,
+        by another request, and when it is sent. Raises Overloaded if too much is pending.
         """
         if self._group is not None:
             self.close_group()
         self._check_room(need_bytes)
-        # As full of empty entries as it can be, it is no more than may be pending.
+        # A group counts only bytes. Limit them so that even empty entries cannot exceed the number of pending requests.
         room_bytes = LENGTH_BYTES * (PENDING_PROPOSALS_MAX - self._pending)
         room_bytes = max(
             need_bytes, min(limit_bytes, self._join_limit_bytes, room_bytes, PENDING_BYTES_MAX - self._bytes)
@@ -198,7 +199,7 @@ class Proposals:
         return group
 
     def close_group(self) -> None:
-        """The iteration of the event loop has ended. Later entries need another group."""
+        """Close the open group, if there is one, and count its entries as pending. Later entries need another group."""
         group, self._group = self._group, None
         if group is not None:
             group.size_bytes -= group.room_bytes
@@ -242,9 +243,10 @@ class Proposals:
         return self._calls_of(proposals, now) if proposals else []
 
     def outgoing_rest(self, now: int) -> list[Propose]:
-        """Like `outgoing`, but only the rest of a proposal that was answered in part.
+        """Return only the message for the rest of a partly answered proposal, if that is due. `outgoing` returns all.
 
-        The leader pauses a sender that does not ask for it, so later proposals that are sent would get no outcome.
+        The leader pauses a sender until it asks for that rest, so later proposals in flight would get no outcome
+        without it.
         """
         if not self.in_flight or now < self._paused_until_ns:
             return []
@@ -265,7 +267,8 @@ class Proposals:
         """Begin another attempt, with the same numbers, for each proposal whose last one was rejected or may be lost."""
         proposals = []
         for proposal in self.in_flight:
-            # Each attempt of a rest may add a batch, which must not push an earlier proposal out of the session table.
+            # The rest of a partly answered proposal waits until it is the oldest. Each attempt may add a batch, which
+            # could push an earlier unanswered proposal out of the session table.
             must_wait = proposal.is_rest and proposal is not self.in_flight[0]
             if not proposal.is_sent and not must_wait:
                 self._mark_sent(proposal, now)
@@ -286,16 +289,23 @@ class Proposals:
         """Whether another proposal can be sent while earlier ones are in flight."""
         if self._renew:
             return False
-        # A condition may fail and leave its numbers free for others: nothing else may be in flight with it.
+        # A conditional proposal is in flight alone. If its condition fails, its sequence numbers are used again, which
+        # would not fit the numbers of proposals sent after it.
         if self.waiting[0].condition is not None or self.in_flight[-1].condition is not None:
             return False
-        # Answers may overtake each other: what counts is how far back the oldest proposal lies that is not answered.
+        # Responses may overtake each other, so the number in flight is not the limit. The oldest unanswered proposal
+        # must stay among the latest batches that the session table remembers.
         behind = self._next_number - self.in_flight[0].number
         # A proposal of calls may be answered in parts, and then becomes two batches.
         spare = 1 if self._has_calls else 0
         return behind + spare < PROPOSALS_IN_FLIGHT_MAX
 
     def _open_session(self, commit_index: LogIndex) -> None:
+        """Begin the next session of this sender.
+
+        It normally keeps the sender's random ID and raises the epoch. Once it has appended, the leader refuses late
+        copies from earlier sessions, so an abandoned request cannot take effect after a later one.
+        """
         if not self._holder or self._epoch == EPOCHS_MAX:
             self._holder = self._random.getrandbits(HOLDER_BITS) or 1
             self._epoch = 0
@@ -337,14 +347,15 @@ class Proposals:
             deadlines,
         )
         self._next_sequence += count
-        self._next_number += 2 if is_divisible and count > 1 else 1  # The batches that it may become.
+        # A divisible proposal may become two batches, so it counts twice.
+        self._next_number += 2 if is_divisible and count > 1 else 1
         return proposal
 
     def _is_divisible(self, request: Request) -> bool:
         return self._has_calls and request.condition is None and request.count == len(request.payloads)
 
     def _join(self, requests: list[Request], is_divisible: bool) -> list[tuple[int, int]]:
-        """Add the waiting requests that fit into one proposal with this first one. Returns its `deadlines`."""
+        """Extend `requests` with the waiting requests that fit into the same proposal, and return its `deadlines`."""
         size_bytes = requests[0].size_bytes
         deadline_ns = requests[0].deadline_ns
         stop = self._next_sequence + requests[0].count
@@ -365,7 +376,7 @@ class Proposals:
         return deadlines
 
     def leader_changed(self) -> None:
-        """Everything in flight may be lost. Send it to the new leader with the same numbers, from the first proposal on."""
+        """Mark all proposals in flight to be sent again with the same sequence numbers, because they may be lost."""
         for proposal in self.in_flight:
             proposal.mark_for_resend()
         self._paused_until_ns = 0
@@ -373,7 +384,11 @@ class Proposals:
     # -- first attempts that a caller makes itself
 
     def position(self, now: int) -> Position | None:
-        """None: the next proposal must wait for others, or open a session. Call `resume` before any other method."""
+        """Lend the position of the idle session to a caller that sends the next proposal itself.
+
+        The caller must pass it to `resume` before any other method is used. Returns None if the next proposal must wait
+        for others, or open a new session.
+        """
         if self.pending or self.in_flight or self._renew or now - self._last_sent_ns > RENEW_NS:
             return None
         return Position(
@@ -381,13 +396,16 @@ class Proposals:
         )
 
     def resume(self, position: Position) -> None:
-        """All entries before this position are committed."""
+        """Take back the session that `position` has lent. All entries before this position must be committed."""
         assert position.session == self._session, "a session does not end while its position is lent"
         self._next_sequence = position.sequence
         self._last_sent_ns = position.last_sent_ns
 
     def adopt(self, payload: bytes, sent_ns: int, deadline_ns: int, resolve: Resolve) -> None:
-        """After `resume`: `Position.call` may have been sent for this entry, with the next request ID."""
+        """Take over an entry that the caller may have sent with `Position.call`, and retry it until it has an outcome.
+
+        Call `resume` first. The caller's attempt must have used the next request ID.
+        """
         self.submit((payload,), None, deadline_ns, resolve)
         self.in_flight.append(proposal := self._build_proposal(self._opened_at))
         self._mark_sent(proposal, sent_ns)
@@ -395,7 +413,10 @@ class Proposals:
     # -- being answered
 
     def accepted(self, request_id: int, first_index: LogIndex, term: Term, count: int = 0) -> None:
-        """The leader has committed the proposal that was sent with this request ID. count: see `ProposeAccepted`."""
+        """Resolve the proposal that was sent with this request ID, which the leader has committed.
+
+        count: the number of its entries that are committed, or 0 for all.
+        """
         for proposal in self.in_flight:
             if proposal.request_id == request_id:
                 self._appended(proposal, first_index, term, count)
@@ -410,10 +431,9 @@ class Proposals:
         return False
 
     def settled(self, session: int, sequence: int, first_index: LogIndex, term: Term, count: int = 0) -> bool:
-        """A batch with these numbers is committed here. This answers its proposal, even if the response of the leader is late or
-        lost.
+        """Resolve the proposal whose batch is committed on this node, even if the leader's response is late or lost.
 
-        False: no proposal in flight has these numbers.
+        Returns False if no proposal in flight has this session and sequence number.
         """
         if session != self._session:
             return False
@@ -459,9 +479,9 @@ class Proposals:
             self._pause(now)
 
     def _refused_early(self, response: ProposeRejected) -> None:
-        """The leader will never begin some calls. They have failed, unless another leader has a copy, or may still get one."""
+        """Fail the calls that the leader will never begin, unless another leader has a copy or may still get one."""
         if response.appended or self._retransmit_ns:
-            return  # One attempt may arrive twice.
+            return  # The network may deliver an attempt twice, so another copy could still be executed.
         for proposal in self.in_flight:
             if proposal.request_id == response.request_id and proposal.has_copies_only_at(response.term):
                 for request in proposal.withdraw(range(response.last_index, response.last_term)):
@@ -473,7 +493,10 @@ class Proposals:
         self.due_ns = min(self.due_ns, self._paused_until_ns)
 
     def _answered_late(self, response: ProposeRejected) -> None:
-        """The proposal was sent again since. If this attempt had no effect, the outcome depends on the others."""
+        """Record the rejection of an attempt after which the proposal was already sent again.
+
+        If that attempt had no effect, the outcome depends only on the others.
+        """
         for proposal in self.in_flight:
             if response.request_id in proposal.given_up:
                 proposal.given_up = tuple(id for id in proposal.given_up if id != response.request_id)
@@ -483,31 +506,36 @@ class Proposals:
     def _mismatched(self, proposal: Proposal, response: ProposeRejected) -> None:
         self.in_flight.remove(proposal)
         if proposal.condition is not None and proposal.condition[0] > response.last_index:
-            # It names an entry that may yet be appended: a late copy of it must not meet its numbers in other hands.
+            # The condition names an entry that may yet be appended, so a late copy of the proposal could still succeed.
+            # If other entries reused its sequence numbers, they would then be acknowledged as a retry without being
+            # stored. So continue in a new session.
             self._renew = True
         else:
-            # Nothing of it is in the log and its condition can never hold again, so its numbers are free.
+            # The proposal is not in the log and its condition can never hold again, so its sequence numbers can be
+            # reused.
             self._next_sequence = proposal.sequence
             self._next_number = proposal.number
         self._finish_all(proposal, LogMismatch(response.last_index, response.last_term))
 
     def _fill_gap(self, expected_sequence: int) -> None:
-        """The leader misses this number, and rejects all later ones. Send everything from it on again."""
+        """Send all proposals from `expected_sequence` on again, because the leader lacks that number."""
         for proposal in self.in_flight:
             if proposal.sequence >= expected_sequence:
                 proposal.mark_for_resend()
 
     def _expired(self, proposal: Proposal, response: ProposeRejected, now: int) -> None:
-        """The cluster has removed the session. Proposals without any effect are sent again in another session. The outcome of
-        the others is unknown.
+        """Handle the rejection of a proposal whose session the cluster has forgotten.
+
+        If the proposal certainly had no effect, its requests are sent again in a new session. Otherwise they fail with
+        SessionExpired, because a new session could append them a second time.
         """
         self._renew = True
-        # A session that is opened with less knowledge than this would be refused again.
+        # A new session that is opened at an older commit index than the leader's could be refused as expired too.
         self._known_commit_index = max(self._known_commit_index, response.last_index)
         self._pause(now)
         self.in_flight.remove(proposal)
         if not proposal.had_no_effect_before or response.appended or self._retransmit_ns:
-            # Where messages may be lost they may be doubled too: one attempt can arrive twice.
+            # An attempt may have been appended. A network that loses messages may also deliver one attempt twice.
             self._finish_all(
                 proposal, SessionExpired("the session was forgotten before the outcome was known")
             )
@@ -515,8 +543,9 @@ class Proposals:
             self._requeue([proposal])
 
     def _too_large(self, proposal: Proposal, response: ProposeRejected) -> None:
-        """The leader accepts only smaller batches, so this session has a gap that cannot be filled. Continue with smaller
-        proposals in another session.
+        """Handle the rejection of a proposal that exceeds the leader's limit for a batch.
+
+        The session now has a gap that cannot be filled, so the requests continue in a new one, in smaller proposals.
         """
         self._renew = True
         limit_bytes = response.last_index
@@ -529,7 +558,7 @@ class Proposals:
         certain = proposal.had_no_effect_before and not response.appended
         without_effect = []
         for other in (proposal, *following):
-            # Where the gap is certain, so is it that nothing behind it was appended.
+            # If the large proposal was certainly not appended, the gap has kept all later ones out of the log too.
             if certain and other.had_no_effect_before:
                 without_effect.append(other)
             else:
@@ -546,7 +575,7 @@ class Proposals:
         return [request] if request.size_bytes <= self._join_limit_bytes else request.parts()
 
     def _requeue(self, proposals: Sequence[Proposal]) -> None:
-        """These proposals had no effect, and never will. Requests that are still waited for become waiting requests again."""
+        """Queue the unresolved requests of proposals again that have had no effect, and never will."""
         requests = [r for proposal in proposals for r in proposal.requests if r.resolve is not None]
         self.waiting = deque(sorted((*requests, *self.waiting), key=lambda request: request.number))
 
@@ -566,7 +595,7 @@ class Proposals:
     # -- time
 
     def deadline(self) -> int:
-        """When to call `expire` or `outgoing` next; FAR_NS: time alone requires nothing."""
+        """Return when to call `expire` or `outgoing` next, or FAR_NS if nothing is scheduled."""
         when = self._earliest_ns
         # The pause also counts if nothing waits, because a new request does not add it to `due_ns`.
         if self._paused_until_ns:
@@ -596,7 +625,7 @@ class Proposals:
         self._earliest_ns = next_scan_ns(deadlines, now)
 
     def _expire_waiting(self, now: int, why: Callable[[], str]) -> None:
-        """These requests have no numbers, so they cannot take effect."""
+        """Fail the late requests that are in no proposal. They cannot take effect, so they get Unavailable."""
         late = [request for request in self.waiting if request.deadline_ns <= now]
         if late:
             self.waiting = deque(request for request in self.waiting if request.deadline_ns > now)
@@ -604,7 +633,11 @@ class Proposals:
             self._finish(request, Unavailable(why()))
 
     def _expire_in_flight(self, now: int, why: Callable[[], str]) -> None:
-        """A late request stays in its proposal, which is still sent while any proposal of the session is waited for."""
+        """Fail the late requests that were already sent.
+
+        Their entries stay in their proposal, which is still sent while a caller waits for any proposal of the session.
+        So they can be reported as having no effect only if that holds for all proposals in flight.
+        """
         has_no_effect = all(self._has_no_effect(proposal, now) for proposal in self.in_flight)
         for proposal in tuple(self.in_flight):
             for request in proposal.requests:
@@ -623,11 +656,11 @@ class Proposals:
         waited_for = any(
             request.resolve is not None and request.deadline_ns > now for request in proposal.requests
         )
-        # Where messages may be lost they may be doubled too: the copy of an attempt that was refused may yet be taken.
+        # A network that loses messages may also duplicate them, so a copy of a refused attempt may still be accepted.
         return not (waited_for or proposal.unanswered or self._retransmit_ns)
 
     def stop(self, cause: BaseException | None) -> None:
-        """The node stops. The outcome of sent requests is unknown; the others were never sent."""
+        """Fail all requests because the node stops: sent ones with OutcomeUnknown, and the others with NodeStopped."""
         self.close_group()
         proposals, self.in_flight = self.in_flight, deque()
         waiting, self.waiting = self.waiting, deque()

@@ -31,7 +31,10 @@ Resolve: TypeAlias = Callable[[LogIndex | RaftError], None]
 
 
 class _Read(msgspec.Struct, order=True):
-    """number: unique, so no later field is compared."""
+    """A read that waits for its read index, or for the commit of that index on this node.
+
+    Reads are sorted by `read_index` and `number`. The number is unique, so the later fields are never compared.
+    """
 
     read_index: LogIndex
     number: int
@@ -80,7 +83,7 @@ class ReadIndexes:
         self._number = 0
         self._earliest_ns = FAR_NS
         self.due_ns = FAR_NS
-        """`deadline` is not earlier than this."""
+        """A lower bound for `deadline()`, so that callers can usually skip computing it."""
         self._paused_until_ns = 0
         self.failures: Counter[str] = Counter()
         """The number of failed reads, by the type of the error."""
@@ -91,9 +94,11 @@ class ReadIndexes:
         return self._pending
 
     def submit(self, deadline_ns: int, resolve: Resolve, *, leased: bool = False) -> None:
-        """`resolve` is called once, later, with a read index that is committed here. Raises Overloaded.
+        """Queue a read. `resolve` is called once, later, with a read index that is committed here or with an error.
 
         leased: the leader may use its lease.
+
+        Raises Overloaded if too many reads are pending.
         """
         if self._pending >= PENDING_READS_MAX:
             self.failures["Overloaded"] += 1
@@ -130,17 +135,18 @@ class ReadIndexes:
         return calls
 
     def proven(self, since_ns: int) -> LogIndex | None:
-        """An index that was the commit index at some time since `since_ns`, and is committed here; None: none is known."""
+        """Return a read index that was requested since `since_ns` and is committed here, or None if there is none."""
         return self._proven[1] if self._proven is not None and self._proven[0] >= since_ns else None
 
     def accepted(self, request_id: int, read_index: LogIndex, commit_index: LogIndex) -> None:
-        """The leader has answered. The reads resolve once this node has committed that index."""
+        """Record the leader's read index for a request. Its reads resolve once this node has committed that index."""
         request = self._asked.pop(request_id, None)
         if request is None:
             self.background.accepted(request_id, read_index)
             return
         reads = request.reads
-        # An index by lease depends on the clocks of other nodes too, so it is no proof for other reads.
+        # Stale reads may reuse the index. Its age counts from the first transmission, because the response may be to
+        # that one. An index from a lease is not reused, because it also depends on the clocks of other nodes.
         proof = None if request.leased else (request.first_ns, read_index)
         for read in reads:
             read.read_index, read.proof = read_index, proof
@@ -162,7 +168,7 @@ class ReadIndexes:
             self._finish(read, read.read_index)
 
     def rejected(self, request_id: int, now: int) -> None:
-        """The leader could not answer. Ask again a little later."""
+        """Queue the reads of a rejected request again, to be sent after a short pause."""
         request = self._asked.pop(request_id, None)
         if request is not None:
             self._paused_until_ns = now + RETRY_NS
@@ -170,7 +176,7 @@ class ReadIndexes:
             self.waiting = request.reads + self.waiting
 
     def leader_changed(self) -> None:
-        """The former leader may never answer. Ask the new one."""
+        """Queue all unanswered reads again for the new leader, because the former one may never answer."""
         asked = [read for request in self._asked.values() for read in request.reads]
         self._asked.clear()
         self.again.clear()
@@ -178,9 +184,10 @@ class ReadIndexes:
         self.waiting = asked + self.waiting
 
     def deadline(self) -> int:
-        """When to call `expire` or `outgoing` next; FAR_NS: time alone requires nothing."""
+        """Return when to call `expire` or `outgoing` next, or FAR_NS if nothing is scheduled."""
         when = self._earliest_ns
-        if self._paused_until_ns:  # Also if nothing waits: a new read does not bring it back into `due_ns`.
+        # The pause also counts if no read waits, because a new read does not add it to `due_ns`.
+        if self._paused_until_ns:
             when = min(when, self._paused_until_ns)
         if self._retransmit_ns and self._asked:
             asked_ns = min(request.asked_ns for request in self._asked.values())
@@ -195,7 +202,7 @@ class ReadIndexes:
         if self._retransmit_ns:
             for request_id, request in self._asked.items():
                 if now >= request.asked_ns + self._retransmit_ns:
-                    # Under the same id: an answer to any copy is an answer, however slow the network is.
+                    # Keep the request ID, so that a response to any copy counts, however slow the network is.
                     self.again.append(request_id)
                     request.asked_ns = now
         if now < self._earliest_ns:

@@ -16,7 +16,7 @@ T = TypeVar("T")
 V = TypeVar("V")
 
 _SINGLE_VALUES: Final = (str, bytes, bytearray, memoryview, Mapping)
-"""These are iterable, but their characters or keys are not meant as entries."""
+"""Types that are refused as a list of entries. They are iterable, but their characters or keys are not entries."""
 
 
 def check_numbers(**fields: object) -> None:
@@ -87,11 +87,14 @@ class Level(NamedTuple):
 
 LINEARIZABLE: Final = Level()
 ANY_AGE: Final = Level(int(SECONDS_MAX * 1e9))
-"""Committed entries stay committed, so the reads of a backup need no confirmation by a leader."""
+"""The consistency level that accepts data of any age.
+
+Backups read the log with it: committed entries stay committed, so they need no confirmation by a leader.
+"""
 
 
 def timeout_ns_of(timeout_s: float) -> int:
-    """A timeout in nanoseconds, limited to what a message can contain. Raises InvalidRequest."""
+    """Convert a timeout to nanoseconds that fit into a message. Raises InvalidRequest if it is not a number."""
     try:
         return round(max(0.0, min(timeout_s, SECONDS_MAX)) * 1e9)
     except TypeError:
@@ -99,7 +102,7 @@ def timeout_ns_of(timeout_s: float) -> int:
 
 
 def level_of(read: object) -> Level:
-    """The consistency that the parameter `read` stands for. Raises InvalidRequest."""
+    """Return the consistency level for a caller's `read` argument. Raises InvalidRequest for an invalid one."""
     match read:
         case None:
             return LINEARIZABLE
@@ -152,9 +155,9 @@ ClientRequest: TypeAlias = IndexRange | AppendRequest[T]
 
 
 def index_range(start_index: LogIndex, end_index: LogIndex | None = None) -> IndexRange:
-    """A request to read the entries from `start_index` to `end_index`, both included. Raises InvalidRequest.
+    """Return a request to read the entries from `start_index` to `end_index`, both included.
 
-    end_index: None: the last committed entry.
+    Without `end_index`, it reads up to the last committed entry. Raises InvalidRequest for an invalid range.
     """
     return IndexRange(start_index, end_index)
 
@@ -176,7 +179,8 @@ def append_request(*args: Any, **kwargs: Any) -> AppendRequest[Any]:
 
     The condition may also come first, as in the Raft paper: `append_request(prev_log_index, prev_log_term, entries)`.
     """
-    if len(args) == 1 and not kwargs:  # The usual call, which may come for each entry.
+    # This is the fast path for the usual call, which a program may make for each entry.
+    if len(args) == 1 and not kwargs:
         return AppendRequest(args[0])
     is_condition_first = len(args) > 1 or "entries" in kwargs
     names = ("prev_log_index", "prev_log_term", "entries") if is_condition_first else ("entries",)

@@ -18,7 +18,7 @@ from .effect_handler import EffectHandler
 from .forwarded import ClientRef, ForwardedRequest
 
 Answer: TypeAlias = fx.ReadReady | fx.ReadRefused | fx.TransferRefused | fx.Changed | fx.ChangeRefused
-"""The effects that only tell the origin of a request something."""
+"""The effects of the core that only need a response to the sender of a request."""
 
 
 class Responder:
@@ -44,7 +44,7 @@ class Responder:
         self.overloaded = 0
 
     def accept(self, key: RequestKey, first_index: LogIndex, last_index: LogIndex, term: Term) -> None:
-        """The entries of this request are committed."""
+        """Tell the sender of this request that its entries are committed."""
         origin, request_id = key
         count = last_index + 1 - first_index
         if origin == self._id:
@@ -60,12 +60,12 @@ class Responder:
         appended: bool = False,
         last: tuple[int, int] = (0, 0),
     ) -> None:
-        """The entries of this request are not appended. For the arguments, see `ProposeRejected`."""
+        """Send a `ProposeRejected` to the sender of this request. `last` is its `last_index` and `last_term`."""
         self.overloaded += reason == "overloaded"
         self._reply(key, m.ProposeRejected(*self._signed(key), reason, appended, *last))
 
     def give_up(self, relays: Iterable[ForwardedRequest]) -> None:
-        """Let clients send these requests again. Their sessions make that safe."""
+        """Tell clients that their forwarded requests have an unknown outcome. Their sessions make the retry safe."""
         for relay in relays:
             self.refuse((ClientRef(relay.client), relay.request_id), "not_leader", appended=True)
 
@@ -87,7 +87,7 @@ class Responder:
                 self._reply(key, m.ChangeRejected(*signed, effect.why, effect.again, effect.reason))
 
     def _signed(self, key: RequestKey) -> tuple[Term, NodeId | None, int]:
-        """The first fields of every response."""
+        """Return the first fields of every response: the term, the known leader and the request ID."""
         return self._state.current_term, self._state.role.leader_id, key[1]
 
     def _reply(self, key: RequestKey, answer: m.Message) -> None:

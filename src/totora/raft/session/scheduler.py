@@ -22,11 +22,18 @@ K = TypeVar("K")
 class Scheduler:
     """Orders the writes and messages of one node. The core limits what can be in its queues.
 
-    queued: writes that wait for the current group.
+    The core changes its state in memory and continues without waiting for the disk. That is safe only because each vote
+    and acknowledgement is held here until its write is synced. If one left earlier, a crash could take back what
+    another node has already counted: two leaders could be elected in one term, or a committed entry could be lost.
+
+    Other messages pass the held ones, so a slow sync does not delay heartbeats.
+
+    queued: the writes that wait until the current group is durable.
     """
 
     def __init__(self) -> None:
         self.queued: list[Persist] = []
+        # The tokens of the last write that was started, and of the last that is synced. They differ during a write.
         self._writing: WriteToken = 0
         self._durable: WriteToken = 0
         self._held: deque[Send] = deque()
@@ -44,7 +51,10 @@ class Scheduler:
         return False
 
     def next_group(self) -> list[Persist]:
-        """All writes that can be done now, together. Empty while a group is being written."""
+        """Take all queued writes, to be written with one sync. Returns none while a group is being written.
+
+        Writing one group at a time makes writes durable in order, so a single token tells which of them are.
+        """
         if self._writing != self._durable or not self.queued:
             return []
         group, self.queued = self.queued, []
@@ -52,9 +62,10 @@ class Scheduler:
         return group
 
     def written(self) -> tuple[WriteToken, list[Send]]:
-        """The current group is durable. Returns its last token, and the messages that can be sent now."""
+        """Record that the current group is durable. Returns its last token, and the messages that can be sent now."""
         self._durable = self._writing
         released = []
+        # A held message waits for the latest write at its time, so the queue is sorted by token.
         while self._held and (self._held[0].after or 0) <= self._durable:
             released.append(self._held.popleft())
         return self._durable, released
@@ -93,7 +104,7 @@ class CommitTracker(Generic[K]):
         return done
 
     def abandon(self) -> list[K]:
-        """Remove and return everything, because this node no longer leads."""
+        """Remove all waiting proposals and return their keys, because this node no longer leads."""
         keys = [waiting.key for waiting in self.waiting]
         self.waiting.clear()
         return keys

@@ -36,17 +36,18 @@ CHUNKS_WAITING_MAX: Final = 256
 
 @dataclass(slots=True)
 class _RequestedChunk:
-    """A chunk that was requested. asked_ns: when, the last time; -1: it must be requested again."""
+    """A requested chunk of a snapshot. `asked_ns` is when the request was last sent, or -1 if it must be sent."""
 
     offset: int
     asked_ns: int = -1
 
 
 class Download:
-    """The download of one file from a peer.
+    """The download of one snapshot file from a peer.
 
-    chunk_bytes: size of a chunk, until one is lost. stuck_ns: the transfer is stuck if nothing arrives for this time.
-    retransmit_ns: an unanswered request is sent again after this time, on networks that lose messages; 0: the network loses none.
+    chunk_bytes: the size of a chunk. After a loss, smaller ones are requested.
+    stuck_ns: the download counts as stuck if nothing arrives for this time.
+    retransmit_ns: the time after which an unanswered request is sent again, or 0 if the network loses no messages.
     kept_bytes: how much of the file is written, from its beginning.
     """
 
@@ -89,10 +90,10 @@ class Download:
         if not self._asked:
             self._silent_since_ns = now
         elif now - self._silent_since_ns >= self._repeat_factor * self._stuck_ns:
-            # The chunks may only be slow. Copies would then fill the line, so each repetition waits longer.
+            # The chunks may only be slow. Duplicates would then congest the network, so each repetition waits longer.
             self._silent_since_ns, self._repeat_factor = now, min(4 * self._repeat_factor, REPEAT_FACTOR_MAX)
             for asked in self._asked.values():
-                asked.asked_ns = -1  # To be asked again.
+                asked.asked_ns = -1  # `outgoing` sends the request again.
         self.snapshot, self.peer, self._moved_ns = snapshot, peer, now
 
     @property
@@ -102,7 +103,7 @@ class Download:
 
     @property
     def has_repeated(self) -> bool:
-        """Whether chunks may be on their way that are no longer needed."""
+        """Whether requests were repeated, so that duplicate chunks may be on their way."""
         return self._repeat_factor > 1
 
     def is_working(self, now: int) -> bool:
@@ -110,7 +111,7 @@ class Download:
         return self.is_whole or (self.peer is not None and now - self._moved_ns < self._stuck_ns)
 
     def end(self) -> None:
-        """The download has ended, successfully or not."""
+        """Forget the current download, whether it has succeeded or not."""
         self.snapshot = self.peer = None
         self._chunk_bytes = self._full_chunk_bytes
         self.kept_bytes = 0
@@ -119,13 +120,13 @@ class Download:
         self._keeping = False
 
     def mark_corrupt(self, snapshot: Snapshot, now: int) -> None:
-        """The file is damaged, because the peer has a damaged one. It is not downloaded again for a while."""
+        """End the download of a file that has arrived damaged, and do not download it again for a while."""
         self._corrupt = snapshot, now + self._stuck_ns
         self._repeat_factor = 1
         self.end()
 
     def link_lost(self, peer: NodeId) -> None:
-        """Requested chunks are lost. They are requested from the next peer that offers the same file."""
+        """Forget the requests to a disconnected peer. The next peer that offers the same file gets them."""
         if peer == self.peer:
             self.peer, self._repeat_factor = None, 1
             self._asked.clear()
@@ -164,7 +165,7 @@ class Download:
             self._arrived.clear()
 
     def accepted(self, request_id: int, data: bytes, now: int) -> None:
-        """A chunk has arrived."""
+        """Keep a received chunk until it can be written. One that is not awaited or has the wrong size is ignored."""
         self._silent_since_ns = now
         asked = self._asked.pop(request_id, None)
         if asked is not None and self.snapshot is not None:
@@ -174,7 +175,10 @@ class Download:
                 self._moved_ns = now
 
     def rejected(self, request_id: int) -> bool:
-        """The peer no longer has the file. Returns whether this request was made here."""
+        """End the download, because the peer no longer has the file.
+
+        Returns False, and changes nothing, if the rejected request is no longer awaited.
+        """
         if self._asked.pop(request_id, None) is None:
             return False
         self.end()
@@ -188,7 +192,7 @@ class Download:
         return self.snapshot, self.kept_bytes, self._arrived.pop(self.kept_bytes)
 
     def kept(self, snapshot: Snapshot, end: int, now: int) -> bool:
-        """The file is written up to `end`. Returns whether it is complete."""
+        """Record that the file is written up to the offset `end`. Returns whether it is complete."""
         if snapshot != self.snapshot:
             return False
         self.kept_bytes, self._keeping, self._moved_ns = end, False, now
@@ -212,7 +216,7 @@ class ChunkQueue:
         self._free_ns = 0
 
     def ask(self, peer: NodeId, call: RequestChunk) -> None:
-        """A peer requests a chunk. If the same request is waiting already, it is answered once."""
+        """Queue a peer's request for a chunk, unless the same request is already waiting or the queue is full."""
         if len(self._waiting) < CHUNKS_WAITING_MAX and (peer, call) not in self._waiting:
             self._waiting.append((peer, call))
 
@@ -220,7 +224,7 @@ class ChunkQueue:
         self._waiting = deque((to, call) for to, call in self._waiting if to != peer)
 
     def deadline(self) -> int:
-        """When `due` has the next chunk."""
+        """Return when the rate limit allows the next chunk, or FAR_NS if none waits."""
         return self._free_ns if self._waiting else FAR_NS
 
     def due(self, now: int) -> list[tuple[NodeId, RequestChunk]]:
@@ -247,7 +251,7 @@ class SnapshotHandler(Protocol):
         ...
 
     def keep_snapshot(self, snapshot: Snapshot) -> None:
-        """The file is complete. Verify it and make it durable, then call `SnapshotTransfers.snapshot_kept`."""
+        """Verify a completely downloaded file and make it durable, then call `SnapshotTransfers.snapshot_kept`."""
         ...
 
 
@@ -281,11 +285,11 @@ class SnapshotTransfers:
         )
         self._sending = ChunkQueue(settings.snapshot_rate_bytes)
         self._steps = 1
-        """Rises while a download advances, see `RequestChunk`."""
+        """A counter that rises while a download advances. `RequestChunk` reports it to the leader."""
         self.active = False
         """Whether a transfer may be in progress. If not, `deadline` and `expire` need not be called."""
 
-    # -- coming
+    # -- downloading
 
     @property
     def fetching(self) -> tuple[Snapshot, int] | None:
@@ -294,10 +298,10 @@ class SnapshotTransfers:
         return None if snapshot is None else (snapshot, self._fetching.kept_bytes)
 
     def fetch(self, peer: NodeId, snapshot: Snapshot) -> None:
-        """A leader offers this file, and repeats the offer until it is installed.
+        """Begin or continue to download the snapshot that a leader offers. The offer is repeated until it is installed.
 
-        While this node is busy with a file, it answers each offer by requesting nothing. So the leader knows that it has to wait,
-        and whether the download advances.
+        While this node is busy with a file, it answers each offer with a request for 0 bytes. So the leader knows that
+        it has to wait, and whether the download advances.
         """
         if peer not in self._linked:
             return  # The offer may be the last one of a dead leader. Waiting for it would keep out the next leader's file.
@@ -306,20 +310,22 @@ class SnapshotTransfers:
         self._fetching.begin(peer, snapshot, now)
         self._advance()
         if self._fetching.is_working(now):
-            self._steps += self._fetching.is_whole  # A verification has no steps that could be counted.
+            # Verifying the file has no steps of its own, so each offer meanwhile counts as one.
+            self._steps += self._fetching.is_whole
             self._handler.send(peer, RequestChunk(self._next_request_id(), snapshot, self._steps, 0))
 
     def accepted(self, request_id: int, data: bytes) -> None:
-        self._steps += self._fetching.has_repeated  # The needed chunks follow the copies.
+        # Even a duplicate chunk counts as progress, because the needed chunks are queued behind it.
+        self._steps += self._fetching.has_repeated
         self._fetching.accepted(request_id, data, self._clock.now_ns())
         self._advance()
 
     def rejected(self, request_id: int) -> None:
-        """The peer no longer has the file. The leader will offer another one."""
+        """End the download, because the peer no longer has the file. The leader will offer another one."""
         self._fetching.rejected(request_id)
 
     def chunk_kept(self, snapshot: Snapshot, end: int) -> None:
-        """The chunk from `SnapshotHandler.keep_chunk` is written, up to `end`."""
+        """Continue the download after `SnapshotHandler.keep_chunk` has written the file up to the offset `end`."""
         self._steps += 1
         if self._fetching.kept(snapshot, end, self._clock.now_ns()):
             self._handler.keep_snapshot(snapshot)
@@ -327,7 +333,10 @@ class SnapshotTransfers:
             self._advance()
 
     def snapshot_kept(self, snapshot: Snapshot, summary: LogSummary | None) -> None:
-        """The file from `SnapshotHandler.keep_snapshot` is verified and durable; None: it is damaged."""
+        """Finish a download after `SnapshotHandler.keep_snapshot`, and install the snapshot if it is valid.
+
+        summary: the summary of the log from the verified and durable file, or None if the file is damaged.
+        """
         if summary is None:
             self._fetching.mark_corrupt(snapshot, self._clock.now_ns())
         else:
@@ -347,7 +356,7 @@ class SnapshotTransfers:
             for call in fetching.outgoing(self._clock.now_ns()):
                 self._handler.send(fetching.peer, call)
 
-    # -- going
+    # -- sending
 
     def asked(self, peer: NodeId, call: RequestChunk) -> None:
         self.active = True
@@ -355,7 +364,7 @@ class SnapshotTransfers:
         self._send_due()
 
     def chunk_read(self, peer: NodeId, call: RequestChunk, data: bytes | None) -> None:
-        """The chunk that `SnapshotHandler.read_chunk` has read; None: this node does not have the file."""
+        """Send the chunk that `SnapshotHandler.read_chunk` has read. `data` is None if this node lacks the file."""
         term, leader_id = self._raft.current_term, self._raft.leader_id
         if data is None:
             self._handler.send(peer, ChunkRejected(term, leader_id, call.request_id))

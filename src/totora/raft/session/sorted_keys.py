@@ -63,7 +63,7 @@ class SortedKeys(Generic[K]):
             del self._bounds[max(index - 1, 0)], self._chunks[index]
 
     def first(self) -> K | None:
-        """The smallest key; None: there is none."""
+        """Return the smallest key, or None if the set is empty."""
         keys = self._chunks[0]
         return keys[0] if keys else None
 
