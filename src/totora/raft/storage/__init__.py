@@ -19,4 +19,13 @@
 - `summary_files`: the snapshot files of a log without a state machine, which contain only the summary of the log, and a
   copy of the oldest one.
 - `wal`: the write-ahead log.
+
+Words of this package:
+
+- The *hard state* is the current term and the vote.
+- A segment is *sealed* once it has its footer. A *torn tail* is what a crash has left of an unfinished write.
+- A *mark* is a record without data, which says that all earlier records are synced.
+- The *salt* is a random number of each segment, with which each of its records begins.
+- A *shortage* is a lack of disk space or file descriptors.
+- A *stored machine* is a state machine that keeps its data on disk.
 """

@@ -21,14 +21,20 @@ from .segment import named
 AUDIT: Final = "AUDIT"
 
 MismatchCause: TypeAlias = Literal["replay", "restore"]
-"""What has given a node another state: executing commands again, or restoring a saved state."""
+"""What has made a node's state differ: executing commands again (replay), or restoring a saved state."""
 
 _RESTORE_SENTENCE: Final = "cannot be restored: check the settings that __post_init__ and prepare() use"
-"""How releases up to 0.8.0 end the mismatch of a restore. They store no cause."""
+"""The end of the sentence by which releases up to 0.8.0 describe a mismatch after a restore.
+
+They store no `MismatchCause`, so it is derived from this text.
+"""
 
 
 class Download(msgspec.Struct, frozen=True):
-    """The checkpoint of another member that a repair brings. kept_index: the own snapshots up to here stay valid."""
+    """The checkpoint that a repair downloads from another member.
+
+    kept_index: the snapshots of this node up to this index stay valid.
+    """
 
     checkpoint: Snapshot
     kept_index: LogIndex
@@ -39,9 +45,9 @@ class Download(msgspec.Struct, frozen=True):
 
 
 class Found(msgspec.Struct, frozen=True):
-    """A difference that no operator has seen yet.
+    """A difference between replicas that no operator has seen yet.
 
-    program: the fingerprint of the program that is its likely cause; None: the node blames none of its own.
+    program: the fingerprint of the program that probably caused it, or None if no program of this node is suspected.
     is_dispute: no majority agreed, so the state of this node may have been right.
     """
 
@@ -51,27 +57,31 @@ class Found(msgspec.Struct, frozen=True):
 
 
 class FailedCommands(msgspec.Struct, frozen=True):
-    """All commands after `stored_index` and up to `last_index` have failed, and a stored machine has kept no index of them."""
+    """A run of failed commands, for which an on-disk state machine has not advanced its stored index.
+
+    All commands after `stored_index` and up to `last_index` have failed.
+    """
 
     stored_index: LogIndex
     last_index: LogIndex
 
 
 class Contradiction(msgspec.Struct, frozen=True):
-    """How a replay differs from the checksum entry at `index`."""
+    """How the result of executing commands again differs from the checksums that were logged at `index`."""
 
     index: LogIndex
     difference: str
 
 
 class HistoryRecord(msgspec.Struct, frozen=True):
-    """Where the data of a stored machine comes from.
+    """Where the data of an on-disk state machine comes from.
 
-    program: the fingerprint of the last program that has used it.
-    own_index: that program gives the commands after this entry their original effect. None: no such entry is known.
-    replayed_index: the first replayed command that may have had another effect. 0: there is none.
-    may_serve: false until that replay is checked.
-    contradiction: why it is refused.
+    program: the fingerprint of the last program that has used the data.
+    own_index: that program gives the commands after this entry their original effect. It is None if no such entry is
+        known.
+    replayed_index: the first replayed command that may have had another effect, or 0 if there is none.
+    may_serve: False until that replay is checked.
+    contradiction: why the replay is refused.
     confirmed_index: the replays in the saved states up to this entry were confirmed after they were saved.
     """
 
@@ -84,10 +94,11 @@ class HistoryRecord(msgspec.Struct, frozen=True):
 
 
 class Accepted(msgspec.Struct, frozen=True):
-    """How a replay from `start_index` on differed when an operator started `program` with `accept_replay=option`.
+    """The differences of a replay that an operator has accepted, by starting `program` with `accept_replay=option`.
 
+    start_index: where the replay began.
     results: a checksum of all results that differed, up to the checksum entry at `results_index`.
-    state: the view of the last state that differed, at `state_index`.
+    state: the checksum of the last state that differed (`StateView`), at `state_index`.
     """
 
     option: LogIndex
@@ -104,17 +115,17 @@ class Accepted(msgspec.Struct, frozen=True):
 
 
 class Audit(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """The content of the file.
+    """The content of the file `AUDIT`: what a node has found out about its own state.
 
-    program, quarantine, mismatch, is_disputed: see `Label`.
+    program, quarantine, mismatch, is_disputed: as in the `Label` of a checkpoint.
     rejected: snapshots of a state that a repair has replaced. The log needs them until there is a newer one.
-    download: of an unfinished repair. If a start finds that checkpoint, it continues from the other member's state.
-    mismatch_cause: None: there is no mismatch, or an earlier release has stored it.
-    copied_from: see `Provenance`.
+    download: the checkpoint of an unfinished repair. A start that finds it continues from the other member's state.
+    mismatch_cause: what caused the mismatch. It is None if there is none, or if an earlier release has stored it.
+    copied_from: the member whose state this node has copied, until a comparison confirms the copy.
     is_unexplained: the state was contradicted, and no change of the program or the build explained that.
-    continued_index: the last entry by which the node has kept its own outcomes for records of a leader.
+    continued_index: the last entry by which the node has kept its own outcomes instead of those that a leader recorded.
     failed_check: why the file of a `SqliteMachine` has failed its last check.
-    snapshot_engine: the SQLite that has applied all entries after the last snapshot. Empty: that is not known.
+    snapshot_engine: the version of SQLite that has applied all entries after the last snapshot, or empty if unknown.
     """
 
     program: int = 0
@@ -135,17 +146,21 @@ class Audit(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     snapshot_engine: str = ""
 
     def cause_of(self, mismatch: str) -> MismatchCause:
-        """The cause of the mismatch with which a node starts. That may come from a label, which has only the sentence."""
+        """Return the cause of the mismatch with which a node starts.
+
+        If the mismatch comes from a checkpoint's label or an earlier release, only its sentence shows the cause.
+        """
         if self.mismatch_cause is not None and mismatch == self.mismatch:
             return self.mismatch_cause
         return "restore" if mismatch.endswith(_RESTORE_SENTENCE) else "replay"
 
 
 class AuditFile:
-    """The file of one directory. Calls block, and must be made on one worker.
+    """Reads and writes the file `AUDIT` of one directory. Calls block, and must be made on one worker.
 
-    stored: its content. has_failed: the last write has failed, so the file may have the new content instead.
-    names: of all files in the directory at the start.
+    stored: the content of the file.
+    has_failed: the last write has failed, so the file may have the new content instead.
+    names: the names of all files in the directory at the start.
     """
 
     def __init__(self, disk: Disk) -> None:

@@ -31,23 +31,23 @@ _NO_SUMMARY: Final = LogSummary(Configuration.unknown()).encode()
 
 REPLACED: Final = "replaced"
 KEPT: Final = f"kept.{REPLACED}"
-"""The ends of the names of the states that repairs have replaced. A number precedes them if a name is taken."""
+"""The suffixes of files with a state that a repair has replaced. A number precedes them if a name is taken."""
 
 JOINED: Final = NUMBER_MAX
-"""See `Label.changed_index`."""
+"""The value of `Label.changed_index` for a program with which the node has joined its cluster."""
 
 
 class Label(msgspec.Struct, frozen=True, array_like=True):
-    """The origin of a checkpoint.
+    """The first part of a checkpoint, which says where its state comes from and whether it can be trusted.
 
-    program: the fingerprint of the program that wrote it.
-    quarantine: how the state differs from that of a majority; None: it is not known to differ.
-    mismatch: how the replay that led to the state differed from the log's notes; None: it did not.
+    program: the fingerprint of the program that wrote the checkpoint.
+    quarantine: how the state differs from that of a majority, or None if it is not known to differ.
+    mismatch: how the replay that led to the state differed from the checksums in the log, or None if it did not.
     base_index: the program has executed all entries after this one itself.
     is_complete: the file is known to restore all data of the program.
     is_disputed: the members have differed without a majority, and none has confirmed this state since.
-    changed_index: the last entry in the log when the program followed another one on this node; 0: it is the first one.
-        JOINED: it came with this node, so it may be older or newer than the programs of the others.
+    changed_index: the last entry in the log when the program replaced another one on this node, or 0 for the first
+        program. It is JOINED if the node joined with the program, which may then be older or newer than the others'.
     """
 
     program: int
@@ -67,7 +67,7 @@ class Labelled(NamedTuple):
 
 
 def state_of(parts: Iterator[T]) -> Iterator[T]:
-    """The parts of a checkpoint without its label. They are those of a snapshot."""
+    """Skip the label among the parts of a checkpoint. The remaining parts are the same as in a snapshot."""
     return islice(parts, 1, None)
 
 
@@ -100,7 +100,10 @@ class CheckpointFiles(SnapshotFiles):
                 yield Labelled(checkpoint, self._label_of(checkpoint))
 
     def overtaken_label(self, base_index: LogIndex, damaged: Callable[[StorageError], None]) -> Label | None:
-        """The label of the newest intact checkpoint before the log. The snapshots continue its state, so it still applies."""
+        """Return the label of the newest intact checkpoint that ends before the log begins, or None.
+
+        The later snapshots continue the state of that checkpoint, so its label still applies to them.
+        """
         for checkpoint in self.found():
             if checkpoint.last_included_index < base_index and self.check(checkpoint, damaged) is not None:
                 return self._label_of(checkpoint)
@@ -111,7 +114,7 @@ class CheckpointFiles(SnapshotFiles):
         return msgspec.msgpack.decode(label, type=Label)
 
     def keep_only(self, keep: Collection[Snapshot]) -> None:
-        """Remove all other checkpoints, durably."""
+        """Remove all checkpoints except those in `keep`, durably."""
         stay = {checkpoint.last_included_index for checkpoint in keep}
         with named(self.disk, "", ends=False):
             for name in self.disk.list():

@@ -19,13 +19,17 @@ from .segment import Footer, SegmentHeader, name_of, opened
 CLOSED: Final = "CLOSED"
 
 ENTRIES_MIN: Final = 4_096
-"""A segment with fewer entries is read quickly enough."""
+"""The number of entries in the newest segment from which CLOSED is written. Fewer are read quickly enough."""
 
 _READ_BYTES: Final = 64 << 10
 
 
 class Closed(msgspec.Struct, frozen=True, array_like=True):
-    """end: the offset after the last record. committed: the summary up to the commit index in the footer."""
+    """The content of the file CLOSED: the newest segment as it was at a clean stop.
+
+    end: the offset after the last record.
+    committed: the encoded summary of the log up to the commit index in the footer.
+    """
 
     end: int
     hard_state: HardState
@@ -34,12 +38,12 @@ class Closed(msgspec.Struct, frozen=True, array_like=True):
 
 
 def _checksum(header: SegmentHeader, data: bytes) -> bytes:
-    """A checksum that is only valid for this segment."""
+    """Return a checksum of `data` that depends on the segment, so that the file of another segment is ignored."""
     return zlib.crc32(data, header.salt ^ header.number).to_bytes(4, "little")
 
 
 def write_closed(disk: Disk, header: SegmentHeader, closed: Closed) -> None:
-    """Describe a segment whose records are durable."""
+    """Write the file CLOSED for a segment whose records are durable. Errors are ignored, because it is a cache."""
     data = msgspec.msgpack.encode(closed)
     with suppress(OSError):
         if CLOSED in disk.list():
@@ -49,9 +53,9 @@ def write_closed(disk: Disk, header: SegmentHeader, closed: Closed) -> None:
 
 
 def read_closed(disk: Disk, header: SegmentHeader) -> tuple[Closed, int, bytes] | None:
-    """The description of this segment, and the offset and the data of its last records, from a committed one on.
+    """Read the file CLOSED, or return None if it is damaged or outdated, so that the whole segment must be read.
 
-    None: the whole segment must be read.
+    Returns its content, and the offset and the data of the segment's last records, from a committed batch on.
     """
     try:
         with opened(disk, CLOSED) as file:

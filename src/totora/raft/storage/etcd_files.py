@@ -10,7 +10,7 @@ from ...ports import File
 from .identity import IDENTITY
 
 BOLT_MAGIC: Final = b"\xed\xda\x0c\xed"
-"""Follows the header of the first page in a database of etcd."""
+"""The magic number of etcd's database file, which follows the header of its first page."""
 
 
 def is_etcd_snapshot(file: File) -> bool:
@@ -19,7 +19,7 @@ def is_etcd_snapshot(file: File) -> bool:
 
 
 def refuse_etcd_directory(path: str, names: Collection[str]) -> None:
-    """Raises ConfigurationError if these are the names in a data directory of etcd, or in its directory `member`."""
+    """Raise ConfigurationError if these are the files of a data directory of etcd, or of its directory `member`."""
     if IDENTITY not in names and ("member" in names or ("snap" in names and "wal" in names)):
         raise ConfigurationError(
             f"{path} is a data directory of etcd, and was not changed. To import it, run `etcdctl snapshot save FILE` "

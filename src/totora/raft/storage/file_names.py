@@ -14,7 +14,10 @@ from .reserve import RESERVE
 from .scripts import SCRIPTS
 
 ATTEMPTS: Final = "ATTEMPTS"
-"""See `state.supervision.attempts`."""
+"""The file in which a leader records the call that it executes, to find it after a crash.
+
+See `state.supervision.attempts`.
+"""
 
 _STATES: Final = "snapshot|checkpoint|([0-9]+[.])?(kept[.])?replaced|oldest"
 _OF_A_NODE: Final = re.compile(
@@ -28,6 +31,6 @@ def is_of_a_node(name: str) -> bool:
 
 
 def files_of_others(path: str, names: Collection[str]) -> frozenset[str]:
-    """The names that do not show that a node has used a directory. Raises ConfigurationError if etcd has used it."""
+    """Return the file names that belong to other programs. Raises ConfigurationError for a directory of etcd."""
     refuse_etcd_directory(path, names)
     return frozenset(name for name in names if not is_of_a_node(name))

@@ -41,7 +41,10 @@ class _Format(msgspec.Struct):
 
 
 class _Member(msgspec.Struct, frozen=True, omit_defaults=True):
-    """A member. store_id: the ID of its data directory in hexadecimal; None: it was not known when the list was made."""
+    """A member, as stored in the IDENTITY file.
+
+    store_id: the ID of its data directory in hexadecimal, or None if it was unknown when the list was made.
+    """
 
     id: NodeId
     host: str
@@ -52,18 +55,21 @@ class _Member(msgspec.Struct, frozen=True, omit_defaults=True):
 class Identity(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """The content of the IDENTITY file.
 
-    nodes: the members with which the cluster was first started. Later changes are only in the log. Empty: the node was started to
-        be added to a cluster, or the members are not agreed yet.
+    nodes: the members with which the cluster was first started. Later changes are only in the log. It is empty if the
+        node was started to be added to a cluster, or if the members are not agreed yet.
     promised: the members with which this node agreed to start a cluster, until it is known whether all of them agreed.
-    fingerprint: identifies the entry type for nodes and clients of the first release; hexadecimal, like store_id. It is not
-        computed again, because a later version of Python or msgspec may give another result.
-    takes_fingerprint: see `NodeTypes`.
-    was_added: the node was first started to be added to a cluster, and has not been removed since. So a removal of its ID in
-        the log is that of an earlier member.
-    was_refused: the last program began with an empty log, and could not use the snapshot that it got. So it has stored nothing.
-    commands: the entry type in the form that the log needs (`schema.entry_types`). None: the directory was last written
-        by the first release, or has the fingerprint of its nodes, so the entries themselves have to be checked.
-    schemas: the encoded `Catalog`. Empty: an earlier release wrote the file last.
+    fingerprint: identifies the entry type for nodes and clients of the first release, in hexadecimal like `store_id`.
+        It is not computed again, because a later version of Python or msgspec may give another result.
+    takes_fingerprint: no other node has confirmed the fingerprint, so this node would adopt that of a peer of the first
+        release.
+    was_added: the node was first started to be added to a cluster, and has not been removed since. So a removal of its
+        ID in the log is that of an earlier member.
+    was_refused: the last program began with an empty log, and could not use the snapshot that it got. So it has stored
+        nothing.
+    commands: the entry type in the form that the log needs (`schema.entry_types`). It is None if the first release last
+        wrote the directory, or if the node has adopted that release's fingerprint. The entries themselves are checked
+        then.
+    schemas: the encoded `Catalog`, or empty if an earlier release wrote the file last.
     """
 
     format: int
@@ -81,7 +87,7 @@ class Identity(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
 
     @property
     def catalog(self) -> Catalog | None:
-        """What is known about the types of the stored data; None: only the fingerprint."""
+        """The types of the stored data, or None if only their fingerprint is known."""
         return Catalog.decode(self.schemas) or (None if self.commands is None else Catalog(self.commands))
 
     @property
@@ -148,25 +154,25 @@ class DataDirectory:
             raise with_reason(ConfigurationError(why), Reason.OTHER_STORED_TYPE)
 
     def check_without_version(self) -> None:
-        """`check_commands`, where it needs no version in force, so that it can precede the recovery of the log."""
-        # After version 1, the remedies depend on the version in force, unless the program is older than the former one.
-        # With transactional classes, the log may also show that the former program was the wrong one, or that its
-        # additions needed no marks.
+        """Check the program's types before the log is recovered, if the result does not depend on the log."""
+        # After version 1, the advice in the error depends on the active version, unless the program is older than the
+        # former one. With transactional classes, the log may also show that the former program was the wrong one, or
+        # that its additions needed no version annotations.
         catalog = self.identity.catalog or Catalog()
         is_transactional = any(each.is_transactional for each in catalog.objects.values())
         if not is_transactional and not 1 < catalog.version <= self.types.catalog.version:
             self.check_commands(0)
 
     def forget_programs(self) -> None:
-        """No earlier program has stored anything. `begin` then records only this one."""
+        """Forget the types of earlier programs, which have stored nothing. `begin` then records only this program."""
         self.identity = msgspec.structs.replace(
             self.identity, commands=self.types.first_forms, schemas=self.types.catalog.encode()
         )
-        if self.identity.takes_fingerprint:  # Otherwise it is that of the cluster.
+        if self.identity.takes_fingerprint:  # A confirmed fingerprint belongs to the cluster, and must stay.
             self.identity = msgspec.structs.replace(self.identity, fingerprint=self.types.fingerprint.hex())
 
     def correct_types(self, former: Catalog) -> None:
-        """Replace what `begin` remembers of the previous programs."""
+        """Replace the recorded types of the previous programs. The next `begin` stores the result."""
         self.identity = msgspec.structs.replace(self.identity, schemas=former.encode())
 
     def begin(
@@ -181,10 +187,10 @@ class DataDirectory:
 
         From now on the log may contain all commands of the program. Raises StorageError.
 
-        version: the version of the state machine that is in force.
+        version: the active version of the state machine.
         decoding: the checksums of this program for `Catalog.decoding`.
-        completed: adds to `Catalog.releases` what only the state machine knows.
-        is_logged: see `Catalog.after`.
+        completed: a function that adds to `Catalog.releases` what only the state machine knows.
+        is_logged: the log has recorded the types with which the former program has stored values.
         """
         former = self.identity.catalog
         catalog = self.types.catalog.after(former, joined(version, 1), is_logged=is_logged)
@@ -203,7 +209,7 @@ class DataDirectory:
         self._replace(was_added=False)
 
     def record_refusal(self) -> None:
-        """Store `Identity.was_refused`, durably. Raises StorageError."""
+        """Store durably that this program could not use its first snapshot. Raises StorageError."""
         self._replace(was_refused=True)
 
     def promise(self, members: Iterable[Member]) -> None:
@@ -278,7 +284,9 @@ def _open(
     if IDENTITY in names:
         identity = read_identity(disk)
         _require_own(disk.path, identity, node_id)
-        disk.sync_dir()  # The rename may not be durable yet, and other nodes will rely on the promise.
+        # The last process may have died before it synced the rename of the file. Other nodes will rely on the bootstrap
+        # vote in it, so a power failure must not bring back the older file.
+        disk.sync_dir()
         return _with_list(disk, identity, configuration)
     _require_empty(disk.path, names)
     identity = Identity(
@@ -377,7 +385,7 @@ def read_identity(disk: Disk) -> Identity:
 
 
 def read_checked(disk: Disk, name: str) -> bytes | None:
-    """The line that `write_checked` has written. None: the file is damaged. Raises OSError."""
+    """Read the line that `write_checked` has written, or return None if the file is damaged. Raises OSError."""
     file = disk.open(name)
     try:
         text = file.pread(file.size(), 0)

@@ -37,14 +37,14 @@ class Segments:
         return StorageError(self._disk.path, None, "the log is closed: open it again")
 
     def read(self, first_index: LogIndex, last_index: LogIndex, max_bytes: int) -> list[Batch]:
-        """See `LogStore.read`."""
+        """Read whole, verified batches across segments, as `LogStore.read` describes."""
         extents = self.extents
         if not extents:
             raise self.closed()
         at = bisect_right(extents, first_index, key=lambda extent: extent.first_index) - 1
         batches: list[Batch] = []
         if at < 0:
-            return batches  # Compacted since the read was requested.
+            return batches  # The entries were compacted after the read was requested.
         size_bytes = 0
         extent = extents[at]
         try:
@@ -149,13 +149,16 @@ def _walk(
 
 
 def damage(disk: Disk, extent: Extent, offset: int, *, has_successor: bool = False) -> StorageError:
-    """The error for damage at `offset`. has_successor: the segment does not change any more, though it has no valid footer."""
+    """Return the error for damage at `offset`, with advice that depends on whether the segment is complete.
+
+    has_successor: the segment does not change any more, although it has no valid footer.
+    """
     remedy = RESTORE_FILE if extent.sealed or has_successor else REPLACE_NODE
     return StorageError(f"{disk.path}/{extent.name}", offset, f"damaged: not served, not cut; {remedy}")
 
 
 def find_damage(disk: Disk, extent: Extent, *, needs_footer: bool) -> StorageError | None:
-    """Return the first damage of a segment. None: the header and the records are valid, and the footer if `needs_footer`."""
+    """Return the first damage in a segment's header, records and (if `needs_footer`) footer, or None."""
     end = extent.end
     try:
         with named(disk, extent.name), opened(disk, extent.name) as file:

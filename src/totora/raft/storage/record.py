@@ -45,7 +45,7 @@ class RecordType(IntEnum):
     BATCH = 1
     HARD_STATE = 2
     TRUNCATION = 3
-    """All entries after this index are removed. Only entries in the same segment are affected."""
+    """A record that removes all entries after its index. It affects only entries in the same segment."""
     FOOTER = 4
     MARK = 5
     """Everything before this record is on stable storage, for example because the log was closed cleanly."""

@@ -90,7 +90,7 @@ class Extent:
         return self.header.first_index
 
     def note(self, batch: Batch, offset: int, sparse_bytes: int) -> None:
-        """Add a batch that was written at `offset`. sparse_bytes: the distance between entries of `sparse`."""
+        """Add a batch that was written at `offset`. `sparse_bytes` is the distance between entries of `sparse`."""
         assert self.sparse is not None, "a sealed segment is not written"
         if self.cut or not self.sparse or offset - self.sparse[-1][1] >= sparse_bytes:
             self.sparse.append((batch.first_index, offset))
@@ -222,7 +222,10 @@ def recover(
 
 
 def _as_closed(disk: Disk, extents: list[Extent], reach: LogIndex) -> tuple[LogContents, LogIndex] | None:
-    """Like `_read`, from the description of a clean stop (`closing`). None: it does not apply."""
+    """Recover the log from the file CLOSED of a clean stop, without reading the whole newest segment.
+
+    Returns the same as `_read`, or None if the file cannot be used.
+    """
     *older, extent = extents
     if not all(each.sealed for each in older) or (read := read_closed(disk, extent.header)) is None:
         return None
@@ -235,7 +238,8 @@ def _as_closed(disk: Disk, extents: list[Extent], reach: LogIndex) -> tuple[LogC
     summary, index = LogSummary.decode(closed.committed), footer.commit_index
     for batch in batches:
         if batch.first_index > index:
-            summary.append(batch)  # These can still be reverted.
+            # Uncommitted batches are added one by one, so that a truncation can still revert them.
+            summary.append(batch)
     if summary.encode() != footer.summary:
         return None
     extent.last_index, extent.end, extent.largest_batch_bytes = (
@@ -258,7 +262,9 @@ def _read(
     for at in range(len(extents) - 1):
         if at >= begin.at or not extents[at].sealed:
             scans[at] = _scan_older(disk, extents[at], extents[at + 1].header)
-    commit_index = _commit_index(extents, scans)  # A segment without a footer has it only in its records.
+    commit_index = _commit_index(
+        extents, scans
+    )  # A segment without a footer has its commit index only in its records.
     found = _fold(extents, begin, scans, max(commit_index, reach), threshold)
     found.tail = tail
     return found, commit_index
@@ -301,7 +307,8 @@ def _compare(disk: Disk, found: LogContents, kept: Kept, commit_index: LogIndex)
             "another copy, put the right one back",
         )
     found.base = Base(index, term, summary)
-    # The snapshot says nothing about the entries of this log, which gets a footer or a mark before it is replaced.
+    # The snapshot does not prove that any entry of this log is committed. The log gets a footer or a mark before it is
+    # replaced, and those must not store the snapshot's index as their commit index.
     found.commit_index = commit_index
     if found.unsealed is not None:
         found.unsealed = b""
@@ -318,6 +325,8 @@ def _chain(disk: Disk, store_id: bytes, numbers: set[int]) -> list[Extent]:
             sealed = read_footer(file, header)
         extent = Extent(header, header.first_index - 1)
         if sealed is not None:
+            # A segment is sealed only after its successor exists. So the newest file is lost, and continuing here would
+            # silently forget votes and acknowledged entries.
             if not extents:
                 raise StorageError(
                     f"{disk.path}/{name}",
@@ -408,7 +417,7 @@ def _start_of_fold(
     configuration: Configuration,
     kept: Kept | None,
 ) -> _Begin:
-    """Begin with the summary of the snapshot, or with the newest one in a footer that includes only committed entries.
+    """Choose the summary to continue: that of the snapshot, or the newest committed one in a footer.
 
     The summary that includes more entries is used.
     """
@@ -471,6 +480,12 @@ def _scan(disk: Disk, extent: Extent) -> tuple[bytes, Scan, int]:
 
 
 def _scan_newest(disk: Disk, extent: Extent) -> tuple[Scan, Tail]:
+    """Read the newest segment, and decide whether invalid data after its records is a torn tail or damage.
+
+    A valid record further on does not prove damage, because a crash may keep any blocks of an unsynced write. Only a
+    record that says the invalid offset was already synced does. Cutting the log there could lose acknowledged entries,
+    so StorageError is raised instead.
+    """
     data, records, end = _scan(disk, extent)
     header = extent.header
     filled = _filled(data)
@@ -529,6 +544,7 @@ def _fold(
     commit_index: LogIndex,
     threshold: Threshold,
 ) -> LogContents:
+    """Replay the records that were read, to rebuild the hard state, the summary and the index of each segment."""
     sparse_bytes, settle_batches = threshold(SPARSE_BYTES), threshold(SETTLE_BATCHES)
     folded = begin.summary
     hard_state = HardState()

@@ -22,15 +22,17 @@ from .segment import is_shortage, named, zero_fill
 RESERVE: Final = "reserve"
 SLICE_BYTES: Final = 256 << 10
 SPARE_BYTES: Final = 64 << 10
-"""Space for the identity, and for footers that make their segments larger."""
+"""The extra disk space to keep free for the IDENTITY file, and for footers that make their segments larger."""
 
 _UNFINISHED: Final = "reserve.tmp"
 
 
 class Reserve:
-    """Prepares at most one file. The methods raise StorageError with the name of the file and the space that is needed.
+    """Prepares the file for the next segment.
 
-    filled_bytes: how much of the new file is filled; -1: no file is being prepared.
+    The methods raise StorageError with the name of the file and the space that is needed.
+
+    filled_bytes: how much of the new file is filled with zeros, or -1 if no file is being prepared.
     """
 
     def __init__(self, disk: Disk, segment_bytes: int) -> None:
@@ -54,7 +56,7 @@ class Reserve:
             self.ready = RESERVE in names
 
     def extend(self) -> None:
-        """Do a slice of the work. A slice is small, so that writes are not delayed for long.
+        """Allocate the file if necessary, and fill one slice with zeros. Slices are small, because writes wait.
 
         After a shortage of disk space or file descriptors, the unfinished file is removed. The call may be repeated later.
         """

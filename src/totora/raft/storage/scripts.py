@@ -21,16 +21,18 @@ SCRIPTS: Final = "SCRIPTS"
 
 
 class _Record(msgspec.Struct, frozen=True):
-    """checksums: of each version up to `version` that has a script."""
+    """The content of the file `SCRIPTS`: the checksum of the script of each version up to `version` that has one."""
 
     version: int = 0
     checksums: dict[int, str] = {}
 
 
 class ScriptsFile:
-    """The file of one directory. checksums: those of this program, by version. Calls block.
+    """Checks and updates the file `SCRIPTS` of one directory. Calls block.
 
-    Raises ConfigurationError if other scripts have run, and StorageError.
+    checksums: the checksums of this program's scripts, by version.
+
+    Raises ConfigurationError if other scripts have built the tables, and StorageError if the disk fails.
     """
 
     def __init__(self, disk: Disk, checksums: Mapping[int, str]) -> None:
@@ -65,8 +67,9 @@ class ScriptsFile:
         return _Record(version, {each: text for each, text in self._checksums.items() if each <= version})
 
     def record(self, version: int) -> None:
-        """The scripts up to this version have run. Raises StorageError."""
-        if version <= self._version:  # Tables that are built again pass the earlier versions.
+        """Store durably that the scripts up to this version have run. Raises StorageError."""
+        # Rebuilding the tables runs the earlier scripts again, which must not lower the stored version.
+        if version <= self._version:
             return
         with named(self._disk, SCRIPTS, need_bytes=NEED_BYTES):
             write_checked(self._disk, SCRIPTS, msgspec.json.encode(self._record_of(version)))

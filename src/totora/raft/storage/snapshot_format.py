@@ -54,7 +54,10 @@ Compressing such a part would take ten times as long as everything else.
 """
 
 BEGINNING_BYTES: Final = 512
-"""This much is read of a part that may not be needed. It has room for the code table of a compressed part, and for a key."""
+"""How much is read of a part to decide whether the rest is needed.
+
+It has room for the code table of a compressed part, and for a key.
+"""
 
 FORMAT_VERSION: Final = 1
 DIGEST_BYTES: Final = 16
@@ -86,7 +89,7 @@ class NewerFormat(Exception):
 
 @dataclass(slots=True, frozen=True)
 class Header:
-    """The header as it was read. end: the offset of the first part."""
+    """The decoded header of a snapshot file. `end` is the offset of the first part."""
 
     last_included_index: LogIndex
     last_included_term: Term
@@ -183,7 +186,7 @@ def read_end(file: File, magic: bytes = _END_MAGIC) -> tuple[bytes, bytes]:
 
 
 def parts_of(file: File, snapshot: Snapshot) -> Generator[bytes]:
-    """The parts, each verified. Raises Damage, NewerFormat.
+    """Yield the parts of a snapshot file, verified and decompressed. Raises Damage or NewerFormat.
 
     After the last part, it is verified that the whole file is this snapshot.
     """
@@ -192,7 +195,7 @@ def parts_of(file: File, snapshot: Snapshot) -> Generator[bytes]:
 
 
 def stored_parts(file: File, snapshot: Snapshot) -> Generator[tuple[memoryview, int, int]]:
-    """Like `parts_of`, but without decompression. Yields the stored data, the length of the part, and its offset in the file."""
+    """Yield each verified part without decompressing it: its stored data, its full length and its offset."""
     header, (end, digest) = require(file, snapshot), read_end(file)
     before = blake2b(file.pread(header.end, 0), digest_size=DIGEST_BYTES)
     offset, stop = header.end, snapshot.size_bytes - END_BYTES
@@ -220,10 +223,11 @@ def stored_parts(file: File, snapshot: Snapshot) -> Generator[tuple[memoryview, 
 
 
 class UnreadPart(NamedTuple):
-    """A part of an open file. The functions raise Damage.
+    """A part of an open snapshot file that is read only on demand. Its functions raise Damage.
 
-    beginning: up to `BEGINNING_BYTES` of it, which are not verified.
-    verify: checks its checksum. read: does that too, and returns it.
+    beginning: up to `BEGINNING_BYTES` of the part, which are not verified.
+    verify: checks the checksum of the part.
+    read: checks the checksum, and returns the part.
     """
 
     beginning: bytes
@@ -233,7 +237,7 @@ class UnreadPart(NamedTuple):
 
 
 def unread_parts(file: File, snapshot: Snapshot) -> Generator[UnreadPart]:
-    """The parts, of which only the beginnings are read. Raises Damage, NewerFormat."""
+    """Yield the parts of a snapshot file, reading only their beginnings. Raises Damage or NewerFormat."""
     offset, stop = require(file, snapshot).end, snapshot.size_bytes - END_BYTES
     count = total = 0
     while offset < stop:

@@ -220,14 +220,13 @@ class Incoming(_Unfinished):
 
     @property
     def size_bytes_received(self) -> int:
-        """The number of bytes received without a gap. The next piece begins at this offset."""
+        """The number of bytes received without a gap. The next chunk begins at this offset."""
         return self._end
 
     def write(self, offset: int, data: bytes | memoryview) -> None:
-        """Write a piece of the file. Bytes that were already received are skipped.
+        """Write a chunk of the file. Bytes that were already received are skipped.
 
-        Raises ProtocolError if there is a gap before the piece, or if it extends beyond the end of the file. Nothing is written
-        then.
+        Raises ProtocolError, and writes nothing, if there is a gap before the chunk or it extends beyond the file.
         """
         if not 0 <= offset <= self._end:
             raise ProtocolError("snapshot", f"a piece at {offset:,}, and {self._end:,} bytes are here")
@@ -328,7 +327,10 @@ class SnapshotFiles:
         self.times_ns.pop(index, None)
 
     def oldest(self, base_index: LogIndex, rejected: Collection[Snapshot]) -> Snapshot | None:
-        """The snapshot with which the history of a log begins. None: the log is complete, or none fits. Any thread may ask."""
+        """Return the oldest snapshot from which a compacted log continues, apart from the `rejected` ones.
+
+        Returns None if the log is complete, or if no snapshot fits. Any thread may call this.
+        """
         usable = (each for each in self.found()[::-1] if each not in rejected)
         return next((each for each in usable if each.last_included_index >= base_index > 0), None)
 
@@ -350,7 +352,7 @@ class SnapshotFiles:
         )
 
     def receive(self, snapshot: Snapshot) -> Incoming:
-        """Begin to receive a snapshot in pieces. Only one can be received at a time. Raises StorageError."""
+        """Begin to receive a snapshot in chunks. Only one can be received at a time. Raises StorageError."""
         return Incoming(self, snapshot)
 
     def read(self, snapshot: Snapshot, offset: int, max_bytes: int) -> bytes:
@@ -376,7 +378,7 @@ class SnapshotFiles:
             yield from parts_of(file, snapshot)
 
     def unread_parts(self, snapshot: Snapshot) -> Iterator[UnreadPart]:
-        """Like `parts`, for a reader that needs only some. They can be read until the iteration ends."""
+        """Yield the parts without reading them fully. Each can be read on demand until the iteration ends."""
         with _file_of(self.disk, self.name_of(snapshot)) as file:
             yield from unread_parts(file, snapshot)
 
@@ -417,9 +419,11 @@ class SnapshotFiles:
             self._is_needed = before
 
     def check(self, snapshot: Snapshot, damaged: Callable[[StorageError], None]) -> LogSummary | None:
-        """Verify a snapshot and return its summary. None: it is damaged or was removed, and is not used any more.
+        """Verify a snapshot and return its summary, or None if it is damaged or removed and no longer used.
 
-        damaged: called with the error if damage is found. Raises StorageError for a shortage.
+        damaged: called with the error if damage is found.
+
+        Raises StorageError if there is no disk space or file descriptor.
         """
         if self._known.get(snapshot.last_included_index) != snapshot:
             return None

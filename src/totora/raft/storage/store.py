@@ -15,17 +15,30 @@ from ..core.log import Recovered
 
 
 class LogStore(Protocol):
-    """Stores the log and the hard state."""
+    """Stores the log and the hard state, which is the current term and the vote.
+
+    Raft's safety rests on two promises of a store on disk. What `write` has completed survives a crash, because the
+    node votes and acknowledges entries as soon as it returns. And damage to such data is reported, not skipped: a node
+    that silently continued with a shorter log could help elect a leader that lacks a committed entry.
+    """
 
     def recover(self) -> Recovered:
-        """Read the log and repair a torn tail. Must be called once, before all other methods. Raises StorageError."""
+        """Read the log, and erase what a crash has left of an unfinished write (a torn tail).
+
+        Erasing it is safe, because that write was never acknowledged. Call this once, before all other methods. Raises
+        StorageError.
+        """
         ...
 
     def write(self, group: Sequence[Persist]) -> None:
-        """Carry out these writes in order. Returns when all of them are on stable storage. Raises StorageError.
+        """Carry out these writes in order, and return when all of them are on stable storage.
 
-        If a write has a `base`, the snapshot must be on stable storage. The summary in it is copied, and must not change during
-        the call. After a failure the store cannot be used any more, and the node stops: a failed sync is never retried.
+        If a write has a `base`, its snapshot must be on stable storage already. The write discards the log, so a crash
+        would otherwise leave neither. The summary in the base is copied, and must not change during the call.
+
+        Raises StorageError. The store cannot be used after that, and the node stops. A failed sync is never retried,
+        because the kernel may have marked the unwritten pages as clean, so that a second sync would succeed without
+        writing them.
         """
         ...
 
@@ -57,12 +70,16 @@ class LogStore(Protocol):
         ...
 
     def reserve(self) -> None:
-        """Allocate a part of the space that later writes need, so that a full disk is detected early. Raises StorageError.
+        """Allocate a part of the space that later writes need, so that a full disk is detected early.
 
-        After a shortage (`segment.is_shortage`) the store can still be used, and the call may be repeated later.
+        A failed `write` stops the node, but a failure here need not. Raises StorageError; if only disk space or file
+        descriptors are lacking (`segment.is_shortage`), the store can still be used, and the call may be repeated.
         """
         ...
 
     def close(self) -> None:
-        """Write the mark of a clean shutdown, and close all files."""
+        """Write a record that marks a clean shutdown, and close all files.
+
+        Without that record, the next start could not tell damage in the last write from a torn tail.
+        """
         ...

@@ -21,7 +21,7 @@ from .snapshots import REWRITTEN, SnapshotFiles, SnapshotWriter, index_of
 
 
 class SummaryFiles(SnapshotFiles):
-    """The snapshots in the directory of such a log, or the copy of its oldest one."""
+    """The snapshot files of a log without a state machine, or the copy of its oldest snapshot."""
 
     def __init__(self, disk: Disk, suffix: str = "snapshot") -> None:
         super().__init__(disk, suffix)
@@ -45,7 +45,9 @@ class SummaryFiles(SnapshotFiles):
             if oldest not in self._copies.found() and oldest in self.found() and not self._has_parts(oldest):
                 self._copies.log_needs_bytes = self.log_needs_bytes
                 self._write_to(self._copies, oldest)
-        finally:  # Also if the new copy fails, because a start would take the earlier snapshot for a lost one.
+        # Remove the earlier copy even if the new one fails. Otherwise the next start would take the deleted snapshot of
+        # that copy for a lost one.
+        finally:
             self._copies.remove_older([oldest])
 
     def _write_to(self, files: SummaryFiles, snapshot: Snapshot) -> None:
@@ -53,7 +55,7 @@ class SummaryFiles(SnapshotFiles):
         SnapshotWriter(files, REWRITTEN, index, term, self._summaries[index], snapshot.size_bytes).finish()
 
     def recover_oldest(self, base_index: LogIndex) -> str | None:
-        """At a start: write the oldest snapshot that a log after `base_index` continues again, if it is missing or damaged.
+        """Restore the oldest snapshot of a log after `base_index` from its copy, if a start finds it lost or damaged.
 
         Returns a warning then, and also if the copy is missing. A complete log needs no snapshot, because followers get it
         from its first entry. Raises StorageError if the snapshot is damaged, and there is no intact copy.
@@ -90,12 +92,15 @@ class SummaryFiles(SnapshotFiles):
                 )
 
     def sizes(self, base_index: LogIndex) -> dict[Snapshot, int]:
-        """`LogSummary.log_bytes` of each snapshot that a log after `base_index` continues, ascending."""
+        """Return the size of the log at each snapshot from `base_index` on, ascending."""
         continued = (each for each in self.found()[::-1] if each.last_included_index >= base_index)
         return {each: log_bytes_in(self._summaries[each.last_included_index]) for each in continued}
 
     def check(self, snapshot: Snapshot, damaged: Callable[[StorageError], None]) -> LogSummary | None:
-        """Like `SnapshotFiles.check`, but a damaged file is replaced. Raises StorageError if that fails."""
+        """Verify a snapshot and return its summary. A damaged file is written again from memory, if possible.
+
+        Raises StorageError if writing it fails. Otherwise this behaves like `SnapshotFiles.check`.
+        """
         if self._known.get(snapshot.last_included_index) != snapshot or self._has_parts(snapshot):
             return super().check(snapshot, damaged)
         try:

@@ -54,13 +54,16 @@ _INDEX_BYTES: Final = 2 * FOOTER_PAIR_BYTES
 """What a batch can add to the footer: a term, and an entry of the sparse index."""
 
 SMALL_BYTES: Final = 32 << 10
-"""A group of records of at most this size takes longer to sync than to write."""
+"""The largest group of records that counts as small: it takes longer to sync than to write."""
 
 REMOVAL_BYTES: Final = 32 << 20
-"""One call of `compact` removes about this much. A gigabyte would delay writes for a second, and a leader would step down."""
+"""The approximate size of the files that one call of `compact` removes.
+
+Removing a gigabyte at once would delay writes for a second, and a leader would step down.
+"""
 
 RECENT_BYTES_MAX: Final = 4 * SUMMARY_EVERY_BYTES
-"""Batches that are not in the summary yet. Larger writes are added at once."""
+"""The size of written batches above which they are added to the summary, without waiting for one from the core."""
 
 
 @contextmanager
@@ -126,7 +129,7 @@ class WriteAheadLog:
         self._parts: list[bytes] = []
         self._noted: list[tuple[Batch, int]] = []
         self._marked_index: LogIndex | None = 0
-        """See `LogContents.marked_index`."""
+        """The commit index of the mark that ends the active segment: 0 if that is empty, None if no mark ends it."""
         self._base: tuple[LogIndex, Term] = (0, 0)
         self._broken: StorageError | None = None
 
@@ -198,7 +201,8 @@ class WriteAheadLog:
                 if found.unsealed is not None:
                     self._seal(full, file, found.unsealed)
                 elif (sealed := read_footer(file, full.header)) is not None:
-                    # It may be only in the page cache, like the records in `_repair_tail`.
+                    # Write the footer again, because it may be only in the page cache, like the records in
+                    # `_repair_tail`.
                     self._write_footer(full, file, sealed[0])
         self._clean_up(found.unused)
         if found.base is not None:
@@ -221,7 +225,8 @@ class WriteAheadLog:
         self._writable.sync()
         self._disk.sync_dir()
         if self._marked_index is None:
-            # Not earlier: if the mark were on disk without the records before it, a torn tail would look like damage.
+            # The mark needs its own write after that sync. If it reached the disk without the records before it, a torn
+            # tail would look like damage.
             self._mark()
 
     def _mark(self) -> None:
@@ -248,7 +253,7 @@ class WriteAheadLog:
 
     @contextmanager
     def _last_failure(self) -> Generator[None]:
-        """After a StorageError in this block, the log cannot be used any more."""
+        """Mark the log as unusable if this block raises StorageError."""
         try:
             yield
         except StorageError as error:
@@ -257,7 +262,7 @@ class WriteAheadLog:
 
     @contextmanager
     def _last_failure_unless_short(self) -> Generator[None]:
-        """Like `_last_failure`, but after a shortage of space or file descriptors the work may be tried again."""
+        """Mark the log as unusable after a StorageError, unless only disk space or file descriptors were lacking."""
         try:
             yield
         except StorageError as error:
@@ -543,6 +548,9 @@ class WriteAheadLog:
                     self._hard_state,
                     file.size(),
                 )
+                # The header is synced before the rename, or a crash could leave a segment without one, which looks
+                # damaged. The rename is synced before the first record, or acknowledged entries could vanish with the
+                # name.
                 file.pwrite([header.encode()], 0)
                 file.sync()
                 self._disk.rename(RESERVE, name_of(number))
@@ -617,14 +625,15 @@ class WriteAheadLog:
         if self._marked_index is None:
             self._mark()
         elif self._marked_index < self._commit_index:
-            # The last mark may have used the space that is kept for one. Without another mark, no entry is lost.
+            # Only the commit index has risen since the last mark, which may have used the space that is kept for one. A
+            # full disk is ignored here, because no entry is lost without another mark.
             with _ignore_shortage():
                 if self._room_bytes < 0:
                     self._rotate(0)
                 self._mark()
 
     def _describe_active(self) -> None:
-        """Spare the next start from reading many records (`closing`)."""
+        """Write the file CLOSED if the active segment has many entries, so that the next start need not read them."""
         active = self._active
         # Skipped indexes count as entries, but take no space.
         count = min(active.last_index - active.first_index, active.end // RECORD_HEADER_BYTES)
