@@ -27,11 +27,11 @@ _TRANSPARENT: Final = (staticmethod, classmethod, type(cache(int)))
 """The wrappers with `__wrapped__` that return what their function returns. Any other one may run a coroutine or a generator."""
 
 _WRAPPERS_MAX: Final = 100
-"""A callable object may refer to itself."""
+"""The maximum number of wrappers that `_innermost` follows, because a callable object may refer to itself."""
 
 
 def _innermost(function: Any) -> Any:
-    """The function whose result a call of this object certainly returns."""
+    """Unwrap a callable, down to the function whose result a call of it certainly returns."""
     for _ in range(_WRAPPERS_MAX):
         kind: Any = type(function)  # Not `isinstance`, which a proxy answers for the function that it wraps.
         if kind is MethodType:
@@ -60,18 +60,18 @@ def is_generator(function: object) -> bool:
 
 
 def may_be_generator(function: Any) -> bool:
-    """Like `is_generator`, but also if a decorator, which may run the generator or pass it on, names its function."""
+    """Whether this is a generator function, or wraps one in a decorator that may run it or pass it on."""
     return is_generator(function) or is_generator(inspect.unwrap(function))
 
 
 def require_synchronous(name: str, function: object) -> None:
-    """Raises ConfigurationError for an asynchronous function. This is for those whose result is iterated."""
+    """Raise ConfigurationError if a function is asynchronous. A generator is allowed, for callers that iterate."""
     if is_asynchronous(function):
         raise ConfigurationError(f"{name} is asynchronous, but it runs synchronously: remove `async`")
 
 
 def require_immediate(name: str, function: object) -> None:
-    """Raises ConfigurationError if a call would certainly not run the body of the function."""
+    """Raise ConfigurationError if a call would certainly not run the body of the function."""
     inner = function.__func__ if type(function) is MethodType else function
     if type(inner) is FunctionType and not inner.__code__.co_flags & _DEFERRING:
         return  # The common case is quick, because a callback is checked for each request.
@@ -81,7 +81,7 @@ def require_immediate(name: str, function: object) -> None:
 
 
 def require_finished(name: str, result: object) -> None:
-    """Raises ConfigurationError if this result of a call stands for a body that has not run."""
+    """Raise ConfigurationError if a call has returned a coroutine or generator, so that its body has not run."""
     if (what := DEFERRED.get(type(result))) is None:
         return
     if isinstance(result, CoroutineType):
@@ -91,16 +91,20 @@ def require_finished(name: str, result: object) -> None:
 
 
 def finished(name: str, result: T) -> T:
-    """Return the result of a call, after `require_finished`."""
+    """Return the result of a call, or raise ConfigurationError if it is a coroutine or generator."""
     require_finished(name, result)
     return result
 
 
 def is_generator_expression(result: object) -> bool:
-    """Whether this is a value that a function has computed, although it is a generator. So the function itself has run."""
+    """Whether a result is a generator expression, which means that the function that returned it has run."""
     return isinstance(result, GeneratorType) and result.gi_code.co_name == "<genexpr>"
 
 
 def evaluated(name: str, result: Any) -> object:
-    """Like `finished`, but a generator expression becomes a list. This is for state that only the present thread may read."""
+    """Return the result of a call, with a generator expression turned into a list.
+
+    The expression is evaluated at once, because it may read state that only the current thread may use. Raises
+    ConfigurationError for any other generator, and for a coroutine.
+    """
     return list(result) if is_generator_expression(result) else finished(name, result)

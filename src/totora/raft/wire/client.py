@@ -1,6 +1,7 @@
 """Messages between client processes and nodes, except `Propose` and its answers. Their tags start at 32."""
 
-# Annotations are not postponed here: each process would compile them again at its first connection.
+# This module does without `from __future__ import annotations`, because each process would then have to compile the
+# annotations of all messages again at its first connection.
 from enum import IntEnum
 from typing import Final, Literal, TypeAlias, get_args
 
@@ -82,7 +83,7 @@ class ReadRanges(msgspec.Struct, frozen=True, array_like=True, tag=32):
 
 
 class RangesRead(msgspec.Struct, frozen=True, array_like=True, tag=33):
-    """The first `count` of the requested ranges. The client sends another request for the others.
+    """The answer to `ReadRanges`, with the first `count` ranges. The client sends another request for the others.
 
     batches: the batches that contain the ranges, each once, in log order. Their entries outside the ranges are not part of the
         answer.
@@ -104,7 +105,7 @@ class StatusReport(msgspec.Struct, frozen=True, array_like=True, tag=35):
 
 
 class HandOver(msgspec.Struct, frozen=True, array_like=True, tag=38):
-    """Transfer leadership to `target`; None: to the most up-to-date voter."""
+    """Transfer the leadership to `target`, or to the most up-to-date voter if that is None."""
 
     request_id: int
     remaining_ns: int
@@ -112,7 +113,7 @@ class HandOver(msgspec.Struct, frozen=True, array_like=True, tag=38):
 
 
 class HandedOver(msgspec.Struct, frozen=True, array_like=True, tag=39):
-    """The transfer is complete. leader_id: the new leader."""
+    """The answer to `HandOver`: the transfer is complete, and `leader_id` is the new leader."""
 
     request_id: int
     leader_id: NodeId
@@ -151,7 +152,7 @@ class SnapshotReport(msgspec.Struct, frozen=True, array_like=True, tag=44):
 
 
 class RepairState(msgspec.Struct, frozen=True, array_like=True, tag=60):
-    """Replace the state of this node with that of member `source`; None: of a member of the majority."""
+    """Replace the state of this node with that of member `source`, or of a member of the majority if that is None."""
 
     request_id: int
     source: NodeId | None
@@ -163,7 +164,10 @@ class RepairReport(msgspec.Struct, frozen=True, array_like=True, tag=61):
 
 
 class Acknowledge(msgspec.Struct, frozen=True, array_like=True, tag=58):
-    """Forget the differences that this node has found. Only sent if its status has some, so never to an earlier release."""
+    """Forget the differences between replicas that this node has found, because an operator has seen them.
+
+    It is only sent to a node whose status lists some, so never to a release that does not know this message.
+    """
 
     request_id: int
 
@@ -174,7 +178,10 @@ class Acknowledged(msgspec.Struct, frozen=True, array_like=True, tag=59):
 
 
 class Finalize(msgspec.Struct, frozen=True, array_like=True, tag=62):
-    """Put the release of all members in force. Only the leader accepts it. force: see `Client.finalize`."""
+    """Activate the release that all members run, although upgrades are held. Only the leader accepts this.
+
+    force: run the migrations even if the members have different source code.
+    """
 
     request_id: int
     force: bool = False
@@ -193,7 +200,7 @@ class Compare(msgspec.Struct, frozen=True, array_like=True, tag=70):
 
 
 class Compared(msgspec.Struct, frozen=True, array_like=True, tag=71):
-    """difference: a sentence; None: all members agree."""
+    """The answer to `Compare` or `CheckFile`. `difference` describes what was found, or is None if all is well."""
 
     request_id: int
     difference: str | None
@@ -206,7 +213,10 @@ class CheckFile(msgspec.Struct, frozen=True, array_like=True, tag=72):
 
 
 class Agreement(IntEnum):
-    """What a node knows about the data for a backup, from worst to best. A log and a state in memory count as EQUAL."""
+    """How well other members confirm the data that a node would put into a backup, from worst to best.
+
+    A plain log and a state in memory count as EQUAL.
+    """
 
     OUTVOTED = 1
     DIFFERENT = 2
@@ -227,7 +237,8 @@ class BeginBackup(msgspec.Struct, frozen=True, array_like=True, tag=45):
         committed.
     wants_progress: the client understands `BackupProgress`. Earlier releases neither send nor read this field.
     history: begin with the earliest state that the node has. Releases before 0.6.0 ignore it.
-    needs: with a lower `Agreement`, the node saves nothing, and only reports it. 0: it compares nothing, like release 0.9.0.
+    needs: the lowest acceptable `Agreement`. Below it, the node saves nothing, and only reports its agreement. With 0,
+        it compares nothing, like release 0.9.0.
     """
 
     request_id: int
@@ -245,12 +256,13 @@ class BackupProgress(msgspec.Struct, frozen=True, array_like=True, tag=55):
 
 
 class BackupStarted(msgspec.Struct, frozen=True, array_like=True, tag=46):
-    """The contents of a backup: the file of `snapshot`, and the log entries after it up to `index`.
+    """The answer to `BeginBackup`: the backup consists of `snapshot`, and the entries after it up to `index`.
 
-    fingerprint: the fingerprint of the entry type. snapshot: None: there is none, so the log contains all entries.
-    schemas: the encoded `Catalog` of the node; empty: it runs an earlier release.
-    checkpoint, warning, starts_at_checkpoint: see the `Details` of a backup.
-    agreement: an `Agreement`. 0: the node runs release 0.9.0 or earlier.
+    fingerprint: the fingerprint of the entry type.
+    snapshot: the file that replaces the beginning of the log, or None if the log is complete.
+    schemas: the encoded `Catalog` of the node, or empty if it runs an earlier release.
+    checkpoint, warning, starts_at_checkpoint: as in the `Details` in the header of a backup.
+    agreement: an `Agreement`, or 0 if the node runs release 0.9.0 or earlier.
     """
 
     request_id: int
@@ -309,7 +321,7 @@ class SubscribeResults(msgspec.Struct, frozen=True, array_like=True, tag=51):
 
 
 class CommandsDone(msgspec.Struct, frozen=True, array_like=True, tag=52):
-    """Like `ProposeAccepted`, with the results of the commands."""
+    """The answer to a `Propose` whose commands are committed and applied, with their results."""
 
     request_id: int
     first_index: LogIndex
@@ -318,13 +330,13 @@ class CommandsDone(msgspec.Struct, frozen=True, array_like=True, tag=52):
 
 
 class AskMachine(msgspec.Struct, frozen=True, array_like=True, tag=53):
-    """Send a query to the state machine. It is linearizable by default; `max_age_ns` and `leased` are those of `ReadRanges`.
+    """Send a query to the state machine. If that has no answer yet, the node waits for at most `remaining_ns`.
 
-    If the state machine has no answer yet, the node waits for one, at most `remaining_ns`.
     query: the encoded query. Without one, this is a request for the current version, which gets a `VersionAnswer`.
-    timeout_ns: how long the query may run once it has begun. 0: the client runs an earlier release, and gets no `QueryState`.
+    max_age_ns, leased: the consistency, as in `ReadRanges`. The default is linearizable.
+    timeout_ns: how long the query may run once it has begun. Earlier releases leave it at 0, and get no `QueryState`.
     is_repeated: a connection was lost while another node had this query, so it may have ended or blocked that node.
-    has_query: it has one even if `query` is empty, as for an empty text. See `Rule.EMPTY_QUERIES`.
+    has_query: this is a query even if its encoding is empty, as that of an empty text is (`Rule.EMPTY_QUERIES`).
     """
 
     request_id: int
@@ -338,7 +350,7 @@ class AskMachine(msgspec.Struct, frozen=True, array_like=True, tag=53):
 
 
 class QueryState(msgspec.Struct, frozen=True, array_like=True, tag=56):
-    """The node is executing a query, or has stopped because it has no answer yet. The answer follows later.
+    """A progress report for a query that is running or waiting. The answer follows later.
 
     is_safe: the query is code of totora, so the client may send it to another node if this one is lost.
     is_queued: it has not begun, and waits for a thread until its timeout.
@@ -357,16 +369,21 @@ class QueryState(msgspec.Struct, frozen=True, array_like=True, tag=56):
 
 
 class Receiving(msgspec.Struct, frozen=True, array_like=True, tag=57):
-    """A large request is still arriving. request_id: that of the last `Propose` that has arrived completely."""
+    """The node tells a client that its large request is still arriving.
+
+    request_id: the ID of the last `Propose` that has arrived completely.
+    """
 
     request_id: int
 
 
 class VersionAnswer(msgspec.Struct, frozen=True, array_like=True):
-    """The current version of the state machine.
+    """The active version of the state machine, as the answer to an `AskMachine` without a query.
 
-    version: the version of the program. why: the reason why no later version is in use. library: the rules of totora that all
-        members know (`raft.core.versions`). reason: see `totora.reasons`.
+    version: the version of the program.
+    why: a sentence that says why no later version is in use.
+    library: the feature level of totora that all members know (`raft.core.versions`).
+    reason: a code for `why`, from `totora.reasons`.
     """
 
     version: int
@@ -439,7 +456,7 @@ CLIENT_MESSAGES: Final = frozenset(get_args(ClientMessage))
 
 
 def failure(request_id: int, error: RaftError, count: int = 1) -> RequestFailed:
-    """Create the message for an error. count: see `RequestFailed`."""
+    """Create the message for an error. For a read, `count` is the number of ranges that failed with it."""
     kind, text, first, last = _described(error)
     return RequestFailed(request_id, kind, text, first, last, count, reason_of(error))
 

@@ -37,7 +37,8 @@ def encode(message: WireMessage) -> list[bytes]:
     """Encode a message as one frame, in parts to be sent one after the other. Batches are not copied."""
     try:
         header = _ENCODER.encode(message)
-    except UnicodeEncodeError:  # The reason for a failure may quote a text of the user.
+    # An error message may quote a user's text with lone surrogates, which UTF-8 cannot encode.
+    except UnicodeEncodeError:
         header = _ENCODER.encode(escaped(message))
     if type(message) is AppendEntries or type(message) is RangesRead:
         return frame(header, [batch.data for batch in message.batches])

@@ -4,7 +4,10 @@ from __future__ import annotations
 
 
 def django_advice(kind: str, text: str) -> str | None:
-    """The remedy for an error; None: it is another one. kind: its class, as `module:name`."""
+    """Return advice if this error shows that Django is not set up, or else None.
+
+    kind: the class of the error, as `module:name`.
+    """
     if kind == "django.core.exceptions:ImproperlyConfigured" and "DJANGO_SETTINGS_MODULE" in text:
         return (
             "The process of `totora run` lacks Django's settings, unlike your views and tests: set "

@@ -57,7 +57,8 @@ class EntryReader(Generic[T]):
             return self.read(payload)
         except ValueError:
             raise
-        except Exception as error:  # nested too deep, a set of lists, or an error of `__post_init__`
+        # The data may be nested too deeply or have a set of lists, or a user's `__post_init__` may fail.
+        except Exception as error:
             raise ValueError(f"{type(error).__name__}: {error}") from error
 
 
@@ -72,8 +73,8 @@ class EntryCodec(EntryReader[T]):
     are_members: entries are compared by their bytes, as members of a set.
     is_partial: these may be only some of the commands of the cluster, and none of version 1.
     name: the name of the type in error messages.
-    warn: is given for the new values of a log or a custom state machine. It gets a sentence about a record that would change
-        its class. Such values also have a limited depth and size.
+    warn: called with a sentence if a record would arrive with another class. It is given for the new values of a log
+        or a custom state machine, and also turns on limits for their depth and size.
     must_read_back: a caller may change its entry, so the response must have the copy that `encode_with_copy` gives.
     schema: the schema of the whole type.
     stored: the catalog of the data directory, once a node has opened one that has a catalog.
@@ -223,7 +224,11 @@ class EntryCodec(EntryReader[T]):
         return encode_stored if self._to_stored.is_needed else encode_entry
 
     def _make_check_of_new(self, warn: Callable[[str], None]) -> Callable[[T, bytes, object], None]:
-        """The check of a value, its encoding and its trial decoding. It raises InvalidRequest."""
+        """Create the function that checks a new value, given its encoding and its trial decoding.
+
+        That function raises InvalidRequest if the value is nested too deeply or cannot be read back, and warns if a
+        record would arrive with another class.
+        """
         is_plain = is_plain_data(self.entry_type)
         decode = decoder_of(self.entry_type)
 
@@ -246,9 +251,9 @@ class EntryCodec(EntryReader[T]):
         return check_new
 
     def _try_plain(self, entry: T) -> tuple[bytes, T] | None:
-        """`encode_with_copy` for a small dictionary or list, which only msgspec walks.
+        """Encode a small dictionary or list with msgspec alone, and return the payload and a decoded copy.
 
-        It only accepts. None: `_encode_any` must decide, and explain a refusal.
+        This fast path never refuses an entry. If it returns None, `_encode_any` must decide, and explain any refusal.
         """
         if type(entry) is not dict and type(entry) is not list:
             return None
@@ -266,17 +271,20 @@ class EntryCodec(EntryReader[T]):
         return self._encode_any(entry) if found is None else found[0]
 
     def encode_with_copy(self, entry: T) -> tuple[bytes, T]:
-        """`encode` and `read_back`, for a codec with `must_read_back`. One decoding of plain data is both check and copy."""
+        """Encode an entry, and also return it as the readers of the log will get it.
+
+        This is for a codec with `must_read_back`. For plain data, one decoding serves as both the check and the copy.
+        """
         if self._is_plain and (found := self._try_plain(entry)) is not None:
             return found
         payload = self._encode_any(entry)
-        try:  # It repeats `read_back`, to save a call for each entry.
+        try:  # This inlines `read_back`, to save a call for each entry.
             return payload, self.read(payload)
         except Exception as error:
             raise self._unreadable(error) from error
 
     def read_back(self, payload: bytes) -> T:
-        """A new entry as the readers of the log will get it. Raises InvalidRequest."""
+        """Decode a new entry as the readers of the log will. Raises InvalidRequest if that fails."""
         try:
             return self.read(payload)
         except Exception as error:
@@ -299,7 +307,7 @@ class EntryCodec(EntryReader[T]):
         return self.types.explain(tag, str(error)) or f"{self._what} is not of type {self._name}: {error}"
 
     def contradiction(self, payload: bytes | memoryview) -> str | None:
-        """Describe why this entry must come from a process with other types; None: there is no sign of that.
+        """Describe why this entry must come from a process with other types, or return None if nothing shows that.
 
         An unknown command is no such sign, because a later version of the program may have added it.
         """
@@ -318,13 +326,13 @@ class EntryCodec(EntryReader[T]):
         )
 
     def are_encoded(self, entries: Iterable[T]) -> bool:
-        """Whether these entries are their own encodings. It consumes no iterator."""
+        """Whether these entries are plain bytes that need no encoding. An iterator gives False, and is not consumed."""
         return (
             self.entry_type is bytes and type(entries) in (list, tuple) and set(map(type, entries)) == {bytes}
         )
 
     def _name_in(self, payload: bytes | memoryview) -> str | None:
-        """The name of the command in an encoded entry; None: it has no name."""
+        """Return the name of the command in an encoded entry, or None if it has no name."""
         try:
             plain = msgspec.msgpack.decode(payload)
         except (msgspec.MsgspecError, ValueError, RecursionError):

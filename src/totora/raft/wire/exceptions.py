@@ -27,10 +27,13 @@ from .source_lines import FRAMES_MAX, mark_of, with_source, without_marks
 from .texts import escaped
 
 ANY_EXCEPTION: Final = "*"
-"""In a set of packages: exceptions of all other imported modules keep their class too."""
+"""A wildcard among the `packages` of `decode_exception`: exceptions of any imported module keep their class."""
 
 OWN_PROGRAM: Final = "**"
-"""In a set of packages: the receiver is a node, which has the program of the sender. All classes that it has defined are used."""
+"""A wildcard among the `packages` of `decode_exception` that allows every class defined in this process.
+
+Nodes use it, because they run the same program as the sender.
+"""
 
 _STANDARD_LIBRARY: Final = walk_tb.__code__.co_filename.rpartition("traceback")[0]
 _ENCODE: Final = msgspec.msgpack.Encoder().encode
@@ -69,7 +72,7 @@ _originals: Final[dict[object, deque[tuple[Raised, TracebackType | None, BaseExc
 
 @contextmanager
 def keeping_tracebacks() -> Generator[None]:
-    """For a test: an exception that this process encodes and decodes keeps its frames and its cause, for debuggers.
+    """Let exceptions that this process encodes and decodes keep their frames and causes, for debugging tests.
 
     The encoding has no identity, so equal exceptions from the same line all get the frames of the latest one.
     """
@@ -111,11 +114,12 @@ class RemoteTraceback(Exception):
 
 
 def encode_exception(position: int, error: Exception, *, is_nested: bool = False) -> Raised:
-    """Arguments and attributes may be any objects. What cannot be encoded is left out.
+    """Encode an exception, leaving out the arguments and attributes that cannot be encoded.
 
-    The texts of the result can be encoded only after `escaped`.
+    The texts in the result may contain lone surrogates, so pass it through `escaped` before it is sent.
 
-    is_nested: it is inside another exception. Those inside it are not encoded, because they may form a cycle.
+    position: the position of the failed command in its batch.
+    is_nested: the exception is inside another one. Exceptions inside it are not encoded, because they may form a cycle.
     """
     arguments = fields = typed = None
     with suppress(Exception):
@@ -159,7 +163,10 @@ def _slots_of(value: object) -> dict[str, Any]:
 
 
 def encode_typed(value: object) -> bytes | None:
-    """A value with its types, for a receiver that has no annotation for it. None: it is plain data, or cannot be described."""
+    """Encode a value together with its types, for a receiver that has no annotation for it.
+
+    Returns None if the value is plain data, or cannot be encoded in this way.
+    """
     try:
         return None if _is_plain(value) else _ENCODE(_tagged(value, None, False))
     except Exception:  # The encoder may raise anything for an object of the user.
@@ -167,7 +174,7 @@ def encode_typed(value: object) -> bytes | None:
 
 
 def decode_typed(data: bytes) -> object:
-    """The reverse of `encode_typed`, on a node."""
+    """Decode a value from `encode_typed`. It may create any class of the program, so it is only for nodes."""
     return _untagged(msgspec.msgpack.decode(data), frozenset((OWN_PROGRAM,)))
 
 
@@ -178,7 +185,7 @@ def _is_plain(value: Any) -> bool:
 
 
 def _tagged(value: Any, owner: Exception | None, is_nested: bool) -> Any:
-    """A plain value as it is, and any other as a pair of its type and its content."""
+    """Return a scalar unchanged, and any other value as a pair of its type's name and its content."""
     kind: type = type(value)
     if kind in _PLAIN:
         return value
@@ -208,7 +215,8 @@ def frames_of(error: Exception) -> str:
 
 
 def _frames(error: Exception, mark: Callable[[CodeType], str]) -> str:
-    if isinstance(error.__cause__, RemoteTraceback):  # A node sends a stored result again.
+    # The error was decoded from a stored result, so keep its original frames.
+    if isinstance(error.__cause__, RemoteTraceback):
         return str(error.__cause__.args[0])
     frames = [each for each in walk_tb(error.__traceback__) if not _module_of(each[0]).startswith("totora.")]
     return "\n".join(
@@ -229,7 +237,8 @@ def place_in(stack: Iterable[tuple[FrameType, int]]) -> str:
     found: list[tuple[FrameType, int]] = []
     for frame, line in stack:
         module = _module_of(frame)
-        if "__totora_calls_user__" in frame.f_globals:  # The frames beyond it belong to the event loop.
+        # This frame calls the user's code. The frames beyond it belong to the event loop.
+        if "__totora_calls_user__" in frame.f_globals:
             break
         if not is_standard(frame) and not module.startswith("totora."):
             found.append((frame, line))
@@ -238,7 +247,7 @@ def place_in(stack: Iterable[tuple[FrameType, int]]) -> str:
 
 
 def is_standard(frame: FrameType) -> bool:
-    """Whether a frame belongs to the standard library. One of a `mailbox.py` of the user does not."""
+    """Whether a frame is in the standard library, and not just in a user's module with a name like `mailbox`."""
     return _module_of(frame).partition(".")[0] in sys.stdlib_module_names and (
         frame.f_code.co_filename.startswith((_STANDARD_LIBRARY, "<"))
     )
@@ -253,7 +262,7 @@ def _module_of(frame: FrameType) -> str:
 
 
 def _file_of(frame: FrameType) -> str:
-    """The path from the top package on, which is the same on all hosts."""
+    """Return the path of a frame's file from its top package on, which is the same on all hosts."""
     parts = frame.f_code.co_filename.replace("\\", "/").split("/")
     depth = _module_of(frame).count(".") + 1 + (parts[-1] == "__init__.py")
     return "/".join(parts[-depth:]).encode(errors="replace").decode()
@@ -262,26 +271,27 @@ def _file_of(frame: FrameType) -> str:
 def decode_exception(raised: Raised, packages: frozenset[str]) -> Exception:
     """Recreate an exception, or return a RemoteError with its text.
 
-    packages: those whose exceptions and records are created, besides the ones of Python and totora.
+    packages: the packages whose exceptions and records may be created, besides those of Python and totora.
     """
     error: Exception = RemoteError(raised.text)
     packages |= _KNOWN_PACKAGES
     kind = _class_of(raised.kind, packages, Exception)
-    # Without attributes, only its constructor can create it.
+    # An exception without encoded attributes can only be created by calling its constructor, which `ANY_EXCEPTION` does
+    # not allow.
     is_allowed = ANY_EXCEPTION in packages and (raised.typed or raised.fields)
     if kind is not None and issubclass(kind, Exception) and (is_allowed or _is_in(kind, packages)):
         with suppress(Exception):  # The class may differ from that of the node.
             error = _recreated(kind, raised, packages)
     if raised.frames:
         _add_traceback(raised, error)
-    # The node does not add it, because replicas compare their errors.
+    # The receiver adds this advice, not the node that raised the error, because replicas compare their errors.
     if advice := django_advice(raised.kind, raised.text):
         error.add_note(advice)
     return error
 
 
 def class_on_node(raised: Raised) -> type | None:
-    """The class with which a node recreates this exception. None: it has no such class."""
+    """Return the class with which a node recreates this exception, or None if it has no such class."""
     return _class_of(raised.kind, frozenset((OWN_PROGRAM,)), Exception)
 
 
@@ -294,7 +304,11 @@ def _is_in(kind: type, packages: frozenset[str]) -> bool:
 
 
 def _class_of(name: str, packages: frozenset[str], base: type = object) -> type | None:
-    """A node also finds a class that a function has created. As with any name, its latest definition counts."""
+    """Find the class with this encoded name without importing anything, or return None.
+
+    With `OWN_PROGRAM`, the subclasses of `base` are searched too, which finds a class that was defined in a function.
+    As with any name, its latest definition counts.
+    """
     found = _imported(name)
     if found is not None or OWN_PROGRAM not in packages:
         return found
@@ -330,7 +344,8 @@ def _recreated(kind: type[Exception], raised: Raised, packages: frozenset[str]) 
         arguments, attributes = msgspec.msgpack.decode(raised.typed)
         packages |= set(map(_package_of, (kind, *_declared_in(kind))))
         arguments = [_untagged(each, packages) for each in arguments]
-    elif raised.arguments is None and OWN_PROGRAM in packages:  # Its text stands for the arguments.
+    # The arguments could not be encoded, so the message takes their place.
+    elif raised.arguments is None and OWN_PROGRAM in packages:
         arguments = [raised.text.partition(": ")[2]]
         attributes = {} if raised.fields is None else msgspec.msgpack.decode(raised.fields)
     else:
@@ -347,7 +362,7 @@ def _recreated(kind: type[Exception], raised: Raised, packages: frozenset[str]) 
     if raised.typed is not None:
         attributes = {name: _untagged(each, packages, error) for name, each in attributes.items()}
     for name, value in attributes.items():
-        BaseException.__setattr__(error, name, value)  # Also for slots and frozen dataclasses.
+        BaseException.__setattr__(error, name, value)  # This also works for slots and frozen dataclasses.
     return error
 
 
@@ -371,7 +386,7 @@ def _declared_in(kind: type[Exception]) -> list[type]:
 
 
 def _untagged(value: Any, packages: frozenset[str], owner: Exception | None = None) -> Any:
-    """The reverse of `_tagged`. A value of another package, or whose class has changed, becomes plain data."""
+    """Recreate a value from `_tagged`. It becomes plain data if its class is outside `packages` or has changed."""
     if not isinstance(value, list):
         return value
     name, content = value

@@ -20,8 +20,10 @@ from ...errors import ProtocolError
 _PREFIX: Final = struct.Struct("<III")
 PREFIX_BYTES: Final = _PREFIX.size
 _TLS: Final = (b"\x15\x03", b"\x16\x03")
-"""The first two bytes of a TLS alert and of a ClientHello. If a frame of the handshake starts with them, the next two are zero.
-An alert is shorter than the prefix.
+"""The first two bytes of a TLS alert and of a ClientHello, by which a peer that uses TLS is recognized.
+
+If a frame of the handshake starts with the same bytes, its next two are zero. An alert is shorter than the prefix of a
+frame, so incomplete prefixes are checked too.
 """
 
 _HTTP: Final = (b"GET ", b"HEAD", b"POST", b"PUT ", b"PRI ", b"HTTP")
@@ -41,7 +43,7 @@ def frame(header: bytes, blob: Sequence[bytes] = ()) -> list[bytes]:
 
 
 def only_header(data: bytes) -> bytes:
-    """The header, if the data is exactly one valid frame without a blob. Otherwise it is empty."""
+    """Return the header if the data is exactly one valid frame without a blob, and empty bytes otherwise."""
     header = data[PREFIX_BYTES:]
     return header if data.startswith(_PREFIX.pack(len(header), len(header), zlib.crc32(header))) else b""
 

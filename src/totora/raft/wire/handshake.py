@@ -62,29 +62,36 @@ RefusalCode: TypeAlias = Literal[
 
 
 class Hello(msgspec.Struct, frozen=True, array_like=True, tag=64):
-    """The first frame of the dialler. It identifies the dialler and the node that it wants to reach.
+    """The first frame of a connection. It identifies the dialler and the node that it wants to reach.
 
-    list_hash: the hash of the member IDs with which the node was first started. It is compared until both nodes know the ID of
-        the cluster. b"": the node was started to be added to a cluster.
+    A field with a default has that value if the dialler does not send it, as earlier releases do not.
+
+    list_hash: the hash of the member IDs with which the node was first started. It is compared until both nodes know
+        the ID of the cluster, and is empty if the node was started to be added to a cluster.
     store_id, incarnation: the ID of the data directory, and how often a node was started with it.
-    fingerprint: the fingerprint of the entry type, as the first release computes it. b"": a client that does not know the type.
-    to: the node that the dialler expects at this address; None: any node.
-    membership: the version of the latest configuration in its log. priority: its priority in elections.
-    machine_version: the latest version of the state machine that it knows; 0: it has none, or does not send it.
-    rules: see `raft.core.versions`.
-    commands: a summary of the commands, which later releases compare instead of the fingerprint. None: the dialler runs the first
-        release, or is a client without types.
-    start_id: a random number for each start, which tells processes with copies of one directory apart. 0: it sends none.
-    wall_ns: its wall clock, in nanoseconds since the epoch. 0: it sends none.
-    held_version: if it holds upgrades, its version. Then `machine_version` is 0, so that a leader of an earlier release does not
-        raise the version. Such a leader cannot raise the rules beyond its own.
-    program: the fingerprint of its program. stored_types: see `EntryTypes.stored_digest`. 0: it sends none.
-    storage: see `Release.storage_digest`. 0: it sends none.
-    declarations: what its objects declare about stored data. None: it has none, or runs release 0.4.0 or earlier.
-    interface: see `Interface.digest`. 0: it has no objects or methods, or its release does not describe them.
-    object_bits: see `EntryTypes.object_bits`. Only clients send them.
-    fixed: the `EntryTypes.fixed_digest` of its latest version. 0: its release cannot run beside one with additions.
-    has_catalog: its log has one. fixed_before: like `fixed`, for the version before its latest.
+    fingerprint: the fingerprint of the entry type, as the first release computes it. It is empty for a client that does
+        not know the type.
+    to: the node that the dialler expects at this address, or None for any node.
+    membership: the version of the latest configuration in the dialler's log.
+    priority: its leader priority.
+    machine_version: the latest version of the state machine that it knows, or 0 if it has none.
+    rules: the latest feature level that it knows (`raft.core.versions`).
+    commands: a summary of the commands, which later releases compare instead of the fingerprint. It is None for the
+        first release, and for a client without types.
+    start_id: a random number for each start, which tells processes with copies of one directory apart.
+    wall_ns: its wall clock, in nanoseconds since the epoch.
+    held_version: its version, if it holds upgrades back. Then `machine_version` is 0, so that a leader of an earlier
+        release does not raise the version. Such a leader cannot raise the feature level beyond its own.
+    program: the fingerprint of its program.
+    stored_types: a digest of the types of its objects' attributes and values (`EntryTypes.stored_digest`).
+    storage: a digest of how it stores them (`Release.storage_digest`).
+    declarations: what its objects declare about stored data, if it has objects and runs release 0.5.0 or later.
+    interface: the `Interface.digest` of its objects or methods, if it has any.
+    object_bits: a bit mask of the names of a client's transactional objects (`EntryTypes.object_bits`).
+    fixed: a checksum of the commands that cannot be added without a new version (`EntryTypes.fixed_digest`), for its
+        latest version. It is 0 if its release cannot run beside one with additions.
+    fixed_before: the same checksum for the version before its latest.
+    has_catalog: its log contains a catalog of the stored types.
     """
 
     magic: str
@@ -164,9 +171,10 @@ class Refusal(msgspec.Struct, frozen=True, array_like=True, tag=66):
     """The acceptor rejects the connection.
 
     text: the reason and the remedy, for users.
-    has_other_cluster: its log has a cluster, and the list of the dialler differs from its first list or from the current voters.
-        None: it does not say.
-    reason: see `totora.reasons`. It tells apart the cases of one code, because earlier releases cannot decode new codes.
+    has_other_cluster: the acceptor's log has a cluster, and the dialler's list of members differs from the acceptor's
+        first list or from the current voters. It is None if the acceptor does not say.
+    reason: a code from `totora.reasons`. It tells apart the cases of one `code`, because earlier releases cannot decode
+        new values of that field.
     """
 
     code: RefusalCode
@@ -183,19 +191,19 @@ class Refusal(msgspec.Struct, frozen=True, array_like=True, tag=66):
 class Local:
     """The data that a node sends about itself in a handshake, and compares with the data of other nodes.
 
-    cluster_id: the committed ID of the cluster; None: not known yet. An ID that is not committed is not used, because its leader
-        may have been replaced before the commit.
-    configuration: the latest configuration in the log, committed or not. The data directory of a member is checked as soon as it
-        is in the log.
-    link_peers: all nodes that may connect: members, nodes that may become members, and nodes that were members until recently.
-    founders: the digest of the member list with which the node was first started; b"": it has none.
+    cluster_id: the committed ID of the cluster, or None if it is not known yet. An uncommitted ID is not used, because
+        its leader may have been replaced before the commit.
+    configuration: the latest configuration in the log, committed or not. The data directory of a member is checked as
+        soon as it is in the log.
+    link_peers: all nodes that may connect: members, nodes that may become members, and recently removed ones.
+    founders: the digest of the member list with which the node was first started, or empty if it has none.
     directory_lost: its data directory was deleted, so it accepts no peers.
-    holds: it holds upgrades.
-    version_in_force: the version of the state machine in its log.
-    checks_calls: commands run once, and every leader compares each call with its own release.
-    may_add: its program and settings allow additions without marks. They also need a log that `has_catalog`.
-    history: that of its data directory; None: it has none.
-    settled_version: like `version_in_force`, for the part of its log that is known to be committed.
+    holds: it holds upgrades back (`Settings.hold`).
+    version_in_force: the version of the state machine at the end of its log.
+    settled_version: the version in the part of its log that is known to be committed.
+    checks_calls: commands run only on the leader, which compares each call with its own release.
+    may_add: its program and settings allow additions without version annotations. These also need `has_catalog`.
+    history: the migrations that have run according to its data directory, or None if that has no record of them.
     """
 
     node_id: NodeId
@@ -367,9 +375,10 @@ def _check_cluster(hello: Hello, local: Local) -> Refusal | None:
 
 
 def _migration_refusal(hello: Hello, local: Local) -> Refusal | None:
-    """A new host assumes that its migrations have run. Without a catalog in the log, only the members know better.
+    """Refuse a new node whose migrations differ from those that have run in the cluster.
 
-    A node that has entries is never refused for its migrations, because its start has compared them with its own history.
+    A new node assumes that its migrations have run. Without a catalog in the log, only the members know better. A node
+    that has entries is never refused here, because its start has compared its migrations with its own history.
     """
     is_new_host = hello.cluster_id is None and not hello.membership
     if not is_new_host or hello.has_catalog or local.has_catalog:
@@ -390,10 +399,11 @@ def _migration_refusal(hello: Hello, local: Local) -> Refusal | None:
 
 
 def _may_differ_by_additions(hello: Hello, local: Local) -> bool:
-    """Whether each node can keep what only the other has. Each then compares its own release with the catalog in the log.
+    """Whether two nodes may connect although one has commands or data that the other lacks.
 
-    Peers dial each other, so the one with the later version compares the digests. A version that is not in force may differ,
-    so that a release can be corrected (`disputed_version`).
+    Each must be able to keep what only the other has, and then compares its own release with the catalog in the log.
+    Peers dial each other, so the one with the later version compares the digests. A version that is not active yet may
+    differ, so that a release can be corrected (`disputed_version`).
     """
     if not (hello.fixed and local.may_add and (hello.has_catalog or local.has_catalog)):
         return False
@@ -415,7 +425,7 @@ def has_other_types(hello: Hello, local: Local) -> bool:
 
 
 def disputed_version(peer: Hello | Welcome, local: Local) -> int:
-    """The first version after the one in force in which an accepted peer and this node have other commands; 0: none.
+    """Return the first future version in which an accepted peer and this node have different commands, or 0.
 
     It must not come into force until one of them has the release of the other.
     """
@@ -428,9 +438,10 @@ def disputed_version(peer: Hello | Welcome, local: Local) -> int:
 def type_refusal(
     hello: Hello, node_id: NodeId, types: NodeTypes, machine_version: int, in_force: int | None = None
 ) -> Refusal | None:
-    """Compare the entry types. Returns why node `node_id` rejects the dialler; None: it does not.
+    """Compare the entry types, and return why node `node_id` rejects the dialler, or None if it accepts it.
 
-    in_force: the version of the program whose types are compared. None: the cluster is new, so it begins with the latest.
+    in_force: the version of the program whose types are compared. It is None for a new cluster, which begins with the
+        latest version.
     """
     is_client, differs = hello.role == "client", ""
     if hello.commands is not None and types.program.summary is not None:
@@ -441,7 +452,7 @@ def type_refusal(
             found = program.differs_from(hello.commands, same_version=same_version)
         else:
             found = program.differs_in_force(hello.commands, in_force, same_version=same_version)
-        # Without marks, nothing tells a client that is one edit behind from another program.
+        # Without version annotations, a client that is one edit behind cannot be told from another program.
         is_served = is_client and (not program.needs_marks or program.includes_objects_of(hello.commands))
         if found is None or is_served:
             return _value_refusal(hello.commands, values)
@@ -464,7 +475,10 @@ def type_refusal(
 
 
 def _early_client_refusal(hello: Hello, local: Local) -> Refusal | None:
-    """A client that declares an added object without `Since` would not hold its commands back until they exist."""
+    """Refuse a client that uses an object of a version that is not active yet, and declares it without `Since`.
+
+    Such a client would not hold its commands back until the cluster has them.
+    """
     needed = 1 if hello.commands is None else local.types.program.version_for(hello.commands)
     if needed <= _in_force(local):
         return None
@@ -510,6 +524,8 @@ def _check_peer(hello: Hello, local: Local, certified: frozenset[str] | None) ->
     if member is None:
         why = _no_member(hello, local)
         return Refusal("member", why.text, reason=why.reason)
+    # A member with a new data directory has forgotten its votes and entries. Under its old ID, it could vote twice in a
+    # term, or help elect a leader that lacks a committed entry.
     if member.store_id is not None and member.store_id != hello.store_id:
         return Refusal(
             "store",
@@ -527,7 +543,7 @@ def is_same_process(one: Hello | Welcome, other: Hello | Welcome) -> bool:
 def duplicate_refusal(hello: Hello) -> Refusal:
     """The refusal for a process that has a copy of the directory of a running member."""
     return Refusal(
-        "duplicate" if hello.start_id else "store",  # Releases without start IDs do not know the first code.
+        "duplicate" if hello.start_id else "store",  # Releases without start IDs cannot decode "duplicate".
         f"node {hello.node_id} is already running, and a second process has a copy of its data directory: delete the copy, "
         "and add a new member with its own id and an empty directory",
     )
@@ -575,7 +591,7 @@ def certificate_refusal(node_id: NodeId, certified: frozenset[str] | None) -> Re
 def check_welcome(
     welcome: Welcome, expected: NodeId, local: Local, certified: frozenset[str] | None
 ) -> Refusal | None:
-    """Decide whether the dialler `local` accepts the node that answered. Returns why not; None: it does."""
+    """Return why the dialler `local` rejects the node that answered, or None if it accepts that node."""
     cluster_id = local.cluster_id
     if welcome.node_id != expected:
         return Refusal("address", f"node {welcome.node_id} answers at the address of node {expected}")

@@ -158,8 +158,9 @@ class Datagram:
         )
 
     def message(self) -> Message | None:
-        """Decode the message; None: the datagram is a keepalive. Raises ProtocolError if the message is invalid, or of
-        another protocol version that is unknown here.
+        """Decode the message, or return None if the datagram is a keepalive.
+
+        Raises ProtocolError if the message is invalid, or belongs to an unknown version of the protocol.
         """
         raw = bytes(self.envelope.message)
         if raw == b"null":
@@ -175,7 +176,7 @@ class Datagram:
         return message
 
     def refusal(self) -> Refusal | None:
-        """The reason why the sender rejects the datagrams of this node; None: it accepts them. Raises ProtocolError."""
+        """Return why the sender rejects this node's datagrams, or None. Raises ProtocolError if that is invalid."""
         raw = bytes(self.envelope.refusal)
         if raw == b"null":
             return None
@@ -191,7 +192,8 @@ class Datagram:
 def encode_datagram(hello: Hello, hears: bool, content: Message | Refusal | None) -> bytes:
     """Encode a datagram. The caller must limit its size.
 
-    hears: the sender has recently received datagrams from the receiver. content: None: the datagram is a keepalive.
+    hears: the sender has recently received datagrams from the receiver.
+    content: the message or refusal to send, or None for a keepalive.
     """
     message, refusal, commands = _NULL, _NULL, hello.commands
     if isinstance(content, Refusal):

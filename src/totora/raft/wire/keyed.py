@@ -30,9 +30,11 @@ _UNORDERED: Final = frozenset((list, tuple, set, frozenset))
 
 
 class _Layout(NamedTuple):
-    """The fields of a class of records.
+    """The fields of a record class, such as a struct, a named tuple or a dataclass.
 
-    keys: their encoded names, or their positions. attributes: their names in Python. tag: the pair that names the class, if any.
+    keys: their encoded names, or their positions.
+    attributes: their names in Python.
+    tag: the key and value that name the class, if it is tagged.
     """
 
     keys: tuple[str | int, ...]
@@ -41,9 +43,10 @@ class _Layout(NamedTuple):
 
 
 def keyed_form(value: Any) -> object:
-    """A scalar for a scalar, and a short tuple for a collection or a record. The value must be one that can be encoded.
+    """Reduce an encodable value to the form whose checksum replicas compare.
 
-    Raises TypeError or ValueError if a part is known only by its encoding, and that cannot be decoded.
+    A scalar gives a scalar, and a collection or a record gives a short tuple. Raises TypeError or ValueError if a part
+    is known only by its encoding, and that cannot be decoded.
     """
     kind: Any = type(value)
     pairs: Iterable[tuple[Any, Any]]
@@ -74,7 +77,7 @@ def keyed_form(value: Any) -> object:
 
 @lru_cache(maxsize=1_024)
 def _layout_of(kind: Any) -> _Layout | None:
-    """None: the class is not a record, or only its encoding shows which fields it has.
+    """Return the fields of a record class, or None if it is no record or only its encoding shows its fields.
 
     Records are read directly, because the encoding of some is a list, in which the order would not count.
     """
@@ -95,5 +98,5 @@ def _layout_of(kind: Any) -> _Layout | None:
 def canonical_number(value: float) -> float | str:
     """The form of a float in checksums: equal numbers have equal encodings."""
     if math.isnan(value):
-        return "nan"  # Its sign depends on the processor.
+        return "nan"  # The sign of a NaN depends on the processor.
     return int(value) if value.is_integer() and abs(value) < 1 << 63 else value

@@ -12,7 +12,7 @@ RECORDS: Final = "(records)"
 TIMERS: Final = "(timers)"
 
 GROUP_MAX: Final = 256
-"""One list of effects is for at most so many proposals, and so for at most so many batches."""
+"""The maximum number of proposals, and so of batches, whose effects the leader logs as one list."""
 
 
 class KeyedCall(msgspec.Struct, array_like=True, frozen=True, tag=f"{KEYS}.once"):

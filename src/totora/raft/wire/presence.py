@@ -98,7 +98,7 @@ def discovery_hello(me: Member, types: NodeTypes) -> Hello:
 def check_discovery_hello(
     hello: Hello, node_id: NodeId, types: NodeTypes, certified: frozenset[str] | None
 ) -> Refusal | None:
-    """Decide whether node `node_id` answers a node that searches for others. Returns why not; None: it answers."""
+    """Return why node `node_id` does not answer a discovery request, or None if it answers."""
     return (
         version_refusal(hello, node_id)
         or type_refusal(hello, node_id, types, 0)
@@ -107,7 +107,7 @@ def check_discovery_hello(
 
 
 def present_of(local: Local, hello: Hello, certified: frozenset[str] | None) -> Present | Refusal:
-    """Create the answer of a running node."""
+    """Create the answer of a running node to a discovery request."""
     refusal = check_discovery_hello(hello, local.node_id, local.types, certified)
     if refusal is not None:
         return refusal

@@ -12,33 +12,46 @@ from .exceptions import Raised
 from .object_entries import KeyedCall
 
 FORMAT: Final = 1
-"""It also fixes how a seed becomes random numbers, and which idempotency keys a new one removes."""
+"""The format number of an ordinary `Recorded` entry.
+
+It also fixes how a seed becomes random numbers, and which idempotency keys a new one removes.
+"""
 
 FORMAT_WITHOUT_KEYS: Final = 2
-"""The same, for statements that run with foreign keys off (`Rule.SQL_CONNECTIONS`). Such a record is alone in its batch."""
+"""The format number of an entry whose statements run with foreign keys off (`Rule.SQL_CONNECTIONS`).
+
+Such an entry is alone in its batch.
+"""
 
 TEXT_CHARACTERS_MAX: Final = 8 << 20
-"""Once the texts of a record exceed this, they are forgotten, and the next one has the number 0. No batch holds that much."""
+"""The total length of the SQL texts that a record remembers, so that later steps can refer to them by number.
+
+Beyond it, the texts are forgotten, and the next one has the number 0. No single batch holds that much.
+"""
 
 _TAG: Final = "(recorded)"
 
 
 class Stamp(msgspec.Struct, frozen=True, gc=False):
-    """The time and the seed of a migration, in the entry of its version. As an array, it could pass for a checksum entry."""
+    """The time and the random seed with which SQL runs, so that it has the same result each time.
+
+    The stamp of a migration is in the entry of its version. It is encoded as a map, because an array could be mistaken
+    for a checksum entry.
+    """
 
     now_ms: int
     seed: bytes
     engine: str = ""
-    """The version of SQLite with which the leader has tried it."""
+    """The version of SQLite with which the leader has tried the migration."""
 
 
 class Step(msgspec.Struct, array_like=True, gc=False):
-    """A statement that may have written.
+    """A recorded SQL statement that may have written, with what other nodes need to repeat it.
 
-    sql: a number stands for a text of this record, in the order of their first use.
-    last_rowid: `last_insert_rowid()` before it. Only the leader sets that to 0 before each command.
-    rowcount: None: it has violated a constraint, which keeps its earlier rows with OR FAIL.
-    now_ms, seed: 0 and empty if it has not needed them.
+    sql: its text, or the number of an earlier text of this record, counted in the order of their first use.
+    last_rowid: `last_insert_rowid()` before the statement. Only the leader sets that to 0 before each command.
+    rowcount: its row count, or None if it violated a constraint. With OR FAIL, it then keeps its earlier rows.
+    now_ms, seed: the time and the random seed that it used. They are 0 and empty if it needed none.
     """
 
     sql: str | int
@@ -50,10 +63,14 @@ class Step(msgspec.Struct, array_like=True, gc=False):
 
 
 class Results(msgspec.Struct, array_like=True, frozen=True, gc=False):
-    """What a step needs in place of Python functions (`Rule.SQL_FUNCTIONS`).
+    """The results of the Python functions that a statement called on the leader (`Rule.SQL_FUNCTIONS`).
 
-    kinds: for each function that it may call, whether that is an aggregate. values: by a digest of the call.
-    changed_rows: a digest of its effect (`sqlite.methods.changed_rows`). None: a node needs the result of each call.
+    Other nodes use them instead of calling the functions.
+
+    kinds: for each function that the statement may call, whether it is an aggregate.
+    values: the results, by a digest of each call.
+    changed_rows: a digest of the statement's effect (`sqlite.methods.changed_rows`). If it is None, a node needs the
+        result of each call.
     """
 
     kinds: dict[str, bool]
@@ -62,19 +79,29 @@ class Results(msgspec.Struct, array_like=True, frozen=True, gc=False):
 
 
 class StepWithRowid(Step, array_like=True, gc=False):
-    """An INSERT (`Rule.CHOSEN_ROWIDS`). rowid: `last_insert_rowid()` after it. None: it has added no row."""
+    """A recorded INSERT, with the rowid that it chose on the leader (`Rule.CHOSEN_ROWIDS`).
+
+    rowid: `last_insert_rowid()` after the statement, or None if it added no row.
+    """
 
     rowid: int | None = None
 
 
 class StepWithResults(StepWithRowid, array_like=True, gc=False):
-    """Each step is decoded as this, but only one that may call a Python function is written so."""
+    """A recorded statement with the results of its Python functions.
+
+    Every step is decoded as this class, but only one that may call such a function is encoded with it.
+    """
 
     results: Results | None = None
 
 
 class NewKey(msgspec.Struct, array_like=True, frozen=True, gc=False):
-    """The first use of an idempotency key. age_ns: of the log. result_type: an encoded schema, or the number of a kept one."""
+    """The first use of an idempotency key.
+
+    age_ns: the age of the log at that time.
+    result_type: the encoded schema of the result, or the number of a schema that is already stored.
+    """
 
     key: str
     fingerprint: bytes
@@ -87,11 +114,11 @@ class _Head(msgspec.Struct, array_like=True, frozen=True, tag=_TAG):
 
 
 class Recorded(_Head, frozen=True, tag=_TAG):
-    """A call with its outcome.
+    """The log entry for a call of a SQLite method: its outcome, and the statements that other nodes repeat.
 
     engine: the leader's version of SQLite, for messages.
-    call: only for readers of the log. Empty: there was no room for it beside its error.
-    is_repeated: the outcome is that of an earlier call with the same key.
+    call: the encoded call, only for readers of the log. It is empty if there was no room for it beside its error.
+    is_repeated: the outcome is that of an earlier call with the same idempotency key.
     """
 
     engine: str
@@ -104,7 +131,10 @@ class Recorded(_Head, frozen=True, tag=_TAG):
 
 
 class LargeRecorded(Recorded, frozen=True, tag=_TAG):
-    """Each entry is decoded as this, but only one whose steps are in pieces is written so (`Rule.LARGE_RECORDS`)."""
+    """A `Recorded` entry whose steps precede it in the log, in chunks (`Rule.LARGE_RECORDS`).
+
+    Every entry is decoded as this class. For an ordinary one, `steps_checksum` is None.
+    """
 
     steps_checksum: int | None = None
 
@@ -112,12 +142,15 @@ class LargeRecorded(Recorded, frozen=True, tag=_TAG):
 _DECODE_HEAD: Final = msgspec.msgpack.Decoder(_Head).decode
 _DECODE: Final = msgspec.msgpack.Decoder(LargeRecorded).decode
 _HEAD_WITHOUT_KEYS: Final = msgspec.msgpack.encode(_Head(FORMAT_WITHOUT_KEYS))[1:]
-"""It follows the byte with the number of fields."""
+"""The bytes that identify an entry in `FORMAT_WITHOUT_KEYS`. They follow the byte with the number of fields."""
 _NO_ROOM: Final = Raised(0, "", "its request had no room for its record: send fewer calls in one request")
 
 
 def decode_recorded(payload: bytes | memoryview) -> LargeRecorded:
-    """Raises ValueError. An empty entry stands for a call for which not even an error had room."""
+    """Decode the entry of a recorded call. Raises ValueError if it is invalid or has a later format.
+
+    An empty entry stands for a failed call for which not even the error fitted into the batch.
+    """
     if not payload:
         return LargeRecorded(FORMAT, "", b"", raised=_NO_ROOM)
     if (number := _DECODE_HEAD(payload).format) not in (FORMAT, FORMAT_WITHOUT_KEYS):
@@ -145,7 +178,10 @@ def with_texts(steps: Iterable[Step]) -> Iterator[tuple[str, Step]]:
 
 
 class RecordedCalls(EntryCodec[Any]):
-    """`decode` gives readers of the log the call within an entry. `read` takes a call as it was sent."""
+    """The codec for a log of SQLite methods.
+
+    `decode` returns the call within a recorded entry, for readers of the log. `read` decodes a call as it was sent.
+    """
 
     def decode(self, payload: bytes | memoryview) -> Any:
         call = super().decode(decode_recorded(payload).call)

@@ -79,9 +79,10 @@ class RecordedFailure(CommandFailed):
 
 
 class TypedResult:
-    """The result of a command that has no annotation for it, as the leader has encoded it.
+    """The result of a command without a return annotation, as the leader has encoded it.
 
-    value: the plain data that clients get. typed: the same with its types, for a caller in the process of a node.
+    value: the plain data that clients get.
+    typed: the same with its types, for a caller in the process of a node.
     """
 
     __slots__ = ("typed", "value")
@@ -116,7 +117,7 @@ def encode_results(outcomes: Sequence[object]) -> Results:
 
 
 def encode_without_digests(outcomes: list[object]) -> Results:
-    """Like `encode_results`, but usually in one step, without further copies of a large value."""
+    """Encode outcomes, if possible in one step that skips the digests and further copies of large values."""
     try:
         return Results(len(outcomes), encode(outcomes))
     except Exception:  # An outcome is an error or cannot be encoded.
@@ -173,7 +174,7 @@ def _one_by_one(
                 value = encode(outcome)
             except Exception as reason:  # The encoder may raise anything for an object of the user.
                 if isinstance(reason, MemoryError) and digest is not _digest:
-                    raise  # The other replicas have a result.
+                    raise  # The other replicas have a result, so an error in its place would make this one differ.
                 # Replicas compare the kind of this error, but never its text.
                 text = f"the command or query succeeded, but its result cannot be sent: {reason}"
                 error = Raised(position, "builtins:TypeError", text)
@@ -203,7 +204,11 @@ def _digest(outcome: object, value: bytes) -> int:
 
 
 def _type_name(outcome: object) -> str:
-    """What earlier rules compare of a result with keys that are not text, or with a model, which was an error."""
+    """Return the name that stands in for a result in `_digest` if the result cannot be encoded in sorted order.
+
+    A result with keys that are not text counts by its type. One with a model counts as the TypeError that it caused in
+    the releases that introduced this digest.
+    """
     try:
         _ENCODE(outcome)
     except TypeError:
@@ -224,7 +229,10 @@ def _keyed_digest(outcome: object, value: bytes) -> int:
 
 
 def _canonical_digest(outcome: object, value: bytes) -> int:
-    """Before `Rule.KEYED_RESULTS`. It does not change if values or bytes change their places."""
+    """Return the digest of a result that ignores the order of items, for entries before `Rule.KEYED_RESULTS`.
+
+    It does not notice if values or bytes swap their places.
+    """
     if type(outcome) in _TEXTS:
         return zlib.crc32(value) & 0xFF
     if type(outcome) is KeptOutcome:
@@ -287,7 +295,7 @@ def decode_results(
 
 
 def split_results(results: Results) -> list[msgspec.Raw | RaftError]:
-    """Like `decode_results`, but errors stay encoded too, because creating them may run code of the user."""
+    """Split results into single outcomes, all still encoded, because creating an error may run the user's code."""
     outcomes = decode_results(msgspec.structs.replace(results, raised=()), 0, frozenset())
     for raised in results.raised:
         outcomes[raised.position] = RecordedFailure(raised)
@@ -326,7 +334,10 @@ def encode_for_client(outcomes: Sequence[object], limit_bytes: int = RESULTS_BYT
 
 
 def too_large(raised: Raised | None, size_bytes: int, limit_bytes: int) -> Exception:
-    """The error in place of an outcome. `ResultTooLarge` says that the command took effect, so it never replaces an error."""
+    """Return the error that replaces an outcome which is too large to send.
+
+    `ResultTooLarge` says that the command took effect, so a large error becomes a RemoteError instead.
+    """
     if raised is None:
         return ResultTooLarge(size_bytes, limit_bytes)
     name = raised.kind.rpartition(":")[2] or DecodeFailed.__name__

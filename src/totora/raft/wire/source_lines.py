@@ -22,11 +22,11 @@ from typing import Final
 FRAMES_MAX: Final = 8
 
 SOURCE_CHARS_MAX: Final = 256 << 10
-"""A longer file gets no digest, because compiling it would keep the node busy for too long."""
+"""The length of the longest source file that gets a digest. Compiling more would block the node for too long."""
 
 FILES_MAX: Final = 64
 FUNCTIONS_MAX: Final = 1_024
-"""The digests of so many files and functions are kept."""
+"""The numbers of files and of functions whose digests are cached."""
 
 CANDIDATES_MAX: Final = 8
 """The receiver tries this many of its modules whose path ends like that of a frame."""
@@ -36,7 +36,7 @@ _FRAME: Final = re.compile(r'  File "([^"]{1,1000}\.py)", line ([1-9][0-9]{0,8})
 
 
 def mark_of(code: CodeType) -> str:
-    """The text that follows a frame of this code. Empty: its source is not known."""
+    """Return the `[source DIGEST]` suffix for a frame of this code, or an empty text if its source is unknown."""
     try:
         return _mark(code.co_filename, code)
     except Exception:  # For example, the stack is nearly full. That must not replace the error of the user.
@@ -45,7 +45,10 @@ def mark_of(code: CodeType) -> str:
 
 @lru_cache(maxsize=FUNCTIONS_MAX)
 def _mark(file: str, code: CodeType) -> str:
-    """A deploy may have replaced the file since it was imported. So it counts only if it compiles to the code that ran."""
+    """Return the suffix with the digest of this file, or an empty text if the file does not compile to `code`.
+
+    A deploy may have replaced the file since it was imported, and the receiver would then show the wrong lines.
+    """
     digest, codes = _compiled(file)
     return f" [source {digest}]" if code in codes else ""
 
@@ -82,14 +85,17 @@ def with_source(frames: str) -> str:
 
 def _line(path: str, number: int, digest: str) -> str:
     for file in islice(_imported_files(path), CANDIDATES_MAX):
-        with suppress(Exception):  # The traceback is useful without it.
+        with suppress(Exception):  # The traceback is still useful without the source line.
             if _digest(lines := linecache.getlines(file)) == digest:
                 return lines[number - 1].strip()
     return ""
 
 
 def _imported_files(path: str) -> Iterator[str]:
-    """The name of a module would not do, because one of the two processes may run it as `__main__`."""
+    """Yield the files of the imported modules whose path ends with `path`.
+
+    Searching by module name would not do, because one of the two processes may run the module as `__main__`.
+    """
     for module in list(sys.modules.values()):
         try:
             file = object.__getattribute__(module, "__dict__")["__file__"]  # A lazy module must not load.

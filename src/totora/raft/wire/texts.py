@@ -12,7 +12,7 @@ T = TypeVar("T")
 
 
 def escaped(value: T) -> T:
-    """A text or a message, with an escape sequence in place of each lone surrogate."""
+    """Return a text or a message with an escape sequence in place of each lone surrogate."""
     found: Any = value
     if isinstance(value, str):
         found = str.encode(value, errors="backslashreplace").decode()
