@@ -19,7 +19,7 @@ from totora.sqlite.methods import space
 
 MIB = 1 << 20
 LARGE = f"INSERT INTO items VALUES (zeroblob({3 * MIB}))"
-REFUSAL = r"needs at least (\d+) MiB .* only 2 MiB"
+REFUSAL = r"needs about (\d+) MiB .* only 2 MiB"
 
 
 class Items(SqlDatabase):
@@ -155,3 +155,19 @@ def test_migration_that_does_not_fit_leaves_the_former_version(disk, serve):
 
     serve(lambda database, _: database.change("INSERT INTO items VALUES ('a')"))
     serve(upgrade, type("Items", (Items,), {"migrations": {2: LARGE}}))
+
+
+def test_change_of_the_schema_needs_room_although_it_counts_no_rows(disk, serve, monkeypatch):
+    text = "ALTER TABLE wide DROP COLUMN first"
+    monkeypatch.setattr(space, "BRIEF_NS", 0)
+
+    async def scenario(database, node):
+        await write(database, "CREATE TABLE wide (first, content)")
+        for _ in range(5):
+            await write(database, "INSERT INTO wide VALUES " + ", ".join(["(5, zeroblob(3000))"] * 200))
+        with pytest.raises(sqlite3.OperationalError, match=REFUSAL):
+            await write(database, text)
+        disk.free = 11 * MIB
+        await write(database, text)
+
+    serve(scenario, SqlDatabase)

@@ -14,15 +14,18 @@ from typing import Final
 from ...class_names import encoded_as
 from ...raft.node.node_context import NodeContext
 from ..disk.files import PAGE_BYTES, WRITER_CACHE_KIB
-from ..schema.own_tables import count_pages, count_used_pages
+from ..schema.own_tables import count_pages, count_used_pages, schema_version
 from .recording import TransactionLost
 from .store import RecordedStore
 
 SMALL_BYTES: Final = 1 << 20
-"""A write that changes less is never refused, so that users can still delete rows."""
+"""The size of a small write. One that changes less is never refused, so that users can still delete rows."""
 
 BRIEF_NS: Final = 10_000_000
-"""Statements cannot fill SQLite's cache in this time. `sqlite3` has no other sign that they have rewritten many pages."""
+"""The running time from which a write is checked although it looks small.
+
+Statements cannot fill SQLite's cache in less, and `sqlite3` has no other sign that they have rewritten many pages.
+"""
 
 _CACHE_BYTES: Final = WRITER_CACHE_KIB << 10
 
@@ -70,8 +73,9 @@ class SpaceCheck:
                     self._is_near_limit = disk.free_bytes < 2 * (needed_bytes + _CACHE_BYTES)
                     if disk.free_bytes < needed_bytes:
                         raise NoSpace(
-                            f"needs at least {ceil(needed_bytes / (1 << 20)):,} MiB more of the leader's disk, which "
-                            f"has only {disk.free_bytes >> 20:,} MiB free (free disk space, or write less at once)"
+                            f"needs about {ceil(needed_bytes / (1 << 20)):,} MiB more of the leader's disk, which "
+                            f"has only {disk.free_bytes >> 20:,} MiB free (free disk space, or change at most 250 rows "
+                            "at once)"
                         )
         if is_last and not self._is_large:  # A large write may yet be undone, and its retry must look large.
             self._store.known_pages = pages
@@ -79,10 +83,13 @@ class SpaceCheck:
     def _needed_bytes(self, writer: sqlite3.Connection, record_bytes: int, segment_bytes: int) -> int:
         """The space that the write still needs after its commit, or 0 if it is small."""
         store = self._store
-        former_pages = store.count_committed_pages()
+        former_pages = count_used_pages(store.committed)
         added_pages = max(0, count_used_pages(writer) - former_pages)
-        # SQLite does not tell which pages it has rewritten, so each changed row counts as one.
-        rewritten_pages = min(former_pages, writer.total_changes - self._first_changes)
+        # SQLite does not tell which pages it has rewritten. So all of them count after a change of the schema, which
+        # reports no rows, and otherwise one for each changed row.
+        rewritten_pages = former_pages
+        if schema_version(writer) == schema_version(store.committed):
+            rewritten_pages = min(former_pages, writer.total_changes - self._first_changes)
         changed_bytes = max(added_pages, rewritten_pages) * PAGE_BYTES
         # SQLite writes to the WAL before a commit only if its cache is full of changed pages.
         is_cache_full = store.measure_wal() > self._first_wal_bytes
