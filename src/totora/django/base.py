@@ -39,7 +39,7 @@ post_migrate.connect(after_migrate)
 
 
 class FormatCursor(Cursor):
-    """It accepts Django's placeholders, `%s` and `%(name)s`."""
+    """A cursor that accepts Django's placeholders, `%s` and `%(name)s`."""
 
     convert_query: Any = base.SQLiteCursorWrapper.convert_query
 
@@ -63,13 +63,13 @@ def _since(*version: int) -> cached_property[Any]:
 
 
 class DatabaseFeatures(features.DatabaseFeatures):
-    """Django derives these from the SQLite of this process, which executes nothing."""
+    """The features of the nodes' SQLite. Django would derive them from the SQLite of this process."""
 
     can_return_columns_from_insert = _since(3, 35)
     can_alter_table_drop_column = _since(3, 35, 5)
     supports_aggregate_order_by_clause = _since(3, 44)
-    max_query_params = 999  # That of Django 5.2. Later releases would call `getlimit`.
-    supports_json_field = True  # Django would try it in a transaction, which waits for all writers.
+    max_query_params = 999  # This is the value of Django 5.2. Later releases would call `getlimit`.
+    supports_json_field = True  # Django would test for JSON in a transaction, which waits for all writers.
     can_clone_databases = False
 
 
@@ -78,13 +78,19 @@ class DatabaseOperations(operations.DatabaseOperations):
         return ["GROUP BY TRUE"] if self.connection.get_database_version() < (3, 39) else []
 
     def _quote_params_for_last_executed_query(self, params: Iterable[object]) -> tuple[str, ...]:
-        """With DEBUG, Django would send a second statement for each one."""
+        """Quote parameters for Django's query log, with a database in memory.
+
+        With DEBUG, Django would otherwise send the cluster a second statement for each one.
+        """
         with closing(sqlite3.connect(":memory:")) as local:
             return tuple(local.execute("SELECT quote(?)", (each,)).fetchone()[0] for each in params)
 
 
 class DatabaseSchemaEditor(schema.DatabaseSchemaEditor):
-    """Each migration runs within one, also if it has only `RunPython`, or is not atomic."""
+    """A schema editor that marks its transactions as migrations, which have a longer time limit.
+
+    Django runs each migration within a schema editor, even if it has only `RunPython`, or is not atomic.
+    """
 
     def __enter__(self) -> Self:
         with ExitStack() as stack:
@@ -116,11 +122,15 @@ class DatabaseClient(BaseDatabaseClient):
 
 @cache
 def _oldest_sqlite(database: SqlDatabase, timeout_s: float) -> tuple[int, ...]:
-    """A process asks once, because Django opens a connection for each request."""
+    """Return the oldest SQLite version among the cluster's members.
+
+    The result is cached, because Django opens a connection for each request.
+    """
     connection: Any = database.connect(timeout=timeout_s)
     try:
         return tuple(connection._router.sqlite_version())
-    except ConfigurationError as error:  # `makemigrations` needs no database, but tolerates no other error.
+    # `makemigrations` works without a database, but only if connecting raises OperationalError.
+    except ConfigurationError as error:
         has_no_cluster = is_due_to(error, Reason.NO_CLUSTER)
         why = describe_no_cluster("totora.django:service") if has_no_cluster else str(error)
         raise sqlite3.OperationalError(why) from error
@@ -139,7 +149,7 @@ class DatabaseWrapper(base.DatabaseWrapper):
     def __init__(self, *arguments: Any, **options: Any) -> None:
         self._needs_rollback = False
         self._accepted_loss: Exception | None = None
-        """One after which the program itself has asked for the rollback."""
+        """The error of a lost transaction, if the program has called `set_rollback(True)` after it."""
         self._is_migrating = False
         super().__init__(*arguments, **options)
         self.settings_dict["NAME"] = self.settings_dict.get("NAME") or NO_FILE
@@ -177,7 +187,10 @@ class DatabaseWrapper(base.DatabaseWrapper):
             self.connection._identify_block(identify_block)
 
     def commit(self) -> None:
-        """`atomic` rolls back only after Django's errors. After `OutcomeUnknown`, the connection would stay unusable."""
+        """Commit the transaction, and roll back after an error that is not one of Django's.
+
+        `atomic` rolls back only after Django's errors, so `OutcomeUnknown` would leave the connection unusable.
+        """
         try:
             super().commit()
         except Error:
@@ -193,10 +206,12 @@ class DatabaseWrapper(base.DatabaseWrapper):
 
     @property
     def needs_rollback(self) -> bool:
-        """Once a statement has reported the loss of the transaction, only `set_rollback` can set this.
+        """Django's flag that the current `atomic` block must be rolled back.
 
-        With it, the outermost `atomic` would roll back and end normally. Without it, that block tries to commit, which
-        raises the cause. A lost transaction needs no such flag, because each of its statements fails anyway.
+        Once a statement has reported the loss of the transaction, only `set_rollback` can set the flag. With the flag,
+        the outermost `atomic` would roll back and end normally, which would hide the loss. Without it, that block tries
+        to commit, which raises the cause. A lost transaction needs no flag, because each of its statements fails
+        anyway.
         """
         return self._needs_rollback
 
@@ -220,14 +235,19 @@ class DatabaseWrapper(base.DatabaseWrapper):
 
     @contextmanager
     def constraint_checks_disabled(self) -> Generator[None]:
-        """`loaddata` loads its rows within this. Its transaction keeps the mark until the commit."""
+        """Disable the checks of constraints within this block, and mark its transaction as a migration.
+
+        `loaddata` loads its rows within this block. Its transaction keeps the longer time limit until the commit.
+        """
         with self._migrating(), super().constraint_checks_disabled():
             yield
 
     @contextmanager
     def _migrating(self) -> Generator[None]:
         """Mark the open transaction as a migration, and those that begin within this block."""
-        with self.cursor() as cursor:  # Its inner cursor adds nothing to the queries that tests count.
+        with (
+            self.cursor() as cursor
+        ):  # The inner cursor is used, so that tests which count queries do not see these.
             (was_marked,) = cursor.cursor.execute(f"PRAGMA {MIGRATION}").fetchone()
             cursor.cursor.execute(f"PRAGMA {MIGRATION} = ON")
         was_migrating, self._is_migrating = self._is_migrating, True

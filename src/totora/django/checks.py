@@ -15,7 +15,10 @@ from .creation import TEST_NAME
 ENGINE: Final = "totora.django"
 
 NO_FILE: Final = os.path.join(os.devnull, "totora")
-"""Django needs a `NAME`. This one cannot be opened, so a forgotten backup job fails, and saves no empty database."""
+"""The default for the setting `NAME`, which Django requires.
+
+This path cannot be opened, so a forgotten backup job fails instead of saving an empty database.
+"""
 
 
 def _aliases() -> list[str]:
@@ -23,7 +26,7 @@ def _aliases() -> list[str]:
 
 
 def second_alias() -> str | None:
-    """Why the settings are refused, if several aliases have this engine."""
+    """Return an error message if several aliases in `DATABASES` have this engine, and otherwise None."""
     if len(aliases := _aliases()) < 2:
         return None
     return (
@@ -55,7 +58,11 @@ def _uses_snapshots(options: Any) -> bool:
 
 
 def check_former_file(**_: object) -> list[Any]:
-    """It also reports a missing file, which SQLite would create. A warning would fail pipelines that passed before."""
+    """Report a `NAME` that still names a SQLite file, which a backup job might mistake for the database.
+
+    A missing file is reported too, because SQLite would create it. The level is Info, because a warning would fail
+    deployment pipelines that passed before.
+    """
     return [
         checks.Info(
             f"NAME in DATABASES[{alias!r}] names the file {name!r}, which the cluster does not use. A backup job that "

@@ -21,7 +21,7 @@ from .nodes import SqlDatabase, database
 TEST_NAME: Final = "temporary totora node"
 
 TEST_CASE_S_MAX: Final = 86_400
-"""A `TestCase` is one transaction for all its tests."""
+"""The time limit of a transaction in tests. It is long, because all tests of a `TestCase` share one transaction."""
 
 TEST_TIMEOUT_S: Final = 60.0
 """The default of the option `timeout` in tests. Their node shares the interpreter, which a busy host can pause for seconds."""
@@ -38,19 +38,21 @@ class _TestService(Service):
         atexit.register(self.node.close)  # Not every test runner destroys the database.
 
     def _configured(self) -> NoReturn:
-        """A thread or an exit handler may outlive the node."""
+        """Refuse to connect to the real cluster, for a thread or an exit handler that outlives the temporary node."""
         raise ConfigurationError("the tests have ended, and their temporary node with them")
 
 
 def _runs_pytest_django() -> bool:
-    """A site may merely import it. pytest shows since 8.2 that it runs, so an earlier one is assumed to."""
+    """Whether this process is running tests with pytest-django, which a site may also merely import. pytest sets
+    PYTEST_VERSION only since 8.2, so an earlier pytest is assumed to be running.
+    """
     if "pytest_django" not in sys.modules:
         return False
     return "PYTEST_VERSION" in os.environ or getattr(sys.modules.get("pytest"), "version_tuple", ()) < (8, 2)
 
 
 class _Choice:
-    """Between the cluster and the node of the tests, for all threads of the process."""
+    """Chooses between the real cluster and the temporary node of the tests, for all threads of the process."""
 
     def __init__(self) -> None:
         self._lock: Final = threading.Lock()
@@ -66,14 +68,14 @@ class _Choice:
         return database if tests is None else tests.machine
 
     def begin_tests(self) -> bool:
-        """Returns whether they had not begun before."""
+        """Start the temporary node unless it is running. Return whether this call has started it."""
         with self._lock:
             if is_new := self._tests is None or self._tests._test_node is None:
                 self._tests = _TestService()
             return is_new
 
     def end_tests(self) -> None:
-        """Only a program that has used the cluster before it called the tests gets it back."""
+        """Stop the temporary node. Only a process that used the real cluster before its tests can use it afterwards."""
         with self._lock:
             if self._tests is not None:
                 self._tests.node.close()
@@ -87,7 +89,10 @@ database_of_process: Final = _choice.database
 
 class DatabaseCreation(BaseDatabaseCreation):
     def test_db_signature(self) -> Any:
-        """Each test runner calls this, even if no test declares a database. Such tests would get the real one."""
+        """Switch to the temporary node, and return Django's signature of the test database.
+
+        Each test runner calls this, even if no test declares a database. Such tests would otherwise reach the cluster.
+        """
         if _choice.begin_tests():
             self.connection.close()
         return super().test_db_signature()
@@ -101,7 +106,7 @@ class DatabaseCreation(BaseDatabaseCreation):
     def destroy_test_db(
         self, old_database_name: Any = None, verbosity: int = 1, keepdb: bool = False, suffix: Any = None
     ) -> None:
-        """It ignores `keepdb`, because the temporary node would get the later writes of this process."""
+        """Stop the temporary node even with `keepdb`, because it would get the later writes of this process."""
         super().destroy_test_db(old_database_name, verbosity, False, suffix)
 
     def _destroy_test_db(self, test_database_name: str, verbosity: int) -> None:

@@ -25,23 +25,35 @@ LARGE_PATTERN_CHARACTERS: Final = 2_000
 PATTERN_CHARACTERS_MAX: Final = 10_000
 # The time limit of `regex` does not cover the following work.
 UNROLLED_CHARACTERS_MAX: Final = 250_000
-"""It writes out each repetition while it holds the GIL, and needs about 100 bytes for a character."""
+"""The maximum length of a pattern once its repetitions are written out.
+
+`regex` writes them out while it holds the GIL, and needs about 100 bytes for a character.
+"""
 LITERAL_CHARACTERS_MAX: Final = 500
-"""It prepares the search for a literal text in cubic time, also with the GIL."""
+"""The maximum length of a literal text in a pattern. `regex` prepares the search for it in cubic time, with the GIL."""
 COMPARISONS_MAX: Final = 5_000_000_000
-"""It reads its clock after 256 steps. Each may compare all characters of a repeated set with all of the text."""
+"""The limit for the character comparisons that a search may make between two checks of its timeout.
+
+`regex` reads its clock after 256 steps. Each may compare all characters of a repeated set with all of the text.
+"""
 DATE_CHARACTERS_MAX: Final = 1_000
-"""Django splits a date into an object for each word."""
+"""The maximum length of an argument of a date function, because Django makes an object for each of its words."""
 AGGREGATED_VALUES_MAX: Final = 1_000_000
-"""Django keeps them in a list."""
+"""The maximum number of values in an aggregate, because Django keeps them all in a list."""
 
 _REPETITION: Final = re.compile(r"([)}]?)(?:\{(\d+)|\+)")
 _REPEATED_SETS: Final = re.compile(r"^[^\[(]*+(.*[\])])[*+{]", re.DOTALL)
-"""Its group spans all of them. `regex` also turns a group such as `(?:a|b)` into a set."""
+"""Captures the part of a pattern that spans all its repeated character sets.
+
+Repeated groups count too, because `regex` turns a group such as `(?:a|b)` into a set.
+"""
 _EXTENSION: Final = re.compile(r"\\[NpP]\{|\\.|(\{(?![\d,]*\})|(?<=\[):)", re.DOTALL)
-"""Its group is literal for `re`. For `regex`, `{e}` would permit errors, and `[:alpha:]` would be a class."""
+"""Captures the characters that are literal for `re` but special for `regex`, so that they can be escaped.
+
+For `regex`, `{e}` would permit inexact matches, and `[:alpha:]` would be a character class.
+"""
 _FLAGS: Final = re.compile(r"\(\?(?=[\w-]*[:)])[\w-]*[xfV]")
-"""With these, the text does not show the size of a pattern."""
+"""Finds the inline flags x, f and V, with which the size of a pattern cannot be estimated from its text."""
 
 
 def _refuse(problem: str, remedy: str) -> NoReturn:
@@ -49,7 +61,10 @@ def _refuse(problem: str, remedy: str) -> NoReturn:
 
 
 def _unrolled_length(pattern: str) -> int:
-    """An upper bound, which assumes that each repeated group contains all the rest."""
+    """Return an upper bound for the length of a pattern once its repetitions are written out.
+
+    The bound assumes that each repeated group contains all the rest.
+    """
     repetitions = [(is_of_group, int(least or 1) + 1) for is_of_group, least in _REPETITION.findall(pattern)]
     of_groups = math.prod(copies for is_of_group, copies in repetitions if is_of_group)
     of_others = max((copies for is_of_group, copies in repetitions if not is_of_group), default=1)
@@ -57,7 +72,10 @@ def _unrolled_length(pattern: str) -> int:
 
 
 def _literal_length(pattern: str) -> int:
-    """An upper bound. A literal text continues past a `|` only through a group or a set."""
+    """Return an upper bound for the longest literal text in a pattern.
+
+    A literal text continues past a `|` only through a group or a set.
+    """
     longest = max(map(len, re.split(r"(?<!\\)\|", pattern)))
     return min(len(pattern), longest * (1 + 2 * (pattern.count("(") + pattern.count("["))))
 
@@ -73,12 +91,12 @@ def _compiled(pattern: str) -> regex.Pattern[str]:
     escaped = _EXTENSION.sub(lambda found: f"\\{found[1]}" if found[1] else found[0], pattern)
     compiled = regex.compile(escaped, regex.VERSION0)
     if length > LARGE_PATTERN_CHARACTERS:
-        regex.purge()  # It keeps 500 patterns of any size. With `cache_pattern=False`, it keeps all their texts.
+        regex.purge()  # `regex` caches 500 patterns of any size. With `cache_pattern=False`, it keeps all their texts.
     return compiled
 
 
 def _regexp(_original: object, pattern: str | None, text: object) -> bool | None:
-    """Django uses `re`, which has no time limit, and keeps the GIL."""
+    """Implement REGEXP with a time limit. Django's own function uses `re`, which has none, and holds the GIL."""
     if pattern is None or text is None:
         return None
     compiled, text = _compiled(pattern), str(text)
@@ -92,14 +110,14 @@ def _regexp(_original: object, pattern: str | None, text: object) -> bool | None
 
 
 def _require_product(first: object, second: object) -> None:
-    """Python multiplies a text by a number before SQLite can refuse the size."""
+    """Refuse a text and a count whose product is too long. Python would build it before SQLite could refuse it."""
     for text, count in ((first, second), (second, first)):
         if isinstance(text, str | bytes) and isinstance(count, int) and len(text) * count > ROW_BYTES_MAX:
             _refuse(f"this text would have over {ROW_BYTES_MAX:,} characters", "use a smaller number")
 
 
 def _lengthening(original: _Function, *arguments: object) -> Any:
-    """REPEAT, LPAD and RPAD multiply their last two arguments."""
+    """Call REPEAT, LPAD or RPAD, unless the product of the last two arguments would be too long a text."""
     _require_product(*arguments[-2:])
     return original(*arguments)
 
@@ -119,7 +137,9 @@ def _of_durations(original: _Function, connector: object, left: object, right: o
 def _add_number(values: list[object], value: object) -> None:
     if len(values) >= AGGREGATED_VALUES_MAX:
         _refuse(f"this aggregate has over {AGGREGATED_VALUES_MAX:,} values", "use fewer rows")
-    if isinstance(value, str | bytes):  # Django cannot compute with these, but would first keep all of them.
+    if isinstance(
+        value, str | bytes
+    ):  # Django cannot compute with texts or blobs, but would first keep all of them.
         raise TypeError
     values.append(value)
 
@@ -131,13 +151,13 @@ def _add_first(values: list[object], value: object) -> None:
 
 _HASHES: Final = ("md5", "sha1", "sha224", "sha256", "sha384", "sha512")
 _LINEAR: Final = (*_HASHES, "bitxor", "cot", "rand", "reverse", "uuidv4", "uuidv7")
-"""Their time and memory are proportional to the size of their arguments."""
+"""The functions that need no limit, because their time and memory are proportional to the size of their arguments."""
 _STEPS: Final = {
     "any_value": _add_first,
     **dict.fromkeys(("bit_and", "bit_or", "bit_xor"), _add_number),
     **dict.fromkeys(("stddev_pop", "stddev_samp", "var_pop", "var_samp"), _add_number),
 }
-"""Each aggregate of Django is a list. These replace its method `step`."""
+"""The replacement for the method `step` of each aggregate. Django's aggregates are lists that keep every value."""
 _BOUNDS: Final[dict[str, _Function]] = {
     **{f"django_{kind}_extract": _of_dates for kind in ("date", "datetime", "time")},
     **{f"django_{kind}_trunc": _of_dates for kind in ("date", "datetime", "time")},
@@ -150,7 +170,10 @@ _BOUNDS: Final[dict[str, _Function]] = {
 
 
 class _Listing(sqlite3.Connection):
-    """Collects what Django registers. It says that it has the mathematical functions, because those of SQLite must stay."""
+    """A connection that only collects the functions that Django registers.
+
+    It claims to have SQLite's mathematical functions, so that Django does not replace them.
+    """
 
     def __init__(self) -> None:
         super().__init__(":memory:")
@@ -170,7 +193,10 @@ def functions_of_django() -> dict[str, Any]:
 
 
 def _checked_functions() -> Iterator[tuple[str, _Function]]:
-    """Nodes lack a new function of Django until it is listed here. They also lack SIGN, which SQLite has."""
+    """Yield the name and the bounded version of each function of Django that the nodes provide.
+
+    A new function of Django is left out until this module lists it. SIGN is left out because SQLite has it.
+    """
     for name, original in functions_of_django().items():
         if name in _LINEAR:
             yield name, original

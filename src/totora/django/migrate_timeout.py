@@ -21,7 +21,10 @@ _usual_timeouts_ms: Final = WeakKeyDictionary[Connection, int]()
 
 
 def before_migrate(using: str, **_: Any) -> None:
-    """Django calls this and `after_migrate` for each app, and for databases of any engine."""
+    """Raise the connection's timeout to at least `TIMEOUT_MS`, until `after_migrate` restores it.
+
+    Django calls both functions for each app, and for databases of any engine.
+    """
     connection = connections[using].connection
     if isinstance(connection, Connection) and connection not in _usual_timeouts_ms:
         (usual_ms,) = connection.execute("PRAGMA busy_timeout").fetchone()

@@ -6,7 +6,10 @@ from .functions import DECLARATION
 
 
 class SqlDatabase(plain.SqlDatabase):
-    """It has the name of the default class, so both services accept the same data and clients."""
+    """A `SqlDatabase` with Django's SQL functions.
+
+    It has the name of the default class, so that both services accept the same data and clients.
+    """
 
     __totora_functions__ = DECLARATION
 

@@ -1,4 +1,7 @@
-"""The request that each thread serves, for local reads. With ASGI too, its signals and its queries share a thread."""
+"""Tracks the request that each thread serves, for local reads.
+
+With ASGI too, Django sends the signals of a request in the thread that runs its queries.
+"""
 
 # pyright: basic
 
