@@ -19,11 +19,11 @@ _LOSS: Final = "totora_loss"
 """A key in the `info` of a pooled connection. Its value says why the transaction of its last rollback was lost."""
 
 _connection_infos: Final = WeakKeyDictionary[SessionTransaction, list[dict[str, Any]]]()
-"""A session has a connection for each of its engines."""
+"""The `info` of each connection that a session's transaction uses. A session has a connection for each engine."""
 
 
 def before_rollback(pooled: Any) -> None:
-    """Remember a loss of this connection, because its rollback forgets it."""
+    """Remember why this connection's transaction was lost, if it was, because the rollback clears that error."""
     if (loss := pooled.dbapi_connection._loss) is not None:
         pooled.info[_LOSS] = str(loss)
 
@@ -36,7 +36,7 @@ def _after_begin(_: Session, transaction: SessionTransaction, connection: Connec
 
 def _after_rollback(session: Session, _: SessionTransaction) -> None:
     root = session.get_transaction()
-    if root is None:  # The program itself has ended it.
+    if root is None:  # The program itself has ended the transaction.
         return
     losses = [info.pop(_LOSS) for info in _connection_infos.get(root, ()) if _LOSS in info]
     if not losses:
@@ -45,8 +45,9 @@ def _after_rollback(session: Session, _: SessionTransaction) -> None:
     # The block then tries to commit, and SQLAlchemy raises the error of the flush as a PendingRollbackError.
     vars(root).update(_transaction_is_active=lambda: session.get_transaction() is root)
     if not isinstance(session.bind, Engine):
-        # It may use a connection of the program, also through `binds` or `get_bind`.
-        # The transaction of `engine.begin()` has neither such an event nor a method that could be replaced.
+        # The session may use a connection of the program, also through `binds` or `get_bind`. That loss can only be
+        # logged, because the transaction of `engine.begin()` has neither such an event nor a method that could be
+        # replaced.
         log_event(logging.ERROR, "session_lost_transaction", {"why": losses[0]})
 
 

@@ -16,19 +16,24 @@ from ..db.kept_rows import Row
 from .result_files import ResultFile, group_head
 
 ENCODED_BYTES_MAX: Final = RESULTS_BYTES_MAX - 4_096
-"""Of a statement with its parameters, and of an answer. The rest of a frame is for the messages around them."""
+"""The maximum encoded size of a statement with its parameters, and of an answer.
+
+The rest of a frame is for the messages around them.
+"""
 
 RESULT_BYTES_MAX: Final = 2 << 30
-"""Of the encoded rows of a read. A recursive statement may have rows without end."""
+"""The maximum encoded size of all rows of a read. A recursive statement could otherwise produce rows without end."""
 
 _ENCODE: Final = msgspec.msgpack.Encoder().encode
 
 
 class Sizes(NamedTuple):
-    """The simulator uses small ones.
+    """The sizes by which a large result is divided. The simulator uses small ones.
 
-    answer_bytes: a larger answer has its rows in a file. piece_bytes: a client fetches so much of it at a time.
-    group_bytes: a group ends after this size. Its decoded rows may need 30 times as much. The digest depends on it.
+    answer_bytes: a larger answer has its rows in a file.
+    piece_bytes: how much of that file a client fetches at a time.
+    group_bytes: a group of rows ends after this size. Its decoded rows may need 30 times as much. The file's digest
+        depends on this value.
     """
 
     answer_bytes: int = ENCODED_BYTES_MAX
@@ -39,7 +44,8 @@ class Sizes(NamedTuple):
 class Overflow(NamedTuple):
     """Where the rows of a read go if they exceed a message.
 
-    new_file: returns None if only their digest is needed. keep: gets that digest and the complete file.
+    new_file: creates the file for the rows, or returns None if only their digest is needed.
+    keep: is called with the digest and the complete file.
     """
 
     sizes: Sizes
@@ -55,9 +61,11 @@ def too_many_rows(limit_bytes: int, case: str = "") -> str:
 
 
 class Rows:
-    """It needs memory for one message and one row. Its methods raise sqlite3.DataError and NoRoomForResult.
+    """Collects and encodes the rows of a statement, with memory for only one message and one row.
 
-    overflow: None: the rows must fit into a message.
+    overflow: where rows go that exceed a message. With None, they must fit into one.
+
+    The methods raise sqlite3.DataError and NoRoomForResult.
     """
 
     def __init__(self, overflow: Overflow | None) -> None:
@@ -67,7 +75,7 @@ class Rows:
         self.is_too_large = False
         self._size_bytes = 0
         self._groups: Final[list[tuple[int, bytes]]] = []
-        """Those that are still in memory, each with its number of rows."""
+        """The encoded groups of rows that are still in memory, each with its number of rows."""
         self._output: _Output | None = None
 
     def take(self, rows: Iterator[Row]) -> None:
@@ -79,7 +87,7 @@ class Rows:
                 self._require_row(hint_bytes)
                 self._make_room(hint_bytes)
             group.append(_ENCODE(row))
-            del row  # A large one would stay in memory beside the next.
+            del row  # A large row would otherwise stay in memory beside the next.
             size_bytes += len(group[-1])
             if size_bytes >= group_bytes:
                 self._add(group, size_bytes)
@@ -116,7 +124,10 @@ class Rows:
         return output
 
     def in_message(self, encode: Callable[[msgspec.Raw], bytes]) -> bytes | None:
-        """encode: makes the message from the array of all rows. None: they do not fit, so call `in_file`."""
+        """Return a message with all rows, or None if they do not fit. In that case, call `in_file`.
+
+        encode: makes the message from the encoded array of the rows.
+        """
         if self._output is not None:
             return None
         parts = [data for _, data in self._groups]
@@ -124,7 +135,7 @@ class Rows:
         return message if len(message) <= self._sizes.answer_bytes else None
 
     def in_file(self) -> tuple[bytes, int]:
-        """Give the file to the overflow, and return its digest and its size."""
+        """Write the remaining rows into the file, pass it to `Overflow.keep`, and return its digest and its size."""
         return self._write().finish()
 
     def close(self) -> None:

@@ -14,24 +14,36 @@ from ...raft.wire.recorded import Stamp
 from .statements import Failure, Sql
 
 POLL_NS: Final = 400_000_000
-"""The leader replies within this time. A client that must wait then asks again, which shows that it is alive."""
+"""The time within which the leader replies to a step.
+
+A waiting client then asks again, which shows that it is alive.
+"""
 
 STATEMENTS_MAX: Final = 256
 MORE_BYTES_MAX: Final = 32 << 10
 """The limits for the statements that share a step, and for their answers. A follower may forward them as a datagram."""
 
 SAVEPOINTS_MAX: Final = 16
-"""So many savepoint statements may travel before another one. Their answers fit into a frame beside the largest answer."""
+"""The maximum number of savepoint statements that are sent together with the next statement.
+
+Their answers fit into a frame beside the largest answer.
+"""
 
 CHECK_KEYS: Final = Sql("COMMIT", [])
-"""Its answer has the failure that deferred foreign keys would give a commit now. The transaction stays open."""
+"""A special statement that asks the leader whether deferred foreign keys would prevent a commit now.
+
+If so, its answer has that failure. The transaction stays open.
+"""
 
 Token: TypeAlias = tuple[int, int]
 """A term and a number, which name one turn. The command of a transaction may get another turn, for example at a new leader."""
 
 
 RESERVE_NS: Final = 3_000_000_000
-"""What a writer keeps of its timeout. That is enough to wait for one further transaction until it counts as paused."""
+"""The part of its timeout that a writer never spends on a paused transaction.
+
+It is enough to wait for one further transaction until that counts as paused too.
+"""
 
 REMEDY_OF_PAUSE: Final = "for a longer pause, raise the `timeout` of all writers"
 
@@ -42,23 +54,26 @@ def affordable_wait_ns(timeout_ns: int) -> int:
 
 
 class Mode(IntEnum):
-    """How firmly a transaction keeps its turn during a pause. It only rises."""
+    """How firmly a transaction keeps its turn while its client pauses. A transaction's mode never decreases."""
 
     DEFERRED = 0
-    """It holds the write lock from its first write on."""
+    """The transaction counts as holding the write lock only from its first write on."""
     IMMEDIATE = 1
     MIGRATION = 2
 
 
 class Step(msgspec.Struct, array_like=True, frozen=True):
-    """id: that in the command of the transaction. token: of the turn that has answered its earlier steps, if any.
+    """A message from the client of a transaction to the leader.
 
-    number: counts its steps from 1. action: "ask": the leader has acknowledged this step, and owes its answer.
-        "alive": a sign of life, which has no number and ends no pause. See `Reply.expects_signs`.
+    id: identifies the transaction. Its command `transact_sql` has the same value.
+    token: identifies the turn that has answered the earlier steps, if any.
+    number: counts the steps of the transaction from 1.
+    action: "ask" polls for the answer to a step that the leader has acknowledged. "alive" is a sign of life, which has
+        no number and ends no pause; see `Reply.expects_signs`.
     stamp: the time and the seed of the statement's first execution, if this is a repetition.
-    wait_ns: for the answer, at most `POLL_NS`.
-    more: the next statements, with their stamps. The leader executes as many as it chooses, and one of 0.9.0 none.
-        It stops after an error. In a first execution, each gets the `last_rowid` of the answer before it.
+    wait_ns: how long the leader may wait for the answer before it replies, at most `POLL_NS`.
+    more: the next statements, with their stamps. The leader executes as many as it chooses, and one of 0.9.0 none. It
+        stops after an error. In a first execution, each gets the `last_rowid` of the answer before it.
     mode: a leader before 0.11.0 ignores it, so there a migration has the limits of any other transaction.
     slack_ns: what is left of `affordable_wait_ns` while it waits for its turn. A client before 0.11.0 sends none.
     """
@@ -76,19 +91,22 @@ class Step(msgspec.Struct, array_like=True, frozen=True):
 
 
 class Reply(msgspec.Struct, array_like=True, frozen=True):
-    """Without an answer, a loss or a failure, it only acknowledges the step.
+    """The leader's response to a `Step`. Without an answer, a loss or a failure, it only acknowledges the step.
 
-    token: None: the transaction waits for its turn. is_behind: other calls wait too, or have the turn.
-    answer: an encoded `Answer`. stamp: the one with which it was made. has_written: a commit has steps to record.
-    loss: why the turn has ended without a commit. The transaction may be repeated.
-    failure: the same, but a repetition would fail too.
-    has_vanished: after a loss: a node that may have been executing this step has not answered it.
-    more: the answers and stamps of the further statements that it has executed.
-    position: after a failure: how many statements of the step had succeeded.
+    token: identifies the turn. It is None while the transaction waits for one.
+    is_behind: whether other calls wait too, or have the turn.
+    answer, stamp: an encoded `Answer`, and the time and the seed with which the statement ran.
+    has_written: whether a commit would have any statements to record.
+    loss: why the turn has ended without a commit, if the transaction may be repeated.
+    failure: why it has ended without a commit, if a repetition would fail too.
+    has_vanished: with a loss, whether a node that may have been executing this step has not answered it.
+    more: the answers and stamps of the further statements that the leader has executed.
+    position: with a failure, how many statements of the step had succeeded.
     may_violate_keys: a deferred foreign key was violated after any execution within this step. See `CHECK_KEYS`.
-    expects_signs: with an answer: this leader understands signs of life, unlike one before 0.11.0.
+    expects_signs: with an answer, whether this leader understands signs of life, unlike one before 0.11.0.
     changes: what this step adds to `total_changes`. It is not in the answers, because a repetition must not compare it.
-        A leader before 0.12.0 sends none. A later one also answers a sign of life with 0, so that a client can tell them apart.
+        A leader before 0.12.0 sends none. A later one also answers a sign of life with 0, so that a client can tell
+        them apart.
     """
 
     token: Token | None = None
@@ -111,10 +129,11 @@ class Reply(msgspec.Struct, array_like=True, frozen=True):
 
 
 class Fetch(msgspec.Struct, array_like=True, frozen=True, tag="fetch"):
-    """Asks for a piece of the file of a `LargeAnswer`. The reply is that piece, or empty if the node lacks the file.
+    """A request for a chunk of a `LargeAnswer`'s file. The reply is that chunk, or empty if the node lacks the file.
 
-    offset: None: the client needs the file no longer.
-    transaction: the `id` of its steps, if any. Then the leader has the file, and otherwise the client's own node.
+    offset: where the chunk begins. None says that the client needs the file no longer.
+    transaction: the `Step.id` of the read's transaction, whose files are at the leader. If it is empty, the client's
+        own node has the file.
     """
 
     digest: bytes
@@ -123,7 +142,7 @@ class Fetch(msgspec.Struct, array_like=True, frozen=True, tag="fetch"):
 
 
 def fetch_in(body: bytes) -> Fetch | None:
-    """None: it is a step, or invalid."""
+    """Decode a message body as a `Fetch`. Return None if it is a `Step`, or invalid."""
     try:
         return _DECODE_FETCH(body) if body.startswith(_FETCH_TAG, 1) else None
     except (ValueError, RecursionError):

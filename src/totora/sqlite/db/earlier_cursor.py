@@ -13,7 +13,7 @@ if TYPE_CHECKING:
 
 
 class Cursor:
-    """Its name is in the texts of errors, which replicas compare."""
+    """The cursor of release 0.8.0. The class must keep its name, which is in error texts that replicas compare."""
 
     __slots__ = ("_cursor", "_database", "_row_factory", "_total_rowcount")
 
@@ -22,7 +22,7 @@ class Cursor:
         self._cursor: sqlite3.Cursor | None = None
         self._row_factory: RowFactory | None = None
         self._total_rowcount: int | None = None
-        """Of all statements of `executemany`."""
+        """The sum of the row counts of the last `executemany`."""
 
     def execute(self, sql: str, parameters: Parameters = (), /) -> Self:
         if self._cursor is not None:

@@ -35,7 +35,7 @@ class KeptCursor:
         return cursor
 
     def __getattr__(self, name: str) -> Any:
-        if name in self.__slots__:  # `copy` creates an object without them.
+        if name in self.__slots__:  # `copy` creates an object whose slots are still unset.
             raise AttributeError(name)
         return getattr(self._current(), name)
 

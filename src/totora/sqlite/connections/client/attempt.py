@@ -38,25 +38,30 @@ CHECK_NS: Final = 1_000_000_000
 """At this interval, a commit without an outcome checks that the cluster still answers."""
 
 APPLY_NS_MAX: Final = 3_600_000_000_000
-"""How long a commit waits while it does. Its node may have to repeat a long migration first, also that of another client.
+"""How long a commit waits for its outcome while the cluster still answers.
+
+The client's node may have to apply a long migration first, even one of another client.
 
 The commit of a migration waits until `COMMAND_S`, because the migration itself may have lasted longer than this.
 """
 
 COMMAND_S: Final = 30 * 86_400.0
-"""The timeout of a transaction's command. It never counts, because the leader limits the turn, and `timeout_s` the wait."""
+"""The timeout of a transaction's command, which is so long that it has no practical effect.
+
+The leader limits the turn, and the connection's timeout limits the wait for it.
+"""
 
 ALIVE_NS: Final = 400_000_000
 """At this interval, an open transaction sends a sign of life. The leader can miss three in a row."""
 
 WAIT_NS_MIN: Final = 100_000_000
-"""Even without a timeout, a step waits so long for its turn, because the previous entry may not be applied yet."""
+"""The shortest wait for a turn, even with a timeout of 0, because the previous entry may not be applied yet."""
 
 _UNEXPLAINED: Final = f"the leader has changed, or it was idle for too long ({REMEDY_OF_PAUSE})"
-"""The entry of a lost turn has no reason."""
+"""The explanation for a lost turn of which the client knows only the entry, which contains no reason."""
 
 _Stamped: TypeAlias = tuple[Sql, Stamp | None]
-"""A statement. It has a stamp if it is repeated."""
+"""A statement, with the time and the seed of its first execution if it is being repeated."""
 
 
 class SqlCalls(MethodOwner, Protocol):
@@ -78,22 +83,27 @@ class SqlCalls(MethodOwner, Protocol):
 
 
 def _fitting(statements: Sequence[_Stamped]) -> list[_Stamped]:
-    """Those that can share a step. A large first one travels alone."""
+    """Return the first statements that fit into one step together. A large first one travels alone."""
     sizes = takewhile(MORE_BYTES_MAX.__ge__, accumulate(len(encode(each)) for each in statements))
     return list(statements[: max(1, len(list(sizes)))])
 
 
 def backend_of(database: SqlCalls) -> Backend:
-    """That of its node or client. Raises NodeStopped and ConfigurationError."""
+    """Return the `Backend` of the node or client that has this database. Raises NodeStopped and ConfigurationError."""
     caller: Any = database.transact_sql._caller()
     backend: Backend = caller._backend()
     return backend
 
 
 class Attempt:
-    """One command, with its steps. It has no effect unless `commit` is called. Raises RaftError.
+    """A single try to run a transaction: one command `transact_sql`, and the steps of its turn.
 
-    mode: its next message tells the leader of a change. patient_until_ns: see `affordable_wait_ns`.
+    The constructor sends the command, which has no effect unless `commit` is called.
+
+    mode: the transaction's `Mode`. The next message tells the leader if it is changed.
+    patient_until_ns: until when it can afford to wait for a paused transaction; see `affordable_wait_ns`.
+
+    Raises RaftError.
     """
 
     def __init__(self, database: SqlCalls, has_foreign_keys: bool, mode: Mode, patient_until_ns: int) -> None:
@@ -105,7 +115,7 @@ class Attempt:
         self._token: Token | None = None
         self._number = 0
         self._unusual: object = NOT_SENT
-        """What `execute_directly` has got for the next step, in place of an answer."""
+        """The reply or error that `execute_directly` could not handle, with which `execute` continues."""
         self.may_violate_keys = False
         command = database.transact_sql.using(timeout_s=COMMAND_S)
         self._outcome: Final = asyncio.ensure_future(command(self._id, has_foreign_keys))
@@ -117,7 +127,13 @@ class Attempt:
         return asked(partial(self.backend.run_statement, encode(step), timeout_s))
 
     async def execute(self, statements: list[_Stamped], until_ns: int, answer_s: float) -> Reply:
-        """until_ns: the end of its wait for the turn. Raises Lost and sqlite3.Error."""
+        """Send the statements that fit into one step, and poll until the leader has answered at least the first.
+
+        until_ns: when to give up waiting for the turn.
+        answer_s: the timeout for each reply.
+
+        Raises Lost and sqlite3.Error.
+        """
         now_ns = self.backend.clock.now_ns
         step = self._next_step(statements, self._wait_ns(until_ns))
         self._number, is_repetition = step.number, step.stamp is not None
@@ -150,11 +166,11 @@ class Attempt:
     def _send_sign(self) -> None:
         if self._is_open() and not self._has_ended:
             self._schedule_sign()
-            with suppress(RaftError):  # The next step reports that.
+            with suppress(RaftError):  # The next step reports the error.
                 _ignore_error(self._send(Step(self._id, self._token, 0, "alive", mode=self.mode), ANSWER_S))
 
     async def answers_in(self, reply: Reply, answer_s: float) -> list[Answer]:
-        """Decode them, and fetch a large result. Raises Lost."""
+        """Decode the answers of a reply, and fetch the file of a large result. Raises Lost."""
         return [await fetched(self.backend, each, answer_s, self._id) for each, _ in reply.answers]
 
     def _next_step(self, statements: list[_Stamped], wait_ns: int) -> Step:
@@ -169,7 +185,10 @@ class Attempt:
         return decode_reply(outcome if isinstance(outcome, bytes) else await self._send(step, answer_s))
 
     def execute_directly(self, statements: list[_Stamped], answer_s: float) -> Reply | None:
-        """In the caller's thread, during the turn. None: call `execute`, which continues with this step."""
+        """Execute a step of the open turn in the caller's thread, without the event loop.
+
+        If this returns None, call `execute` with the same statements, which continues with this step.
+        """
         if self._own_io is None or not self._is_open():
             return None
         outcome = self._own_io.run_statement(encode(self._next_step(statements, POLL_NS)), answer_s)
@@ -202,7 +221,14 @@ class Attempt:
         raise Lost(error or _UNEXPLAINED)
 
     async def commit(self, answer_s: float) -> None:
-        """Only the committed entry tells the outcome. Raises Lost, and OutcomeUnknown."""
+        """Ask the leader to commit, and wait for the result of the transaction's command.
+
+        The leader's reply does not tell the outcome, because it is sent before the entry is replicated. Only the
+        committed entry does.
+
+        Raises Lost only if the command certainly has no effect, because the caller then repeats the transaction, and
+        would otherwise apply it twice. In any doubt, it raises OutcomeUnknown.
+        """
         if self._outcome.done() and self._outcome.exception() is None:
             raise Lost((await self._ask_for_ending(answer_s)).loss or _UNEXPLAINED)
         self._require_command()
@@ -222,12 +248,16 @@ class Attempt:
             raise Lost(error or _UNEXPLAINED, has_vanished)
 
     async def _ask_for_ending(self, answer_s: float) -> Reply:
-        """Only the leader knows why the turn has ended, and whether there was a handover."""
+        """Ask the leader why the turn has ended. Only it knows that, and whether the leadership was handed over."""
         step = Step(self._id, self._token, self._number + 1, "ask")
         return decode_reply(await self._send(step, answer_s))
 
     async def _wait_for_outcome(self, answer_s: float) -> None:
-        """Wait while the cluster answers, because only its entry can be missing then. Its node may be applying that."""
+        """Wait for the command's result while the cluster still answers, within `APPLY_NS_MAX` except for a migration.
+
+        The client's node may need long to apply the entry. With the usual timeout, a successful commit would then raise
+        OutcomeUnknown.
+        """
         now_ns = self.backend.clock.now_ns
         until_ns = now_ns() + APPLY_NS_MAX
         await self._wait(CHECK_NS)
@@ -258,7 +288,10 @@ class Attempt:
             self._outcome.remove_done_callback(wake)
 
     def end(self) -> None:
-        """Free the turn, from any thread. If this message is lost, the leader's limits do so."""
+        """Ask the leader to roll back and free the turn, without waiting. Any thread may call this.
+
+        If the message is lost, the leader's time limits end the turn.
+        """
 
         def send() -> None:
             _ignore_error(self._send(Step(self._id, self._token, 0, "rollback"), ANSWER_S))
@@ -270,12 +303,12 @@ class Attempt:
 
 
 def _is_complete(reply: Reply) -> bool:
-    """Whether it has answers, with all their rows."""
+    """Whether this reply has answers, and none of them has rows that must still be fetched."""
     return bool(reply.answer) and not is_large(reply.answers[-1][0])
 
 
 def _was_refused(request: asyncio.Future[bytes]) -> bool:
-    """Whether the turn had ended before this request for its commit, which therefore has harmed no node."""
+    """Whether the turn had ended before this commit request arrived, so that it cannot have crashed a node."""
     if not request.done() or request.cancelled() or request.exception() is not None:
         return False
     reply = decode_reply(request.result())

@@ -22,11 +22,15 @@ from ...schema.sql_text import CHECKED_CHARACTERS_MAX, quoted, select_of_columns
 from ..statements import Answer
 
 KEPT_MAX: Final = 64
-"""So many statements keep their database, because making it takes longer than the rest of a read."""
+"""The number of statements whose helper database is cached. Making one takes longer than the rest of a read."""
 
 
 class _Local(sqlite3.Connection):
-    """The database for one statement. insert, select: take its rows, and return them with their types."""
+    """A database in memory through which the rows of one statement pass, so that `sqlite3` converts them.
+
+    insert: the SQL that stores a row.
+    select: the SQL that returns the rows with their declared types.
+    """
 
     insert: str
     select: str
@@ -37,7 +41,7 @@ class _Local(sqlite3.Connection):
 
 @lru_cache(KEPT_MAX)
 def _place_for(*_key: object) -> deque[_Local]:
-    """A database is taken from here while it is used, so threads never share one."""
+    """Return the cache slot for a statement's database. A thread empties it during use, so no two share a database."""
     return deque(maxlen=1)
 
 
@@ -50,14 +54,17 @@ def select_named(names: tuple[str, ...], columns: Iterable[str]) -> str:
 def converted(
     sql: str, answer: Answer, detect_types: int, text_factory: Any, functions: Declaration
 ) -> Iterator[Any]:
-    """Its rows. As in `sqlite3`, an error of a converter is raised by the fetch."""
+    """Yield the rows of an answer, with the converters and the text factory applied.
+
+    As in `sqlite3`, an error of a converter is raised by the fetch.
+    """
     local, place = None, deque[_Local]()
     if len(sql) <= CHECKED_CHARACTERS_MAX:
         place = _place_for(sql, answer.names, detect_types, *answer.definitions)
     try:
         for rows in answer.groups():
             local = local or _taken(place) or _new_local(sql, answer, detect_types, functions)
-            # A kept database holds the text, and the last row as parameters.
+            # A cached database keeps the SQL and the last inserted row in memory, so both must be small.
             may_keep = len(sql) + sum(map(length_hint, rows[-1])) <= CHECKED_CHARACTERS_MAX
             local.text_factory = text_factory
             local.executemany(local.insert, rows)
@@ -89,7 +96,8 @@ def _new_local(sql: str, answer: Answer, detect_types: int, functions: Declarati
     functions.add_names_to(local)
     for definition in answer.definitions:
         local.execute(definition)
-    if any(SEQUENCES in text.lower() for text in (typed, *answer.definitions)):  # Only SQLite creates it.
+    # Only SQLite can create `sqlite_sequence`, which it does for a table with AUTOINCREMENT.
+    if any(SEQUENCES in text.lower() for text in (typed, *answer.definitions)):
         local.execute('CREATE TABLE "totora (counted)" (id INTEGER PRIMARY KEY AUTOINCREMENT)')
     local.execute(f'CREATE TABLE "totora (rows)" ({listed})')
     local.insert = f'INSERT INTO "totora (rows)" VALUES ({", ".join("?" * len(columns))})'

@@ -29,7 +29,7 @@ _COMPOUND: Final = re.compile(r"\b(union|intersect|except|values)\b", re.IGNOREC
 def converted_directly(
     sql: str, answer: Answer, detect_types: int, text_factory: Any, functions: Declaration
 ) -> Iterator[Any]:
-    """The same as `converted`."""
+    """Yield the same rows as `converted`, but call the converters directly where that is known to be equivalent."""
     known = sqlite3.converters
     is_usual = text_factory is str and len(sql) <= CHECKED_CHARACTERS_MAX and _AFFINITIES.isdisjoint(known)
     if not is_usual or (types := _declared_types(sql, answer.names, *answer.definitions)) is None:
@@ -54,7 +54,7 @@ def converted_directly(
 
 @lru_cache(KEPT_MAX)
 def _declared_types(sql: str, names: tuple[str, ...], *definitions: str) -> list[tuple[int, str]] | None:
-    """The positions of the columns that may have a converter, with its name. None: they are unknown."""
+    """Return the position and the declared type of each column that may have a converter, or None if unknown."""
     if "[" in "".join(names) or any(map(_COMPOUND.search, (sql, *definitions))):
         return None
     if not definitions:
@@ -64,7 +64,7 @@ def _declared_types(sql: str, names: tuple[str, ...], *definitions: str) -> list
             for definition in (*definitions, f'CREATE VIEW "totora (types)" AS {select_of_columns(sql)}'):
                 empty.execute(definition)
             found = empty.execute("SELECT cid, type FROM pragma_table_info('totora (types)')").fetchall()
-    except sqlite3.Error:  # For example, it calls a function in Python.
+    except sqlite3.Error:  # For example, the statement calls a Python function, which this database lacks.
         return None
     words = ((at, re.split("[ (]", declared)[0].upper()) for at, declared in found)
     return [(at, word) for at, word in words if word not in _AFFINITIES]

@@ -12,7 +12,10 @@ from ..statements import operational_error
 
 @encoded_as("totora.sqlite.connections.transaction:_Lost")
 class Lost(Exception):
-    """An attempt has ended without an effect. The text says why. has_vanished: see `Reply`."""
+    """An attempt has ended without an effect, so its transaction may be repeated. The text says why.
+
+    has_vanished: whether a node was lost while it may have been executing the statement.
+    """
 
     def __init__(self, why: object = "", has_vanished: bool = False) -> None:
         super().__init__(why)
@@ -30,7 +33,10 @@ def locked(detail: str = "") -> Exception:
 
 
 def error_for(what: str, cause: object) -> Exception:
-    """The error of a request without an effect. Programs repeat only a locked database, so that is each cause that may pass."""
+    """Make the sqlite3.OperationalError for a request that has had no effect.
+
+    Programs retry only after "database is locked", so each transient cause is reported as that.
+    """
     if isinstance(cause, NotAppended | Lost):
         return with_reason(locked(f": {what}: {cause}"), reason_of(cause))
     return with_reason(operational_error(f"{what}: {cause}"), reason_of(cause))

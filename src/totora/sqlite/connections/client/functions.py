@@ -1,4 +1,7 @@
-"""`Functions`: those that a connection has defined or changed. The nodes lack that code, so each use must fail."""
+"""`Functions`: tracks the SQL functions and collations that a connection has defined or changed.
+
+The nodes lack that code, so each use must fail.
+"""
 
 from __future__ import annotations
 
@@ -22,7 +25,7 @@ _OF_OTHER_BUILDS: Final = re.compile(
     r"|concat(_ws)?|format|if|jsonb\w*|median|octet_length|percentile\w*|soundex|string_agg|timediff|unhex"
     r"|unistr\w*|unixepoch|json_error_position|json_pretty|bm25|highlight|matchinfo|offsets|snippet"
 )
-"""The SQLite of the nodes may have these, even if that of this process does not."""
+"""Matches the functions that the SQLite of the nodes may have, even if that of this process does not."""
 
 _MISSING: Final = re.compile(
     r"(?:no such|unknown|arguments to) (function|collation)(?: sequence)?:? (.+?)(?:\(\))?$"
@@ -39,7 +42,7 @@ _OLD_NODE: Final = "a node of totora 0.9.0 cannot check whether this statement u
 
 @cache
 def _functions_of_sqlite() -> frozenset[tuple[str, int]]:
-    """Each name with its number of arguments, which is negative if that may vary."""
+    """Return the name of each built-in function with its number of arguments, which is negative if that may vary."""
     with closing(sqlite3.connect(":memory:")) as empty:
         return frozenset(empty.execute("SELECT name, narg FROM pragma_function_list"))
 
@@ -68,7 +71,10 @@ class Functions:
         self._reasons[kind, name.lower()] = _IN_PYTHON.format(kind, name)
 
     def guarded(self, text: str) -> str:
-        """The text for `Sql`. It excludes only functions that a node may have, because SQLite itself refuses the others."""
+        """Return the text for `Sql`: the statement, its PRAGMA flags, and the functions that it must not use.
+
+        Only functions that a node may have are listed, because SQLite itself refuses the others.
+        """
         # The node must refuse a null character, as `sqlite3` does. The space keeps it from beginning a separator.
         own = text.replace("\0", "\0 ")
         if self._pragmas.flags and not only_reads(statement_of(text)):
@@ -84,7 +90,7 @@ class Functions:
         return excluded
 
     def explained(self, text: str, answer: Answer) -> Answer:
-        """The answer to `guarded(text)`, with the reason why it has failed."""
+        """Return the answer to `guarded(text)`, with a clearer error if it has failed for a function or a flag."""
         if answer.failure is None:
             return answer
         reason, error = None, answer.failure.text

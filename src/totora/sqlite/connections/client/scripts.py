@@ -36,7 +36,10 @@ class ScriptTarget(Protocol):
 
 
 def texts_of(script: str) -> Iterator[str]:
-    """Its statements. A byte-order mark would hide a trigger from `statements_of`, and an INSERT from `rowcount`."""
+    """Yield the statements of a script, without leading whitespace and byte-order marks.
+
+    Such a mark would hide a trigger from `statements_of`, and an INSERT from `rowcount`.
+    """
     end = 0
     for each in statements_of(script.replace("\ufeff", " ")):
         start, end = end, end + len(each)
@@ -44,7 +47,10 @@ def texts_of(script: str) -> Iterator[str]:
 
 
 def answers_to(connection: ScriptTarget, texts: Sequence[str]) -> Iterator[Answer]:
-    """One for each statement. Raises the first error; `statements_before` tells how many it has left without an answer."""
+    """Execute the statements of a script, and yield an answer for each.
+
+    Raises the first error. `statements_before` tells how many statements before the failed one were undone with it.
+    """
     words = list(map(first_word_of, texts))
     done, count = 0, STATEMENTS_MAX
     while done < len(texts):
@@ -59,7 +65,9 @@ def answers_to(connection: ScriptTarget, texts: Sequence[str]) -> Iterator[Answe
         try:
             answers = connection._execute_group(group)
         except sqlite3.Error as error:
-            if not is_open:  # It has also undone the statements before it.
+            if (
+                not is_open
+            ):  # The error has also undone the earlier statements of the group, which SQLite would keep.
                 yield from answers_to(connection, group[: statements_before(error)])
             raise
         yield from map(Answer.checked, answers)
@@ -69,7 +77,10 @@ def answers_to(connection: ScriptTarget, texts: Sequence[str]) -> Iterator[Answe
 
 
 def _group_of(texts: Sequence[str], words: list[str], is_open: bool) -> Sequence[str]:
-    """Those that travel with the first. A read outside of a transaction must not wait for writers, or keep them waiting."""
+    """Return the first statements that can share a round trip.
+
+    A read outside of a transaction travels alone, because it must not wait for writers, or keep them waiting.
+    """
     for number, word in enumerate(words):
         is_lone_read = not is_open and word not in _WRITES and only_reads(statement_of(texts[number]))
         if is_lone_read or word in CONTROL_WORDS:

@@ -22,14 +22,16 @@ T = TypeVar("T")
 
 @dataclass(slots=True)
 class InTransaction:
-    """savepoints: their names, in lower case. None stands for BEGIN.
+    """The state of a connection between BEGIN and the commit or rollback.
 
-    transaction: it exists from the first statement on.
-    snapshot: it answers the statements until the leader has answered one.
-    block: returns where Django has begun it in a GET or HEAD request. That learns whether this run `tries_to_write`.
-    locked_ns: when it has last taken or renewed the write lock beside its snapshot; None: it has no such lock.
+    savepoints: the names of the open savepoints, in lower case. None stands for BEGIN.
+    transaction: runs the statements at the leader. It exists from the first statement on.
+    snapshot: answers reads from the local file, until the leader has answered a statement.
+    block: returns the `atomic` block that has begun the transaction in a GET or HEAD request of Django. At the end,
+        that block remembers `tries_to_write`.
+    locked_ns: when the write lock was last taken or renewed beside the snapshot, or None without such a lock.
     unsent: savepoint statements that travel with the next statement. A commit does not need them.
-    doubt: why it cannot go on, if `transaction` does not know. Each use raises that until the rollback.
+    doubt: why the transaction cannot go on, if `transaction` does not know. Each use raises it until the rollback.
     """
 
     savepoints: list[bytes | None]
@@ -45,7 +47,7 @@ class InTransaction:
 
     @property
     def loss(self) -> Exception | None:
-        """The error that each statement and the commit will raise; None: it can go on."""
+        """The error that each statement and the commit will raise, or None if the transaction can go on."""
         return self.doubt or (None if self.transaction is None else self.transaction.error)
 
     def raise_mode(self, mode: Mode) -> None:
@@ -54,9 +56,13 @@ class InTransaction:
             self.transaction.raise_mode(self.mode)
 
     def wait(self, step: Callable[[], T], doubt: Exception) -> T:
-        """Run a step. doubt: for later uses, if a signal or a cancellation keeps its outcome from the program.
+        """Run a statement or the commit, and leave the transaction unusable if that is interrupted.
 
-        A signal can also come just after the step. So the doubt is set first, and after a success the caller removes it.
+        doubt: the error for later uses, if a signal or a cancellation keeps the outcome from the program. Without it,
+            the program could commit a statement that it believes has failed.
+
+        A signal can also come just after the step. So the doubt is set first, and after a success the caller removes
+        it.
         """
         self.doubt = doubt
         try:

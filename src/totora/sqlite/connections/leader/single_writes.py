@@ -27,7 +27,10 @@ from ..statements import SMALL_BYTES, Sql, Written, answer_of
 from ..steps import encode
 
 BRIEF_NS: Final = 100_000_000
-"""The client's timeout is only meant for the wait, so a statement must not use much of it."""
+"""The time limit of a single write.
+
+The client's timeout is meant for waiting, so the statement must use little of it.
+"""
 
 
 class _Command(msgspec.Struct, array_like=True):
@@ -42,7 +45,11 @@ _DECODE: Final = msgspec.msgpack.Decoder(_Command).decode
 
 
 class SingleWrites:
-    """state: the thread may read a later one than its group has, but that group is not appended."""
+    """Executes the command `_write_sql` at the leader.
+
+    state: Raft's state. The machine's thread may see a later term in it than that of the running group of calls, but
+        such a group is not appended.
+    """
 
     def __init__(self, state: State, data: RecordedData, database: SqlDatabase) -> None:
         self._state: Final = state
@@ -50,13 +57,15 @@ class SingleWrites:
         self._database: Final = database
 
     def run(self, blank: Recorded, call: bytes, conditions: Conditions, room_bytes: int) -> Entry:
-        """See `RecordedData.runners`."""
+        """Execute or decline a call of `_write_sql`, and return its entry. This is one of `RecordedData.runners`."""
         try:
             command = _DECODE(call)
         except (ValueError, RecursionError) as error:
             raise InvalidRequest(f"the leader cannot decode this statement: {error!s:.200}") from None
         term = self._state.current_term
-        # A session repeats a command at one leader after another. It may have ended the former one, so that must count.
+        # A client resends a command to each new leader, so a write that crashes its node could crash them all. Only the
+        # leader of the term that the client names runs it. Any other declines, and reports whether its predecessor
+        # vanished, so that the client can count the lost nodes.
         may_run = command.term == term and self._state.log.summary.rules >= Rule.SINGLE_WRITES
         if may_run and command.sql.is_single_write:
             entry = self._try(blank, command, conditions, room_bytes)
@@ -69,7 +78,10 @@ class SingleWrites:
     def _try(
         self, blank: Recorded, command: _Command, conditions: Conditions, room_bytes: int
     ) -> Entry | None:
-        """None: it was undone. Raises CommandInterrupted."""
+        """Execute the write and return its entry, or None if it was undone and must be declined.
+
+        Raises CommandInterrupted if it has used up the whole time limit of a command.
+        """
         is_late = conditions.new_limit()
         is_long = conditions._replace(timeout_ns=min(BRIEF_NS, conditions.timeout_ns)).new_limit()
 
@@ -81,7 +93,9 @@ class SingleWrites:
         try:
             return executing(self._database, partial(self._data.run_command, record, conditions))
         except (TransactionLost, NoRoom, Exception):  # `end_call` reports a failure of the storage.
-            if is_late():  # SQLite cannot interrupt every statement. It must not get that time again.
+            if (
+                is_late()
+            ):  # SQLite cannot interrupt every statement, and a retry would block the leader again.
                 raise CommandInterrupted("it did not end within command_timeout_s") from None
             return None
 

@@ -18,24 +18,30 @@ from ..database import TRANSACT
 from ..steps import REMEDY_OF_PAUSE, Mode, affordable_wait_ns
 
 PAUSE_NS: Final = 2_000_000_000
-"""A shorter pause counts as work. That is well below the usual timeout of the other writers."""
+"""The length from which a pause is long, and may cost a transaction its turn.
+
+A shorter pause counts as work. The value is well below the usual timeout of the other writers.
+"""
 
 MIGRATION_PAUSE_NS: Final = 60_000_000_000
-"""A migration keeps its turn through such a pause, whoever waits."""
+"""The longest pause through which a migration keeps its turn, whoever waits."""
 
 MIGRATION_NS: Final = 3_600_000_000_000
-"""The time limit of a marked migration with the default settings."""
+"""The default time limit of a transaction that is marked with `PRAGMA totora_migration`."""
 
 
 class TimeLimits:
-    """Those of one turn. The machine's thread sets `has_written` and `changes_schema`, and calls `is_exceeded`."""
+    """Measures the work and the pauses of one turn, and decides when it has taken too long.
+
+    The machine's thread sets `has_written` and `changes_schema`, and calls `is_exceeded`.
+    """
 
     def __init__(self, clock: Clock, settings: Settings, mode: Callable[[], Mode]) -> None:
         self._now_ns: Final = clock.awake_ns
         self._settings: Final = settings
         self._began_ns = self._now_ns()
         self._paused_ns: int | None = None
-        """When its pause began; None: it works."""
+        """When the current pause began, or None while the transaction works."""
         self._mode: Final = mode
         self.has_written = False
         self.changes_schema = False
@@ -44,7 +50,8 @@ class TimeLimits:
         self._paused_ns = self._now_ns()
 
     def end_pause(self) -> None:
-        # If it had lost its turn meanwhile, its repetition would get a new limit too.
+        # A transaction that loses its turn in a long pause gets the whole time limit again for its repetition. One that
+        # has kept its turn must not fare worse, so its limit restarts too.
         if self.is_in_long_pause:
             self._began_ns = self._now_ns()
         self._paused_ns = None
@@ -74,11 +81,14 @@ class TimeLimits:
         return f"{setting}, which is {limit_ns / 1e9:g} s"
 
     def is_exceeded(self) -> bool:
-        """Whether it has worked beyond its limit. A pause counts only once it has turned out to be short."""
+        """Whether the transaction has worked beyond its time limit. A pause counts only once it has proved short."""
         return self._now_ns() - self._pause_ns - self._began_ns >= self._limit()[0]
 
     def loss_in_pause(self, slacks_ns: Iterable[int]) -> str:
-        """Why it must give way now; empty: it need not. slacks_ns: how much longer each waiting writer can wait."""
+        """Return why the paused transaction must lose its turn now, or an empty text if it may keep it.
+
+        slacks_ns: how much longer each waiting writer can afford to wait.
+        """
         if not self.is_in_long_pause:
             return ""
         if self._now_ns() - self._began_ns >= self._limit()[0]:
@@ -101,7 +111,7 @@ def slacks_of_calls(works: Iterable[Work], now_ns: int) -> Iterator[int]:
         for numbers, timeout_ns in work.timeouts(proposal.sequence + work.appended):
             call = work.calls[numbers[0] - proposal.sequence]
             if TRANSACT in work.names and name_of_call(call) == TRANSACT:
-                continue  # The timeout of that command says nothing. The steps of its transaction have the real one.
+                continue  # A transaction's real timeout is in its steps, and not in its command.
             if waited_ns < timeout_ns:
                 # Other proposals carry only the longest timeout of their client.
                 yield affordable_wait_ns(timeout_ns) - waited_ns if proposal.is_divisible else 0

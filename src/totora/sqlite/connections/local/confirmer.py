@@ -1,4 +1,4 @@
-"""`Confirmer`: tells the workers of this host when the node's file is current. It never waits for one."""
+"""`Confirmer`: tells the worker processes of this host when the node's file is current. It never waits for a worker."""
 
 from __future__ import annotations
 
@@ -34,15 +34,25 @@ WORKERS_MAX: Final = 1_024
 CONFIRM_S: Final = 1.0
 
 WAL_PAUSE_NS: Final = 5_000_000_000
-"""Reads that overlap keep SQLite from reusing the WAL. So they fall back for this time whenever a full one has grown."""
+"""For how long local reads are refused whenever a WAL beyond its limit has grown.
+
+Reads that overlap without a gap would keep SQLite from ever reusing the WAL.
+"""
 HELD_WAL_BYTES: Final = 64 << 20
 """A full WAL is reported while a reader keeps this much of it from being copied into the file."""
 _MARK: Final = "reads.used"
-"""An empty file, once the node has had a worker. Only such a node reports its WAL, and a worker may outlive its process."""
+"""The name of an empty file that shows that the node has had a worker.
+
+Only such a node reports a WAL that a reader holds. The fact is on disk, because a worker may outlive the node's
+process.
+"""
 
 
 class Confirmer(Observer):
-    """It runs on the event loop. doubt: returns why the state must not be read, as words after "its node"; None: it may."""
+    """Serves the Unix socket on which workers ask whether the node's file is current. It runs on the event loop.
+
+    doubt: returns why the file must not be read, as words that follow "its node", or None if it may.
+    """
 
     def __init__(
         self,
@@ -61,14 +71,18 @@ class Confirmer(Observer):
         self._has_had_worker = False
         self._listener: socket.socket | None = None
         self._file: Changes | None = None
-        """The one with which all present workers were greeted."""
+        """The open database file that was named in the greeting of all connected workers."""
         self._workers: Final[set[socket.socket]] = set()
         self._asking: Final[dict[socket.socket, LogIndex | None]] = {}
-        """With the index that the file must reach, once the leader has told it."""
+        """The workers that await a confirmation, each with the index to apply first, once the leader has told it."""
         self._wal_bytes = self._held_bytes = self._paused_until_ns = 0
 
     def start(self) -> None:
-        """The node runs without a socket if it cannot have one. Its workers then fall back, and log that."""
+        """Listen for workers, if the variable `LOCAL_DATA` names this node's data directory.
+
+        If the socket cannot be opened, the node runs without it. Its workers then read through the cluster, and log
+        that.
+        """
         disk = self._ports.disk
         with suppress(OSError):
             if isinstance(disk, RealDisk) and os.path.samefile(disk.path, os.environ.get(LOCAL_DATA, "")):
@@ -89,7 +103,10 @@ class Confirmer(Observer):
     # -- doubts
 
     def review(self) -> str | None:
-        """Withdraw all confirmations if the file must not be read, or is another one. Returns why it must not."""
+        """Withdraw all confirmations if the file must not be read, or has been replaced.
+
+        Return why it must not be read, or None if it may.
+        """
         if self._listener is None:
             return "has stopped"
         file = self._machine.__totora_file__()

@@ -16,23 +16,31 @@ from ....raft.system.clock import now_ns
 VALID_NS: Final = 100_000_000
 
 next_moment: Final = count(1).__next__
-"""Orders the events of all threads without a clock."""
+"""Returns an increasing number, a *moment*, which orders the events of all threads without a clock."""
 
 _last_answer = object()
-"""It is no moment, because a slow thread could replace a later moment by its own."""
+"""A marker that is replaced at each answer of the cluster to this process.
+
+It is no number from `next_moment`, because a slow thread could overwrite a later number with its own.
+"""
 
 
 def note_answer() -> None:
-    """The cluster has answered a connection of this process, with or without the option. The file may lack that state."""
+    """Invalidate all earlier confirmations, because the cluster has answered a connection of this process.
+
+    The local file may still lack the state of that answer, so a local read could miss the process's own write.
+    Connections without `read="local"` call this too.
+    """
     global _last_answer
     _last_answer = object()
 
 
 @dataclass(slots=True)
 class Request:
-    """One of Django, or a transaction of SQLAlchemy.
+    """A request of Django or a transaction of SQLAlchemy, whose local reads can share a confirmation.
 
-    uses_snapshots: its deferred transactions begin without a turn. first_read: the moment of that; 0: there was none.
+    uses_snapshots: whether its deferred transactions begin on a local snapshot, without a turn.
+    first_read: the value of `next_moment` at its first read, or 0 before that.
     """
 
     uses_snapshots: bool = False

@@ -16,7 +16,7 @@ from .freshness import Question, next_moment
 from .protocol import CONFIRM, GREETING_BYTES_MAX, Greeting, open_socket
 
 ANSWER_S: Final = 0.25
-"""A node that needs longer is late, and the leader would probably be faster."""
+"""The timeout for each answer of the local node. If it needs longer, the leader would probably be faster."""
 
 _LATE: Final = "its node is late"
 
@@ -27,7 +27,7 @@ class Unusable(Exception):
 
 
 class NodeSocket:
-    """Raises Unusable and OSError."""
+    """A worker's connection to the node of its host. The constructor raises Unusable and OSError."""
 
     def __init__(self, directory: str) -> None:
         self.directory: Final = directory
@@ -49,11 +49,12 @@ class NodeSocket:
 
     def confirm(self, first_read: int) -> None:
         """Return once the file is current enough for a read of the request with this `first_read`."""
-        # The answers to methods bypass `note_answer`.
+        # The results of `@command` and `@query` methods bypass `note_answer`. So if the class has any, an earlier
+        # confirmation could predate this process's own write, and is never reused.
         if self._confirmed.covers(first_read) and not self.greeting.has_methods:
             return
         arrival = next_moment()
-        # The holder may be the code that a signal handler has interrupted.
+        # Without a timeout, a signal handler that reads would deadlock if it has interrupted the lock's holder.
         if not self._asking.acquire(timeout=2 * ANSWER_S):
             raise Unusable(_LATE)
         try:
@@ -83,7 +84,7 @@ class NodeSocket:
 
     def _poll(self, *, for_data: bool) -> bool:
         if sys.platform != "win32" and (descriptor := self._socket.fileno()) >= 0:
-            poll = select.poll()  # Threads cannot share one.
+            poll = select.poll()  # Threads cannot share a poll object.
             poll.register(descriptor, select.POLLIN if for_data else select.POLLHUP)
             return bool(poll.poll(ANSWER_S * 1_000 if for_data else 0))
         return True

@@ -25,29 +25,38 @@ from .reader import Purpose, Reader
 PAUSE_NS: Final = 1_000_000_000
 """After a failure, all reads fall back for this time."""
 FAILURES_MAX: Final = 3
-"""The reason is logged after more failures in a row. An election causes fewer."""
+"""The number of failures in a row above which their reason is logged. An election causes fewer."""
 IDLE_READERS_MAX: Final = 32
 WATCH_S: Final = 0.25
 
 READ_SHARE: Final = 0.1
-"""Of the node's time limit. A longer read starts again at the leader, which decides whether it fails. A snapshot gets all."""
+"""The share of the node's time limit that a local read gets. A snapshot gets the whole limit.
+
+A longer read starts again at the leader, which decides whether it fails.
+"""
 
 
 class Pool:
-    """Any thread may use it."""
+    """Lends connections to the node's file, once the node has confirmed that it is current. Any thread may use it."""
 
     def __init__(self) -> None:
         self._node: NodeSocket | None = None
         self._idle: Final[list[Reader]] = []
         self._lent: Final[dict[Reader, int]] = {}
-        """With their deadlines."""
+        """The readers that are in use, each with the time at which it is interrupted."""
         self._begin_process()
 
     def _begin_process(self) -> None:
         self._lock = threading.RLock()
-        """It is not held during a read or a confirmation. The garbage collector may end a snapshot in its holder."""
+        """Protects the pool's fields. It is not held during a read or a confirmation.
+
+        It is reentrant, because the garbage collector may end a snapshot in the thread that holds it.
+        """
         self._has_inherited = self._node is not None or bool(self._lent)
-        """A child inherits SQLite's records of its locks, but not the locks. So even its new connections would lack them."""
+        """Whether this process was forked while its parent used the file, which rules out local reads.
+
+        A child inherits SQLite's records of its locks, but not the locks. So even its new connections would lack them.
+        """
         self._is_watching = False
         self._failures = self._paused_until_ns = 0
         self._logged: set[str] = set()
@@ -58,7 +67,7 @@ class Pool:
         return self._paused_until_ns > 0 and now_ns() < self._paused_until_ns
 
     def take(self, cluster_id: bytes, purpose: Purpose, first_read: int) -> Reader | None:
-        """A reader whose file is current enough. None: fall back."""
+        """Lend a reader whose file is current enough, or return None if the read must go through the cluster."""
         # A server such as uWSGI forks without telling Python.
         if self._process != this_process():
             self._begin_process()
@@ -77,7 +86,7 @@ class Pool:
             if reader is not None:
                 reader.interrupt()
                 self.give_back(reader)
-            # The TimeoutError of a signal handler has no number, and must reach the program.
+            # The TimeoutError of a signal handler has no errno, and must reach the program.
             if isinstance(error, OSError) and error.errno is not None:
                 self._pause(f"it cannot use the node in {os.environ.get(LOCAL_DATA)}: {error.strerror}")
             elif isinstance(error, Unusable | sqlite3.Error):
@@ -112,7 +121,7 @@ class Pool:
             raise Unusable("a read would block all greenlets of gevent")
         self._start_watching()
         self._node = self._node or NodeSocket(os.path.abspath(directory))
-        # SQLite would give a new connection the WAL's index of such a reader.
+        # While a reader of replaced files is open, SQLite would give a new connection that reader's index of the WAL.
         if any(each.node.greeting.inodes != self._node.greeting.inodes for each in self._lent.copy()):
             raise Unusable("it still reads former files of its node")
         if self._node.greeting.cluster_id == cluster_id:
@@ -122,11 +131,13 @@ class Pool:
         return None
 
     def give_back(self, reader: Reader) -> None:
-        """End its read transaction."""
+        """End a reader's transaction, and keep the reader for reuse or close it."""
         reader.end_transaction()
         with self._lock:
             if reader.failure is not None:
-                self._failures = FAILURES_MAX  # Reads of other tables may succeed in between.
+                self._failures = (
+                    FAILURES_MAX  # Log it at once, because reads of other tables would reset the count.
+                )
                 self._pause("it has failed to read the file of its node: run `totora check-file`")
             if reader.node is self._node and not reader.is_interrupted and len(self._idle) < IDLE_READERS_MAX:
                 self._idle.append(reader)

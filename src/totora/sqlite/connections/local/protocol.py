@@ -25,13 +25,21 @@ CONFIRM: Final = b"?"
 GREETING_BYTES_MAX: Final = 8_192
 
 PROCESS: Final = os.urandom(16)
-"""Names this process and its forks, which share SQLite's records of open files. An ID may recur in another container."""
+"""A random name for this process and its forks, which share SQLite's records of open files.
+
+A process ID would not do, because it may recur in another container.
+"""
 
 _ADDRESS_BYTES_MAX: Final = 103
 
 
 class Greeting(msgspec.Struct, frozen=True):
-    """functions: the Python functions of its SQL. inodes: see `Changes`. has_methods: its class has calls beyond SQL."""
+    """The node's first message to a worker, from which the worker decides whether it can read the file.
+
+    functions: the names of the Python functions that the node provides for SQL.
+    inodes: identify the files of the database; see `Changes`.
+    has_methods: whether the node's class has commands or queries besides those for connections.
+    """
 
     cluster_id: bytes
     process: bytes
@@ -43,7 +51,10 @@ class Greeting(msgspec.Struct, frozen=True):
 
 
 def open_socket(directory: str, use: Callable[[socket.socket, str], None]) -> socket.socket:
-    """A socket that does not block. use: binds or connects it to the address in this data directory. Raises OSError."""
+    """Open a non-blocking Unix socket for the address in this data directory. Raises OSError.
+
+    use: binds or connects the socket to that address.
+    """
     if sys.platform == "win32":
         raise OSError(errno.ENOSYS, posix_refusal("this option"))
     else:
@@ -51,7 +62,7 @@ def open_socket(directory: str, use: Callable[[socket.socket, str], None]) -> so
         opened = None
         try:
             address = os.path.join(directory, SOCKET_NAME)
-            # Only Linux has this short name. Elsewhere, such a directory has no socket.
+            # A path that is too long for a socket is shortened through /proc. That works only on Linux.
             if len(os.fsencode(address)) > _ADDRESS_BYTES_MAX:
                 address = f"/proc/self/fd/{descriptor}/{SOCKET_NAME}"
             opened = socket.socket(socket.AF_UNIX)
