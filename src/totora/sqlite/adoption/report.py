@@ -12,12 +12,13 @@ OnProgress: TypeAlias = Callable[[str, float], None]
 
 @dataclass(slots=True)
 class Report:
-    """rows: the number of copied rows, by table.
+    """The result of checking and copying an existing SQLite file.
 
-    version: that of the tables after the migrations.
-    checksum: of the rows and the scripts. It does not depend on the pages of the file, or on what is in its WAL.
+    rows: the number of copied rows, by table.
+    version: the version of the tables after the migrations.
+    checksum: covers the rows and the scripts. It does not depend on the pages of the file, or on what is in its WAL.
     problems: a sentence with a remedy for each reason why no cluster can start from the file.
-    warnings: the same for what does not prevent that.
+    warnings: a sentence for each finding that does not prevent the start.
     """
 
     rows: dict[str, int] = field(default_factory=dict[str, int])

@@ -29,7 +29,7 @@ _DECODE: Final = msgspec.msgpack.Decoder(tuple[Any, ...]).decode
 
 
 class KeptRows:
-    """An iterator in place of a cursor. Its methods raise OSError.
+    """The unread rows of a cursor, in memory or in a temporary file. Its methods raise OSError.
 
     error: why the cursor has ended early. It is raised only if the command reads that far.
     """

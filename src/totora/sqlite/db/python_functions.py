@@ -13,10 +13,12 @@ from typing import Any, Final, NamedTuple, NoReturn
 
 
 class Declaration(NamedTuple):
-    """functions: by their names in lower case, which SQLite must lack. A class with `step` and `finalize` is an aggregate.
+    """The Python functions that a class provides for SQL.
 
-    Each must end quickly, or raise sqlite3.NotSupportedError with the reason.
-    if_missing, if_stored: the advice if a node lacks one, and if an index, a check or a generated column uses one.
+    functions: the functions by their names in lower case, which SQLite must lack. A class with `step` and `finalize` is
+        an aggregate. Each must end quickly, or raise sqlite3.NotSupportedError with the reason.
+    if_missing: the advice for the user if a node lacks one of them.
+    if_stored: the advice if an index, a check or a generated column uses one.
     """
 
     functions: Mapping[str, Callable[..., Any]] = {}
@@ -29,7 +31,7 @@ class Declaration(NamedTuple):
         return {name: isinstance(function, type) for name, function in self.functions.items()}
 
     def add_names_to(self, connection: sqlite3.Connection) -> None:
-        """For a connection that compiles statements, but does not run them."""
+        """Register the names without their code, on a connection that compiles statements but does not run them."""
         for name, is_aggregate in self.kinds.items():
             create: Any = connection.create_aggregate if is_aggregate else connection.create_function
             create(name, -1, None)
@@ -39,7 +41,7 @@ NO_FUNCTIONS: Final = Declaration()
 
 
 class PythonFunctions:
-    """Those of one connection.
+    """Registers the declared Python functions on one connection, and calls them for SQLite.
 
     refuse: gets the reason for a refusal, and raises an error.
     require_time: raises an error once the statement must end. SQLite notices that only between rows.
@@ -57,7 +59,7 @@ class PythonFunctions:
         self._refuse: Final = refuse
         self._require_time: Final = require_time
         self.kinds: Final[dict[str, bool]] = {}
-        """Of all that the connection has. A record may add one that this node does not declare."""
+        """Whether each registered function is an aggregate. A record may add one that this node does not declare."""
         self._register(declaration.kinds)
 
     def _register(self, kinds: Mapping[str, bool]) -> None:
@@ -81,7 +83,9 @@ class PythonFunctions:
         self._require_time()
         try:
             return function(*arguments)
-        except sqlite3.NotSupportedError as error:  # SQLite would replace its text.
+        except (
+            sqlite3.NotSupportedError
+        ) as error:  # SQLite would replace the error's text with a generic one.
             self._refuse(str(error))
 
 

@@ -29,16 +29,19 @@ from .flushing import Flushing
 _KEPT: Final = "former"
 """The directory with the last file that was set aside. Earlier ones are not kept, because a cause may recur every minute."""
 _MARK: Final = "set-aside"
-"""An empty file, because the disk may be full."""
+"""The name of the file that marks the database as unusable. It is empty, because the disk may be full."""
 _BEGIN: Final = f"{OWN}BEGIN IMMEDIATE"
 _DATA_VERSION: Final = f"{OWN}PRAGMA data_version"
 _START_BYTES: Final = 2 * PAGE_BYTES
-"""The header of the file and its first table, which has the index of the last command."""
+"""How much of the file's beginning is compared to notice an overwrite.
+
+It covers the header and the first table, which has the index of the last command.
+"""
 
 
 def mark_as_wrong(path: Path) -> None:
-    """No later opening uses this database. Raises OSError."""
-    with suppress(FileNotFoundError):  # It was removed with its directory.
+    """Durably mark this database as unusable, so that the next opening sets it aside. Raises OSError."""
+    with suppress(FileNotFoundError):  # The database was removed with its directory.
         path.with_name(_MARK).touch()
         sync_directory(str(path.parent))
 
@@ -48,12 +51,16 @@ def is_marked_as_wrong(path: Path) -> bool:
 
 
 def set_aside_if_wrong(path: Path) -> None:
-    """No connection may be open. After a crash, the next call continues. Raises OSError."""
+    """Move the database and its WAL into the directory `_KEPT`, if `mark_as_wrong` has marked it.
+
+    No connection may be open. After a crash, the next call continues. Raises OSError.
+    """
     if not is_marked_as_wrong(path):
         return
     if path.exists():
         kept = path.with_name(_KEPT)
-        if (kept / path.name).exists():  # Otherwise it may have the WAL of this file already.
+        # Without a database, the directory may hold this file's WAL from a move that a crash has interrupted.
+        if (kept / path.name).exists():
             shutil.rmtree(kept)
         kept.mkdir(exist_ok=True)
         for name in (f"{path.name}-wal", path.name):
@@ -75,13 +82,19 @@ class _Written(NamedTuple):
 
 
 def _is_later(found_ns: int, known_ns: int) -> bool:
-    """Whether it is later by more than rounding explains: to seconds, milliseconds, or else microseconds or a float."""
+    """Whether `found_ns` is later than `known_ns` by more than the rounding of a file's time explains.
+
+    Other programs round that time to seconds, milliseconds or microseconds, or store it as a float.
+    """
     unit_ns = next((each for each in (10**9, 10**6) if found_ns % each == 0), 10**3)
     return found_ns >= known_ns + unit_ns
 
 
 class Changes:
-    """Watches an open database. Its checks raise FileChanged, always the same one, and LocalFailure."""
+    """Watches an open database for changes by other programs.
+
+    After a change, the checks raise FileChanged, always the same object. They raise LocalFailure if the storage fails.
+    """
 
     def __init__(self, path: Path, flushing: Flushing) -> None:
         self._path: Final = path
@@ -89,19 +102,19 @@ class Changes:
         self._name: Final = str(path)
         self._wal_name: Final = f"{path}-wal"
         self._shm_name: Final = f"{path}-shm"
-        """Without this file, other programs would share neither locks nor `data_version` with the node."""
+        """The WAL's index. If it were removed, other programs would share neither locks nor `data_version` with us."""
         self.inodes: Final = tuple(os.stat(name).st_ino for name in (path, self._wal_name, self._shm_name))
-        """Of the file, its WAL and the index of that."""
+        """The inode numbers of the database, its WAL and the WAL's index, when they were opened."""
         self.wal_bytes = 0
-        """At the last check."""
+        """The size of the WAL at the last check."""
         self.held_bytes = 0
         """The part of the WAL that a reader has kept the last copy from writing to the file. The `Copier` sets it."""
         self._written = self._look()
-        """None: the node may be writing the file."""
+        """The file as the node's last write has left it. It is None during such a write, or if that is unknown."""
         self._wal_bytes_min = 0
         self._writer: sqlite3.Connection | None = None
         self._data_version = 0
-        """That of `_writer`. It changes with each commit of another connection."""
+        """The last `PRAGMA data_version` of `_writer`. It changes with each commit of another connection."""
         self._found: FileChanged | None = None
 
     @property
@@ -109,10 +122,12 @@ class Changes:
         return self._found is not None
 
     def check_files(self) -> None:
-        """SQLite would continue with files that were deleted or overwritten."""
+        """Check that no other program has removed, replaced or overwritten the files. SQLite would not notice that."""
         if self._found is not None:
             raise self._found
-        written = self._written  # It is read before and after, because another thread may make a copy.
+        written = (
+            self._written
+        )  # This is read again below, because another thread may copy the WAL meanwhile.
         try:
             file, wal, shm = os.stat(self._name), os.stat(self._wal_name), os.stat(self._shm_name)
         except FileNotFoundError:
@@ -131,12 +146,16 @@ class Changes:
         self._wal_bytes_min = min(wal.st_size, KEPT_WAL_BYTES)
 
     def begin_transaction(self, writer: sqlite3.Connection, other: sqlite3.Connection | None = None) -> None:
-        """Take the lock for writing, and make all checks. other: it takes the lock in place of the writer."""
+        """Begin a write transaction, and check for changes by other programs.
+
+        other: a connection that begins the transaction in place of `writer`.
+        """
         self.check_files()
         try:
             (other or writer).execute(_BEGIN)
         except sqlite3.Error as error:
-            if code_of(error) == sqlite3.SQLITE_BUSY:  # If the node stopped, it would miss that commit.
+            # Another program is writing. If the node merely stopped, its next start would miss that commit.
+            if code_of(error) == sqlite3.SQLITE_BUSY:
                 self._report("locked")
             raise failure_of(self._path, error) from error
         self.check_commits(writer)
@@ -151,7 +170,10 @@ class Changes:
             self.accept_commits(writer)
 
     def check_commits(self, writer: sqlite3.Connection) -> None:
-        """writer: the connection that makes all commits of the node."""
+        """Check that no other connection has committed since the last check.
+
+        writer: the connection that makes all commits of the node.
+        """
         try:
             ((version,),) = writer.execute(_DATA_VERSION)
         except sqlite3.Error as error:
@@ -161,7 +183,11 @@ class Changes:
         self._writer, self._data_version = writer, version
 
     def accept_commits(self, writer: sqlite3.Connection) -> None:
-        """The writer has failed, or another connection of the node may have reset the WAL. Both look like a commit."""
+        """Take the present `data_version` as the node's own, so that `check_commits` does not report it.
+
+        Call this after the writer has failed, or another connection of the node may have reset the WAL. Both look like
+        another program's commit.
+        """
         self._writer = None
         with suppress(LocalFailure):
             self.check_commits(writer)
@@ -171,7 +197,10 @@ class Changes:
 
     @contextmanager
     def copy(self) -> Generator[None]:
-        """The node writes the file only in such a block, in any thread. The next check still finds an earlier change."""
+        """Count the file's changes during this block as the node's own. Any thread may use this.
+
+        The node writes the file only in such a block. The next check still finds a change from before it.
+        """
         if self._is_changed(self._written):
             yield
             return
@@ -182,22 +211,26 @@ class Changes:
             self._written = self._look()
 
     def _is_changed(self, written: _Written | None) -> bool:
-        """A reader such as `cpio -a` puts back the time that it has seen, which may be rounded, or outdated by then.
+        """Whether the file has a later time or other first bytes than after the node's last write.
 
-        `cp -p` of an earlier copy sets such a time too, but changes the first bytes.
+        An earlier time alone is no change: a reader such as `cpio -a` puts back the time that it has seen, which may be
+        rounded, or outdated by then. `cp -p` of an earlier copy sets such a time too, but changes the first bytes.
         """
         if written is None or (found := self._look()) is None:
             return False
         return _is_later(found.time_ns, written.time_ns) or written.start not in (None, found.start)
 
     def _look(self) -> _Written | None:
-        with suppress(OSError):  # The next check reports it.
+        with suppress(OSError):  # `check_files` reports such an error.
             if IS_POSIX:  # Windows updates the time of an open file at any later moment.
                 return _Written(os.stat(self._name).st_mtime_ns, self._flushing.read_start(_START_BYTES))
         return None
 
     def _report(self, action: str, *, is_wal_stale: bool = False) -> NoReturn:
-        """is_wal_stale: it belongs to the former file, and would ruin the present one."""
+        """Mark the database as unusable, and raise FileChanged.
+
+        is_wal_stale: remove the WAL too, because it belongs to the former file, and would ruin the present one.
+        """
         try:
             mark_as_wrong(self._path)
             if is_wal_stale:

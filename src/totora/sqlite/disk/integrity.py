@@ -13,7 +13,10 @@ from ..schema.own_tables import OWN
 from ..schema.sql_text import quoted
 
 NULL_REPORT: Final = "NULL value in "
-"""SQLite 3.45.1 also says this of each row that is older than a NOT NULL column whose default is a float."""
+"""The beginning of the report of SQLite's checks for a NULL in a NOT NULL column.
+
+SQLite 3.45.1 also says this falsely, of each row that is older than a NOT NULL column whose default is a float.
+"""
 
 _NO_MEMORY: Final = re.compile(
     rf"unable to get the page\. error code=({sqlite3.SQLITE_NOMEM}|{sqlite3.SQLITE_IOERR_NOMEM})\b"
@@ -37,14 +40,20 @@ def check_pages(connection: sqlite3.Connection, pragma: str) -> str:
 
 
 def true_reports(connection: sqlite3.Connection, pragma: str) -> Generator[str]:
-    """Any number of false ones may come first. Only a check of the whole file can continue after 100 reports."""
+    """Check the whole file with this PRAGMA, and yield its reports, without the false ones (`NULL_REPORT`).
+
+    Any number of false ones may come first. Only a check of the whole file can continue after 100 reports.
+    """
     is_false = cache(partial(_is_false, connection))
     with closing(connection.execute(f"{OWN}PRAGMA {pragma}({_ALL_REPORTS})")) as rows:
         yield from (each for (each,) in rows if not is_false(each))
 
 
 def _is_false(connection: sqlite3.Connection, report: str) -> bool:
-    """Whether it names a NULL that no row has. For IS NULL, SQLite would trust the constraint, and read nothing."""
+    """Whether this report names a NULL that no row has.
+
+    The search uses `typeof`, because for IS NULL, SQLite would trust the constraint, and read nothing.
+    """
     searches = [
         f"SELECT 1 FROM {quoted(table)} NOT INDEXED WHERE typeof({quoted(column)}) = 'null' LIMIT 1"
         for table, column in connection.execute(_REPORTED_COLUMNS, (NULL_REPORT, report)).fetchall()

@@ -14,7 +14,7 @@ from .files import LOCK_TIMEOUT_S
 
 _MODE_OFFSET: Final = 18
 _WAL_MODE: Final = b"\2"
-"""See https://sqlite.org/fileformat.html#file_format_version_numbers."""
+"""The byte of a file's header that shows WAL mode (https://sqlite.org/fileformat.html#file_format_version_numbers)."""
 
 DAMAGED: Final = "it is damaged ({}): use another copy, or save what is left with `sqlite3 FILE .recover`"
 _NEEDS_RECOVERY: Final = (
@@ -30,7 +30,7 @@ _MESSAGES_AT_FIRST: Final = _MESSAGES | {
     sqlite3.SQLITE_READONLY: _NEEDS_RECOVERY,
     sqlite3.SQLITE_CANTOPEN: _NEEDS_RECOVERY,
 }
-"""After the first read, these codes concern a copy or a temporary file."""
+"""The messages for errors of the first read. Later, the two further codes concern a copy or a temporary file."""
 
 
 @contextmanager

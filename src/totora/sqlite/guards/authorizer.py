@@ -45,7 +45,7 @@ _TABLE_IS_SECOND: Final = (
 
 
 def refusal_of_action(action: int, first: str, second: str, database: str) -> str | None:
-    """Why this action is refused; None: it is allowed.
+    """Return why this action of a statement is refused, or None if it is allowed.
 
     first, second: its details in lower case, as https://sqlite.org/c3ref/c_alter_table.html lists them.
     """
@@ -70,14 +70,21 @@ def refusal_of_action(action: int, first: str, second: str, database: str) -> st
 
 
 def refusal_of_function(name: str, rules: int) -> str | None:
-    """For what `functions` cannot replace. A change of the rules sets PRAGMAs, after which SQLite compiles all again."""
+    """Return a refusal for a SQL function that the module `functions` cannot replace, or None.
+
+    This may depend on the feature level, because changing that sets PRAGMAs, after which SQLite compiles all cached
+    statements again.
+    """
     if name == "fts3_tokenizer" and rules >= Rule.SQLITE_BUILDS:
         return f"{name}() is refused, because it takes and returns addresses in memory"
     return None
 
 
 def _table_of(action: int, first: str, second: str) -> str:
-    """The table that an action uses; empty: none. Dropping a table also counts as deleting from it."""
+    """Return the table that an action uses, or "" if there is none.
+
+    Dropping a table also counts as deleting from it.
+    """
     if action in _ROW_ACTIONS:
         return first
     return second if action in _TABLE_IS_SECOND else ""

@@ -32,7 +32,7 @@ _REFUSED: Final = {
     "fts3_tokenizer": _PASS_VALUE,
     "fts5_source_id": _PASS_VALUE,
 }
-"""Each function, and what to do instead."""
+"""The SQL functions whose results differ between replicas, each with advice on what to do instead."""
 
 TIME_POSITIONS: Final = {
     "date": 0,
@@ -54,10 +54,10 @@ _DETERMINISTIC: Final = 0x800
 
 
 class Functions:
-    """The replaced functions of one connection.
+    """Replaces the SQL functions of one connection whose results may differ between replicas.
 
     refuse: gets the reason for a refusal, and raises an error.
-    rules: those of the current command.
+    rules: the feature level of the current command.
     """
 
     def __init__(self, connection: sqlite3.Connection, refuse: Callable[[str], NoReturn]) -> None:
@@ -82,7 +82,7 @@ class Functions:
     def _exists(self, name: str) -> bool:
         try:
             self._call_original(name, (None, None))
-        except sqlite3.OperationalError:  # It came with a later version of SQLite.
+        except sqlite3.OperationalError:  # This SQLite is older than the function.
             return False
         return True
 
@@ -100,7 +100,10 @@ class Functions:
 
 
 def refusal_of_call(name: str, arguments: Sequence[object], *, may_draw: bool = False) -> str | None:
-    """Why a command may not call this function; None: it may. may_draw: it may use the clock and random numbers."""
+    """Return why a command must not call this SQL function with these arguments, or None if it may.
+
+    may_draw: whether the command may use the clock and random numbers.
+    """
     if may_draw and name.startswith(("random", "current_")):
         return None
     if name in _REFUSED:

@@ -10,10 +10,10 @@ from ..schema.own_tables import OWN
 from ..schema.sql_text import CHECKED_CHARACTERS_MAX
 
 LONG_CHARACTERS_MAX: Final = 1 << 20
-"""Of all long statements in the cache. Each needs several times the size of its text."""
+"""The maximum total length of the long statements in the cache. Each needs several times its size in memory."""
 
 _PLACES: Final = 128
-"""The default of `cached_statements`."""
+"""The number of statements that `sqlite3` caches, which is its default for `cached_statements`."""
 
 
 class StatementCache:
@@ -22,15 +22,18 @@ class StatementCache:
         self._long: Final[set[str]] = set()
 
     def note(self, sql: str) -> None:
-        """This statement is next."""
+        """Count a statement that is about to run. If it is long and new, first empty a cache that is too large."""
         if len(sql) > CHECKED_CHARACTERS_MAX and sql not in self._long:
             self.limit()
             self._long.add(sql)
 
     def limit(self) -> None:
-        """`sqlite3` cannot clear its cache, so empty statements take all places."""
+        """Empty the cache if its long statements exceed `LONG_CHARACTERS_MAX`.
+
+        `sqlite3` cannot clear its cache, so empty statements take all places.
+        """
         if self._long and sum(map(len, self._long)) > LONG_CHARACTERS_MAX:
-            with suppress(sqlite3.Error, MemoryError):  # After an interruption, a later call does it.
+            with suppress(sqlite3.Error, MemoryError):  # After an interruption, a later call tries again.
                 for number in range(_PLACES):
                     self._connection.execute(f"{OWN}/* {number} */")
                 self._long.clear()

@@ -17,7 +17,7 @@ CHECK_INTERVAL_S: Final = 0.05
 
 
 class Watchdog:
-    """Its thread runs only while there are queries.
+    """Interrupts a connection once its query is abandoned. Its thread runs only while there are queries.
 
     has_interrupted: whether the current query was interrupted.
     """
@@ -25,9 +25,9 @@ class Watchdog:
     def __init__(self, connection: sqlite3.Connection) -> None:
         self._connection = connection
         self._lock = threading.Lock()
-        """A query cannot end between its check and its interruption, which would then hit the next one."""
+        """Keeps a query from ending between its check and its interruption, which would then hit the next one."""
         self._is_abandoned: Callable[[], bool] | None = None
-        """Of the current query; None: there is none."""
+        """Returns whether the current query must be interrupted. It is None between queries."""
         self._is_watching = False
         self._was_used = False
         """Whether a query has begun since the last check. A busy node must not start a thread after each check."""
@@ -46,7 +46,10 @@ class Watchdog:
             self._was_used = True
 
     def end_query(self) -> bool:
-        """Returns whether it was interrupted. SQLite forgets an interruption as soon as all cursors are closed."""
+        """Stop watching the current query, and return whether it was interrupted.
+
+        SQLite forgets an interruption as soon as all cursors are closed.
+        """
         with self._lock:
             self._is_abandoned = None
             has_interrupted, self.has_interrupted = self.has_interrupted, False

@@ -30,11 +30,14 @@ The suffix alone would not do: with some options a module needs fewer tables, an
 """
 
 _TOKENS_MAX: Final = 16
-"""These reach the second column."""
+"""How many tokens of a CREATE TABLE are read. They suffice to reach the second column of an implicit table."""
 
 
 def implicit_among(statements: Iterable[str]) -> set[str]:
-    """The statements that create such tables. After VACUUM, they come before that of their virtual table."""
+    """Return the statements among these that create a table which SQLite would create by itself.
+
+    Their order does not matter, because after VACUUM they come before the statement of their virtual table.
+    """
     second_columns: dict[str, str | tuple[str, ...]] = dict.fromkeys(_OF_SQLITE, "")
     tables: list[tuple[str, str, str]] = []
     for statement in statements:
@@ -55,11 +58,14 @@ def implicit_among(statements: Iterable[str]) -> set[str]:
 
 
 def without_implicit_tables(script: str) -> str:
-    """The other statements, in the same lines. This changes only scripts that would fail."""
+    """Remove the statements that create implicit tables from a script, and keep the line numbers of the others.
+
+    This changes only scripts that would fail.
+    """
     script = script.removeprefix("\ufeff")
     try:
         statements = list(statements_of(script))
-    except ValueError:  # Running it reports the wrong character with its line.
+    except ValueError:  # Running the script reports the wrong character with its line.
         return script
     # After one of these, a name may have stood for two tables. `.schema` prints none of them.
     if any(next(tokens_of(each), "") in ("drop", "alter", "rollback") for each in statements):

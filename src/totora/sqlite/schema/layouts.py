@@ -37,7 +37,7 @@ class Layout(NamedTuple):
 
 
 def has_sequences(connection: sqlite3.Connection) -> bool:
-    """The file of a node always has that table. Another one gets it with its first AUTOINCREMENT."""
+    """Whether `sqlite_sequence` exists. A node's file always has it, and any other from its first AUTOINCREMENT on."""
     return bool(connection.execute("SELECT 1 FROM sqlite_master WHERE name = ?", (SEQUENCES,)).fetchall())
 
 

@@ -8,7 +8,10 @@ from contextlib import contextmanager, suppress
 from typing import Final, NamedTuple
 
 KEY_TABLES: Final = ("totora (keys)", "totora (outcomes)", "totora (result types)")
-"""Only a class with methods has these (`methods.keys`). Unlike the others, they are in snapshots and comparisons."""
+"""The tables for idempotency keys and their outcomes.
+
+Only a class with methods has these (`methods.keys`). Unlike the others, they are in snapshots and comparisons.
+"""
 
 OWN_TABLES: Final = frozenset(("totora_state", "totora_results", "totora_rowid", *KEY_TABLES))
 
@@ -19,7 +22,7 @@ OWN: Final = "/* totora */ "
 _DEFINITIONS: Final = (
     "CREATE TABLE totora_state (id PRIMARY KEY, applied_index, version, scripts_checksum, last_rowid, owner) WITHOUT ROWID",
     "CREATE TABLE totora_results (first_index INTEGER PRIMARY KEY, data BLOB) WITHOUT ROWID",
-    # It stays empty. With AUTOINCREMENT, every replica has `sqlite_sequence`, whichever tables were dropped.
+    # This table stays empty. Its AUTOINCREMENT gives every replica `sqlite_sequence`, whichever tables were dropped.
     "CREATE TABLE totora_rowid (id INTEGER PRIMARY KEY AUTOINCREMENT)",
 )
 
@@ -39,7 +42,7 @@ class Position(NamedTuple):
 
 
 class OwnTables:
-    """Reads and writes these tables through one connection. Raises sqlite3.Error."""
+    """Reads and writes totora's own tables through one connection. Its methods raise sqlite3.Error."""
 
     def __init__(self, connection: sqlite3.Connection) -> None:
         self._connection = connection
@@ -80,7 +83,10 @@ class OwnTables:
 
     @contextmanager
     def keeping_last_rowid(self) -> Generator[None]:
-        """For inserts of totora. This needs no savepoint, which SQLite refuses during a statement with RETURNING."""
+        """Restore `last_insert_rowid()` after this block, so that the user does not see totora's own inserts.
+
+        This needs no savepoint, which SQLite refuses during a statement with RETURNING.
+        """
         last_rowid = self.execute("SELECT last_insert_rowid()").fetchone()
         yield
         self.execute("INSERT INTO totora_rowid VALUES (?)", last_rowid)

@@ -10,9 +10,9 @@ from itertools import islice, pairwise
 from typing import Final, NamedTuple
 
 CHECKED_STATEMENTS_MAX: Final = 256
-"""The number of statements whose check is remembered."""
+"""The number of statements whose analysis is cached."""
 CHECKED_CHARACTERS_MAX: Final = 8 << 10
-"""The check of a longer statement is not remembered. It usually contains its values, and comes only once."""
+"""The longest statement whose analysis is cached. A longer one usually contains its values, and comes only once."""
 SHOWN_CHARACTERS_MAX: Final = 60
 
 _TOKENS_WITH: Final = r"""
@@ -33,14 +33,17 @@ _TOKEN: Final = re.compile(
 _EARLY_TOKEN: Final = re.compile(
     _TOKENS_WITH.format(unclosed=r"""['"`[]""", parameter=r"[:@] [\w$\x80-\U0010ffff]+"), _TOKEN.flags
 )
-"""For entries before `Rule.SQLITE_PARAMETERS`, which `is_early` stands for."""
+"""The tokenizer for entries before `Rule.SQLITE_PARAMETERS`. The argument `is_early` selects it."""
 
 # Early releases of Python 3.11 keep the position of a failed lookahead within `*+`, so this has none.
 _SIMPLE_STATEMENT: Final = re.compile(
     r"""(?: [^;'"`\[/\-:@$\#]++ | '[^']*+' | "[^"]*+" | -[0-9] )*+ ;""", re.VERBOSE
 )
 _SIMPLE_BEGINNING: Final = re.compile(r"[ \t\r\n]*+([A-Za-z]++) ")
-"""These two match only usual text, without comments and parameters. They save most of the time that `_TOKEN` needs for a dump."""
+"""Shortcuts that find the end and the first word of a statement without comments and named parameters.
+
+They save most of the time that `_TOKEN` needs for a dump.
+"""
 
 _OPTIONS: Final = frozenset(
     ("columnsize", "detail", "languageid", "matchinfo", "notindexed", "order", "prefix", "tokenize")
@@ -97,7 +100,10 @@ def normalized(sql: str) -> str:
 
 
 def names_in(sql: str) -> frozenset[str]:
-    """All that may be a name, in lower case. That includes texts, because SQLite also accepts a name in single quotes."""
+    """Return all tokens without their quotes, in lower case, because any of them may be a name.
+
+    That includes texts, because SQLite also accepts a name in single quotes.
+    """
     return frozenset(map(unquoted, tokens_of(sql)))
 
 
@@ -126,7 +132,10 @@ def with_prefix(sql: str, names: Set[str], prefix: str, is_early: bool = False) 
 
 
 def with_backticks(sql: str) -> str:
-    """Replace double quotes. SQLite reads them as a text if no column has that name, but never does so with backticks."""
+    """Turn double quotes into backticks, so that a wrong name is an error.
+
+    SQLite reads a name in double quotes as a text if no column has it, but never does so with backticks.
+    """
 
     def replace(token: re.Match[str]) -> str:
         text = token[0]
@@ -139,12 +148,12 @@ def with_backticks(sql: str) -> str:
 
 
 def without_quoted(sql: str) -> str:
-    """Each quoted text or name becomes as many quotation marks as it has characters."""
+    """Blank out each quoted text or name with as many single quotes as it has characters."""
     return _TOKEN.sub(lambda token: "'" * len(token[0]) if token.lastgroup == "quoted" else token[0], sql)
 
 
 def without_tables(sql: str, tables: Iterable[str]) -> str:
-    """A SELECT for which `sqlite_master` lacks these tables. Any other statement stays as it is."""
+    """Rewrite a SELECT so that it does not see these tables in `sqlite_master`. Any other statement stays as it is."""
     if first_word_of(sql) != "select":
         return sql
     statement = statement_of(sql)
@@ -210,7 +219,10 @@ def select_of_columns(sql: str) -> str:
 
 
 def changed_table(tokens: Iterable[str]) -> str | None:
-    """The token with its name; None: the statement only reads. tokens: without the contents of a WITH clause."""
+    """Return the token that names the table which a statement writes, or None if it only reads.
+
+    tokens: those of the statement, without the contents of a WITH clause.
+    """
     rest = iter(tokens)
     words = (word for word in map(str.lower, rest) if word in ("select", "into", "update", "from"))
     if next(words, "select") == "select":
@@ -266,7 +278,7 @@ class Statement(NamedTuple):
 
 
 def first_word_of(sql: str) -> str:
-    """That of `statement_of`, without the time for the rest of the text."""
+    """Return `statement_of(sql).first_word`, without reading the rest of the text."""
     if simple := _SIMPLE_BEGINNING.match(sql):
         return simple[1].lower()
     return next((token for token in tokens_of(sql) if token != ";"), "")
@@ -299,7 +311,10 @@ def _table_of_row(tokens: list[str]) -> str | None:
 
 
 def table_of_rows(insert: str) -> str | None:
-    """The table to which it may add one row before it computes the next. With RETURNING, SQLite never does so."""
+    """Return the table of an INSERT that may add one row before it computes the next, or None.
+
+    With RETURNING, SQLite never does so.
+    """
     tokens = list(tokens_of(insert))
     outline = f" {' '.join(_outline_of(tokens))} "
     if (
@@ -326,7 +341,10 @@ def _outline_of(tokens: list[str]) -> Iterator[str]:
 
 
 def arguments_at(tokens: list[str], start: int) -> list[list[str]]:
-    """The tokens of each argument of a call. start: the position after its opening parenthesis."""
+    """Return the tokens of each argument of a call.
+
+    start: the position after the call's opening parenthesis.
+    """
     arguments: list[list[str]] = [[]]
     depth = 0
     for token in tokens[start:]:
@@ -341,7 +359,7 @@ def arguments_at(tokens: list[str], start: int) -> list[list[str]]:
 
 
 def defers_keys(sql: str) -> bool:
-    """Whether it defines a deferred foreign key."""
+    """Whether this statement defines a deferred foreign key."""
     may_defer = first_word_of(sql) in ("create", "alter") and "deferred" in sql.lower()
     return may_defer and _DEFERRING in pairwise(tokens_of(sql))
 
@@ -375,5 +393,5 @@ def _without_quotes(token: str) -> str:
 
 
 def quoted(name: str) -> str:
-    """The name of a table or a column, for use in a statement."""
+    """Quote the name of a table or a column for use in a statement."""
     return '"' + name.replace('"', '""') + '"'

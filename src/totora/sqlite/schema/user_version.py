@@ -19,7 +19,10 @@ STORE_VERSION: Final = f"INSERT OR REPLACE INTO {quoted(TABLE)}"
 
 
 def statements_that_store(version: int) -> tuple[str, ...]:
-    """They leave `last_insert_rowid()` as it is, because the table has no rowids."""
+    """Return the statements that store this `user_version`.
+
+    They leave `last_insert_rowid()` as it is, because the table has no rowids.
+    """
     return (
         f"CREATE TABLE IF NOT EXISTS {quoted(TABLE)} (id PRIMARY KEY, user_version INTEGER) WITHOUT ROWID",
         f"{STORE_VERSION} VALUES (1, {version:d})",
@@ -27,7 +30,7 @@ def statements_that_store(version: int) -> tuple[str, ...]:
 
 
 def move_to_header(connection: sqlite3.Connection) -> None:
-    """For a file that leaves totora. Raises sqlite3.Error."""
+    """Move `user_version` from its table into the header of a file that is exported. Raises sqlite3.Error."""
     if not connection.execute(TABLE_EXISTS).fetchall():
         return
     for (version,) in connection.execute(
