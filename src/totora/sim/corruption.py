@@ -18,7 +18,7 @@ class _Damage:
     """Bytes that were overwritten.
 
     header: the first block of the file at that time. If it is different now, the file has other content.
-    stays: whether it is repaired only if the node cannot start.
+    stays: whether the damage outlasts the end of the faults, and is repaired only if the node cannot start.
     """
 
     name: str
@@ -36,7 +36,10 @@ class Corruption:
         self.damages: list[_Damage] = []
 
     def add(self, disk: MemoryDisk, name: str, rng: random.Random, size_bytes: int, *, stays: bool) -> bool:
-        """Overwrite random bytes, or one bit of a single byte. Returns False if too few are synced."""
+        """Damage `size_bytes` bytes at a random offset in the synced part of a file.
+
+        A single byte gets one bit flipped. Returns False if the synced part is too small.
+        """
         end = synced_size(disk, name)
         if end < size_bytes:
             return False
@@ -60,7 +63,10 @@ class Corruption:
 
 
 def synced_size(disk: MemoryDisk, name: str) -> int:
-    """The size of the part of a file that is known to be synced. For the newest segment, its records contain this size."""
+    """Return the number of bytes at the start of a file that are known to be synced.
+
+    For the newest log segment, this is the size that its records confirm. Any other file counts as fully synced.
+    """
     data = bytes(disk.names[name].data)
     if name.endswith(".snapshot") or name != max(other for other in disk.names if other.endswith(".log")):
         return len(data)

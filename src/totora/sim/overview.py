@@ -19,7 +19,7 @@ CRASHES: Final = {"power": "lost power", "kill": "was killed", "stop": "was stop
 
 
 class Overview:
-    """Follows the trace of a cluster, for the messages of errors."""
+    """Collects the latest trace records of a cluster, to describe the cluster in error messages."""
 
     def __init__(self, world: World) -> None:
         self._world = world

@@ -29,7 +29,10 @@ PROGRESS_S: Final = 20.0
 """The maximum time until each client has got an answer to a command and to a read, and each timer and queue has advanced."""
 
 SLOW_PROGRESS_S: Final = 60.0
-"""The same for clients whose handshakes take longer than their first attempt waits. They may try each address twice."""
+"""The time limit in place of `PROGRESS_S` when the links of clients are slow.
+
+A handshake then takes longer than a client's first attempt waits, so it may have to try each address twice.
+"""
 
 FAILOVER_S: Final = 0.5
 """The maximum time between the death of the leader's process and the next election, if no lease delays it."""
@@ -47,14 +50,18 @@ class Advancing(Protocol):
     """A workload with timers or queues."""
 
     async def advance(self, rng: random.Random, timeout_s: float) -> None:
-        """Give them work through a new client, and return when they have done it. Raises AssertionError and RaftError."""
+        """Give the timers or queues work through a new client, and return when they have done it.
+
+        Raises AssertionError and RaftError.
+        """
         ...
 
 
 class ProgressCheck:
-    """The check at the end of one run.
+    """Checks at the end of a run that the cluster makes progress while at most one node has a fault.
 
-    hosts: the members, which all run and have the same log. kinds: the kinds of faults that it may use.
+    hosts: the members, which all run and have the same log.
+    kinds: the kinds of faults that the check may use.
     entry: returns an entry that a client may send.
     """
 
@@ -72,13 +79,16 @@ class ProgressCheck:
         self._situation = ["all nodes run"]
 
     async def run(self, workload: object) -> None:
-        """Raises AssertionError. Afterwards all members run again."""
+        """Give at most one node a fault, and check that clients, the other nodes and the workload advance in time.
+
+        Afterwards all members run again. Raises AssertionError.
+        """
         world, rng = self._world, self._rng
         callers = await self._callers()
         leader = await world.until(self._connected_leader)
         kind, victim = self._choose(leader)
         undos = [] if victim is None else [await self._impair(kind, victim, leader)]
-        # A connection whose loss is not noticed could leave no majority connected.
+        # Both ends must notice the reset. Otherwise it could leave the cluster without a connected majority.
         if self._happens("reset-one", 0.3) and world.network.reset_one(rng, is_noticed=True):
             self._situation.append("a connection was reset")
         bound_s = PROGRESS_S
@@ -105,7 +115,7 @@ class ProgressCheck:
         return self._rng.random() < share and kind in self._kinds
 
     async def _callers(self) -> list[Caller]:
-        """Clients that have seen the faults, new ones that have a connection, and new ones that have none."""
+        """Return the clients to check: those that ran during the faults, and new ones with or without a connection."""
         callers = list(self._injector.callers or ())
         for _ in range(NEW_CALLERS):
             callers.append(caller := Caller(self._world, self._world.fork()))
@@ -126,7 +136,10 @@ class ProgressCheck:
     # -- the fault that lasts
 
     def _choose(self, leader: Host) -> tuple[str, Host | None]:
-        """A kind of fault, and a node without which a majority remains. None: all nodes stay healthy."""
+        """Choose a kind of fault and the node that gets it, such that a majority remains without that node.
+
+        The node is None if all nodes stay healthy.
+        """
         is_tcp = self._world.settings.transport == "tcp"
         kinds = [kind for kind in LASTING if kind in self._kinds and (is_tcp or kind != "ping-only")]
         ids = {host.id for host in self._hosts}
@@ -134,7 +147,7 @@ class ProgressCheck:
         if not kinds or not spare:
             return "", None
         kind = pick(self._rng, kinds)
-        if kind == "ping-only":  # A leader needs no entries of others.
+        if kind == "ping-only":  # This fault blocks incoming entries, which a leader does not need.
             spare = [host for host in spare if host is not leader]
         elif leader in spare and self._rng.random() < 0.4:
             return kind, leader
@@ -155,7 +168,10 @@ class ProgressCheck:
         return partial(self._injector.start, victim)
 
     async def _check_failover(self, leader: Host) -> None:
-        """Kill the leader. Some followers read its last entries only after they have noticed that."""
+        """Kill the leader, and check that an election begins at once.
+
+        Some followers receive the leader's last entries only after they have noticed its death.
+        """
         world, term = self._world, leader.raft.current_term
         others = [host for host in self._hosts if host is not leader]
         resumes = [world.network.stall_bulk(host.name) for host in others if self._rng.random() < 0.6]

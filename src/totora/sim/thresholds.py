@@ -12,7 +12,7 @@ from .env.sampling import pick
 
 COUNTS: Final = (1, 3, 16)
 SIZES_BYTES: Final = (256, 1 << 10, 4 << 10)
-"""The values for limits. A limit is a size if its default is larger than all of these."""
+"""The small values for limits in bytes. A limit whose default is not above all of them gets one of `COUNTS`."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -28,7 +28,7 @@ T = TypeVar("T")
 
 _Task = tuple["Future[Any]", Callable[..., Any], tuple[Any, ...], dict[str, Any]]
 _End: TypeAlias = Any
-"""One end of a pipe. Its type is different on Windows."""
+"""An end of the pipe to a worker process. It is `Any` because its class is different on Windows."""
 
 _SPAWN: Final = multiprocessing.get_context("spawn")
 
@@ -183,7 +183,7 @@ def _describe_exit(code: int | None) -> str:
 
 def _work(connection: _End) -> None:
     """The main function of a process: execute tasks until the connection is closed."""
-    signal.signal(signal.SIGINT, signal.SIG_IGN)  # Not every system could block it.
+    signal.signal(signal.SIGINT, signal.SIG_IGN)  # The parent cannot block SIGINT on every system.
     threading.Thread(target=_end_with_parent, daemon=True).start()
     while True:
         outcome: tuple[bool, Any]

@@ -1,4 +1,4 @@
-"""`HostClocks`: compares the time of each command with the simulated UTC, within the bounds of the guide."""
+"""`HostClocks`: checks that the time which a command sees is as close to the simulated UTC as the guide promises."""
 
 from __future__ import annotations
 
@@ -16,20 +16,29 @@ ERROR_MAX_NS: Final = S
 """The error that is allowed in addition to that of the wall clocks and to the delay of the network."""
 
 REMEMBERED_NS: Final = 3_500 * MS
-"""A clock or a link still counts as wrong for this time after it is corrected: 3 s by a clock that is 10 % slow."""
+"""The time for which a clock or a link still counts as wrong after it is corrected.
+
+It covers 3 seconds on a clock that is 10 % slow.
+"""
 
 
 class HostClocks:
-    """The errors of the wall clocks in one run. The rates of the monotonic clocks excuse nothing."""
+    """Tracks the errors of the wall clocks in one run, and derives how wrong the time of a command may be.
+
+    A monotonic clock that runs too fast or too slow does not widen these bounds.
+    """
 
     def __init__(self, world: World) -> None:
         self._world: Final = world
         self._errors: Final[deque[tuple[int, dict[NodeId, int]]]] = deque()
-        """The recent samples: a time, and the errors of the running clocks."""
+        """The recent samples, each with its time and the error of the wall clock of each running node."""
         self._ahead_ns = 0
-        """How far a majority has ever been ahead. The time never decreases, so it may stay there."""
+        """The most that the clocks of a majority have ever been ahead of UTC.
+
+        The time of commands never decreases, so it may stay ahead after the clocks are corrected.
+        """
         self._behind: Final[list[tuple[int, int]]] = []
-        """All samples: a time, and how far the time of a command may be behind."""
+        """The time of each sample, and how far the time of a command was allowed to be behind UTC then."""
 
     def sample(self) -> None:
         """Measure the clocks and the network. Call this several times a second."""
@@ -47,7 +56,10 @@ class HostClocks:
         self._behind.append((now_ns, behind_ns + self._delay_ns(hosts)))
 
     def check(self, time: datetime, sent_ns: int | None) -> None:
-        """Check the time of a command that was just executed. sent_ns: None for a timer. Raises AssertionError."""
+        """Check the time of a command that was just executed. Raises AssertionError.
+
+        sent_ns: the simulated time at which the command was sent, or None if a timer has caused it.
+        """
         self.sample()
         time_ns = round(time.timestamp() * S) - EPOCH_NS
         ahead_ns = time_ns - self._world.loop.now_ns
@@ -77,5 +89,5 @@ class HostClocks:
 
 
 def _of_majority(errors_ns: Mapping[NodeId, int], voters: Collection[NodeId]) -> int:
-    """The error that the best majority of the voters does not exceed."""
+    """Return the smallest clock error that a majority of the voters does not exceed."""
     return sorted(errors_ns[id] for id in voters)[len(voters) // 2]

@@ -1,4 +1,4 @@
-"""`DataCopy`: what a fault has restored or recovered. `new_cluster` checks it after the run."""
+"""`DataCopy`: a data directory that the fault `restore` or `recover` has made, for `new_cluster` to check."""
 
 from __future__ import annotations
 

@@ -58,7 +58,9 @@ class PlainLog:
 
 
 class DerivedState:
-    """A `ports.Observer` for all nodes of a cluster. Its methods raise Violation.
+    """Observes all nodes (`ports.Observer`), and compares their log summaries with a plain recomputation.
+
+    Its methods raise Violation.
 
     is_committed: tells whether a leader has committed the entry with this index and term.
     """

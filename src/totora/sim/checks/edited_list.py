@@ -1,4 +1,4 @@
-"""Checks that an edited list of nodes starts no second cluster, in a short run of its own.
+"""Checks that empty nodes do not found a second cluster after an operator has edited the list of nodes.
 
 found a cluster -> list a majority of empty nodes -> restart nodes -> add an empty node as its message says
 """
@@ -19,9 +19,10 @@ RESTARTS: Final = 2
 
 
 class EditedList:
-    """One run. The seed chooses the lists, the distances and the restarts.
+    """A simulated run in which the list of nodes is edited so that empty nodes are its majority.
 
-    A listed member can answer whenever an empty node starts, because nothing is promised otherwise.
+    The seed chooses the lists, the network delays and the restarts. Whenever an empty node starts, a listed member can
+    answer it, because totora promises nothing otherwise.
     """
 
     def __init__(self, seed: int, settings: Settings) -> None:
@@ -30,7 +31,10 @@ class EditedList:
         self._unused = sorted(self._world.hosts.values(), key=lambda _: self._rng.random())
 
     def run(self) -> None:
-        """Raises Violation, and the errors of the nodes."""
+        """Run the scenario.
+
+        Raises Violation if an empty node founds a cluster or cannot join, and the errors of the nodes.
+        """
         self._world.run(self._play)
 
     async def _play(self, world: World) -> None:

@@ -1,4 +1,4 @@
-"""`KeptLog`: checks that no node of a log without a state machine begins its log later than its settings allow."""
+"""`KeptLog`: checks that nodes without a state machine keep as much of their log as their settings promise."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from .derived_state import DerivedState
 
 
 class KeptLog:
-    """A `ports.Observer` for all nodes of such a log. Its methods raise Violation.
+    """Observes nodes without a state machine (`ports.Observer`), and raises Violation if one deletes too many entries.
 
     derived: gets each call first, and knows the size of the log at each entry.
     """
@@ -46,7 +46,10 @@ class KeptLog:
         return self._derived.log(raft.id, index, raft.log.term_at(index) or 0).summary.log_bytes
 
     def _check(self, raft: Raft, trimmed_index: LogIndex, when: str) -> None:
-        """A follower gets all committed entries after the start of its log, so they count even if it still lacks some."""
+        """Check that a node has deleted no more of its log than `snapshot_bytes` and the calls of `trim` allow.
+
+        All committed entries after the start of its log count as kept, because a lagging follower will still get them.
+        """
         base_index, promised_bytes = raft.log.base_index, self._world.settings.snapshot_bytes
         if not base_index:
             return

@@ -14,7 +14,9 @@ from ..world import Host, World
 
 
 class LeadingJobs:
-    """The jobs of one cluster. They send nothing and draw no random numbers, so they do not change a run.
+    """Runs an idle job in a `leading()` block on every node of a cluster, and checks its fencing tokens.
+
+    The jobs send nothing and draw no random numbers, so they do not change a run.
 
     former_token: the highest token of the cluster from which this one was restored.
     """
@@ -50,7 +52,10 @@ class LeadingJobs:
             del self._running[host.id]
 
     def _check_token(self, lead: Leading) -> None:
-        """Jobs are ordered by their terms, not by time, because a leader may begin its job after it was replaced."""
+        """Check that a later leader has a higher token, and record this one.
+
+        Jobs are ordered by their terms, not by time, because a leader may begin its job after it was replaced.
+        """
         assert lead.token > self._former_token, (
             f"a later leader has a higher token: {lead.token} after a restore, and {self._former_token} before"
         )
@@ -61,7 +66,10 @@ class LeadingJobs:
         self._tokens[lead.term] = lead.token
 
     def check_running(self) -> None:
-        """Call this while the event loop is idle, when each cancelled job has ended."""
+        """Check that each running job is on a node that still leads in the job's term.
+
+        Call this only while the event loop is idle, so that every cancelled job has ended.
+        """
         for id, lead in self._running.items():
             host = self._world.hosts[id]
             still_leads = host.role == "leader" and host.raft.current_term == lead.term

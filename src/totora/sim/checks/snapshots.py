@@ -24,7 +24,10 @@ Restore: TypeAlias = Callable[..., Any]
 
 SAMPLED_COMMANDS: Final = 64
 SAMPLED_BYTES: Final = 256 << 10
-"""A snapshot begins before each command up to about these totals, and then after each power of two."""
+"""The approximate total size of the snapshots that are sampled before every single command.
+
+Beyond this size or `SAMPLED_COMMANDS`, one is sampled only when the number of commands is a power of two.
+"""
 
 PLACE_CHARACTERS_MAX: Final = 200
 
@@ -35,7 +38,10 @@ _REPLACE: Final = "a running node calls it too, so it must replace or clear ever
 
 
 def read_snapshot(machine: Any) -> Parts | None:
-    """All parts at once. None: the machine has raised an error, which a node would only log."""
+    """Take a snapshot, and read all its parts at once.
+
+    Returns None if the machine raises an error, because a node would only log that error.
+    """
     with suppress(Exception):
         return list(map(bytes, begin_snapshot(machine)))
     return None
@@ -50,7 +56,12 @@ class _Changed(NamedTuple):
 
 
 class Samples:
-    """The snapshots of one class and version, by their numbers of commands. latest: None: all of them are checked."""
+    """The snapshots that were sampled from the machines of one class and version.
+
+    states: the snapshots, by the number of commands before them.
+    changed: the cases in which a snapshot was different when it was read after further commands.
+    latest: the newest snapshot, or None if all samples have been checked.
+    """
 
     def __init__(self) -> None:
         self.states: dict[int, Parts] = {}
@@ -58,7 +69,10 @@ class Samples:
         self.latest: Parts | None = None
 
     def find_mistake(self, restore: Restore) -> str | None:
-        """A sentence with the field and the remedy. None: there is no mistake."""
+        """Try the samples on new machines, and describe the first mistake with its field and its remedy.
+
+        Returns None if there is no mistake.
+        """
         if self.latest is None:
             return None
         for count, changed in self.changed.items():
@@ -84,7 +98,10 @@ class Sampler:
         self._open: tuple[Samples, int, Parts, Iterator[bytes]] | None = None
 
     def before_command(self, samples: Samples, count: int) -> None:
-        """count: the number of commands so far."""
+        """If a sample is due, read the open snapshot, and begin one that stays unread during the next commands.
+
+        count: the number of commands so far.
+        """
         is_cheap = count <= SAMPLED_COMMANDS and count * self._size_bytes <= SAMPLED_BYTES
         is_due = is_cheap or count.bit_count() == 1
         if self._open is not None and not is_due:
@@ -96,11 +113,14 @@ class Sampler:
             self._size_bytes = sum(map(len, before))
             if is_due:
                 samples.states[count] = before
-            with suppress(Exception):  # See `read_snapshot`.
+            with suppress(Exception):  # A node would only log an error of `snapshot`.
                 self._open = samples, count, before, begin_snapshot(self._machine)
 
     def finish(self) -> Parts | None:
-        """Read the open snapshot, if there is one, and return a new one."""
+        """Read the open snapshot, and record whether commands have changed it.
+
+        Returns a snapshot of the current state, or None if none was open or the machine fails to take one.
+        """
         if self._open is None:
             return None
         samples, count, before, unread = self._open
@@ -120,7 +140,7 @@ class Sampler:
 
 
 def _restored(restore: Restore, *snapshots: Parts) -> Any:
-    """The machine, or the error of its `restore`."""
+    """Restore the snapshots into a new machine, and return that machine or the error that it has raised."""
     try:
         return restore(*snapshots)
     except Exception as error:
@@ -128,7 +148,10 @@ def _restored(restore: Restore, *snapshots: Parts) -> Any:
 
 
 def _difference_from_new(restore: Restore, parts: Parts, machine: Any) -> str | None:
-    """Where this machine differs from a new one with these parts. None also if even two new ones differ."""
+    """Describe where `machine` differs from a new machine that has restored `parts`.
+
+    Returns None if they are equal, or if even two such new machines differ.
+    """
     expected = plain(restore(parts))
     where = difference(expected, plain(machine))
     if where is None or difference(expected, plain(restore(parts))):
@@ -147,7 +170,7 @@ def _changed_place(restore: Restore, changed: _Changed) -> str | None:
     outcome = late if isinstance(late, Exception) else _restored(restore, late)
     if not isinstance(outcome, Exception):
         return _difference_from_new(restore, before, outcome)
-    if before == after:  # The error has another cause.
+    if before == after:  # The commands changed nothing, so they have not caused the error.
         return None
     # An error does not name its field, so list those that the commands have changed.
     fields = _changed_fields(plain(restore(before)), plain(restore(after)))
@@ -161,7 +184,11 @@ def _changed_fields(before: Plain, after: Plain) -> list[str]:
 
 
 def _restore_mistake(restore: Restore, states: list[Parts]) -> str | None:
-    """Restore the first and the last state over all others. A repair, too, may take a node back to an earlier state."""
+    """Describe how `restore` fails on a machine that already has a state, or return None if it works.
+
+    The first and the last state are each restored over all others. The first one matters because a repair may take a
+    node back to an earlier state.
+    """
     if isinstance(_restored(restore, *states), Exception):
         # Some machines cannot restore their initial state, of which no node takes a snapshot.
         states = [parts for parts in states if _is_restorable(restore, parts)]

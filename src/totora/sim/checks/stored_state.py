@@ -32,7 +32,7 @@ class _Segment:
 
 
 class StoredState:
-    """Follows the changes of one disk. Its methods raise Violation.
+    """Checks the log records and snapshots that a node writes to its disk. Its methods raise Violation.
 
     It reads only copies of files, so it neither causes nor meets faults of the disk.
     """

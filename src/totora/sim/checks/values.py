@@ -38,7 +38,7 @@ def plain(value: Any, above: tuple[int, ...] = ()) -> Plain:
 
 
 class _Attributes(dict[str, Any]):
-    """The plain form of an object. An attribute that it lacks may have a default in its class."""
+    """The attributes of an object, converted by `plain`. A missing attribute falls back to the default in its class."""
 
     def __init__(self, value: object, inner: dict[str, Plain]) -> None:
         super().__init__({"": type(value).__qualname__, **inner})
@@ -52,12 +52,18 @@ class _Attributes(dict[str, Any]):
 
 
 def _class_with_defaults(value: object) -> type:
-    """A replicated object says itself which attributes are its state, so its class does not count."""
+    """Return the class whose attributes count as defaults for those of `value`.
+
+    This is `object` for a replicated object, which says itself which attributes are its state.
+    """
     return object if is_replica(value) else type(value)
 
 
 def _default(kind: type, step: str) -> object:
-    """The value of an attribute in a class, or NODEFAULT. step: see `_inner`."""
+    """Return the default of an attribute in a class, or NODEFAULT if there is none.
+
+    step: the attribute as a step of a path, such as ".name".
+    """
     if not step.startswith("."):
         return msgspec.NODEFAULT
     default = getattr_static(kind, step[1:], msgspec.NODEFAULT)
@@ -88,7 +94,7 @@ def _is_function(value: Any) -> bool:
 
 
 def _inner(value: Any, above: tuple[int, ...] = ()) -> dict[str, Any]:
-    """The values directly inside a value, by the text that a path has for them."""
+    """Return the values directly inside a value, by their steps in a path, such as ".name" or "[0]"."""
     if is_replica(value):
         state = checking_side(value.__totora_plugin__).compared_state(value)
         return {f".{name}": each for name, each in state.items()}
@@ -104,7 +110,10 @@ def _inner(value: Any, above: tuple[int, ...] = ()) -> dict[str, Any]:
 
 
 def classes_of(root: Any) -> Plain:
-    """What `plain` leaves out, by path: the classes of collections, and which mutable values are one object."""
+    """Describe each compound value within `root` by its path: its class, or the mutable value that it is an alias of.
+
+    `plain` leaves out aliases and the classes of collections, so they are compared separately.
+    """
     found: dict[str, Any] = {}
     firsts: dict[int, tuple[str, object]] = {}
     waiting: list[tuple[str, Any, tuple[int, ...]]] = [("", root, ())]
@@ -136,7 +145,7 @@ def _fields(value: Any) -> dict[str, Any]:
         return {name: getattr(value, name) for name in slots} | getattr(value, "__dict__", {})
     try:  # the class defines how it is copied
         made_of = value.__reduce_ex__(2)
-    except Exception:  # it cannot be copied, so its content is not compared
+    except Exception:  # The content of an object that cannot be copied is not compared.
         return {}
     return {} if isinstance(made_of, str) else {"state": made_of[1:3]}
 

@@ -102,7 +102,11 @@ def _abort(error: NondeterminismError) -> NoReturn:
 
 
 def _check_caller(source: Source, frame: FrameType) -> Report | Replacement | None:
-    """A report that raises NondeterminismError, if a virtual loop runs in this thread and the caller is not exempt."""
+    """Decide what happens to an intercepted call of a clock or random function.
+
+    Returns None to allow the call, a replacement in a command that only the leader executes, and otherwise a function
+    that ends the run with NondeterminismError.
+    """
     if current_loop() is None or (caller := caller_of(frame)) is None:
         return None
     if is_run_once() and (gate := Gate.inside()) is not None and gate.stand_ins is not None:

@@ -138,7 +138,10 @@ def _has_no_order(node: ast.AST) -> bool:
 
 
 def _sources(node: ast.AST) -> list[Any]:
-    """The nodes from which the members of this node come."""
+    """Return the syntax nodes that supply the members of this one.
+
+    If its order does not matter, neither does theirs.
+    """
     match node:
         case ast.ListComp() | ast.SetComp() | ast.GeneratorExp() | ast.DictComp():
             return node.generators

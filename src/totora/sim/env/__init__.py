@@ -1,5 +1,8 @@
 """The simulated environment of a node: clock, network, disk and worker thread.
 
+An incarnation is the life of a node's process, from one start to its stop or crash. Each has its own gate, through
+which the simulator pauses or crashes it.
+
 - `call_threads`: simulated threads for slow calls of the user.
 - `clock`: an event loop in virtual time, and the `Clock` of a node on this loop.
 - `disk`: an in-memory disk that loses unsynced data in a crash.

@@ -1,4 +1,4 @@
-"""`VirtualCallThreads`: simulated threads for slow calls of the user. A seed replays them."""
+"""`VirtualCallThreads`: simulates the threads that run slow user code, so that a seed reproduces their timing."""
 
 from __future__ import annotations
 
@@ -12,17 +12,18 @@ from .gate import Gate
 from .sleepers import Sleepers
 
 CHECK_NS: Final = 500_000_000
-"""The interval of `watch`."""
+"""The interval at which the checks of `VirtualCallThreads.watch` run while a call blocks the event loop."""
 
 PLACE: Final = "a simulated line"
 
 
 class VirtualCallThreads:
-    """`ports.CallThreads` of one incarnation of a node.
+    """Simulates the threads for slow user code (`ports.CallThreads`) in the process of one node.
 
-    duration_ns: returns how long the next job takes. A job that outlasts the wait of the event loop does its work at the
+    duration_ns: returns how long the next job takes. A job that outlasts the wait of the event loop does its work at
+        the
         end of that time, when the state has changed most.
-    sleepers: run the jobs instead, whose commands choose their own durations.
+    sleepers: if given, it runs the jobs instead, and their commands choose their own durations.
     """
 
     def __init__(
@@ -48,7 +49,10 @@ class VirtualCallThreads:
         return watch
 
     def spend(self, duration_ns: int) -> None:
-        """Let the current call block the event loop for this time. Only then can a check find a call."""
+        """Let the current call block the event loop for this time.
+
+        The checks of `watch` run only here, because at other times they could find no blocking call.
+        """
         while duration_ns >= CHECK_NS:
             self._loop.spend(CHECK_NS)
             duration_ns -= CHECK_NS
@@ -88,7 +92,8 @@ class _CallThread:
 
     def _end_after(self, duration_ns: int, job: Callable[[], None], on_end: Callable[[], None]) -> None:
         def end() -> None:
-            if self._running is not None and self._running[0] is timer:  # The node may have been paused.
+            # If the node was paused, the job may have been interrupted or closed since this timer fired.
+            if self._running is not None and self._running[0] is timer:
                 self._running = None
                 copy_context().run(job)
                 on_end()

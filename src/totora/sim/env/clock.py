@@ -75,7 +75,10 @@ class VirtualLoop(asyncio.BaseEventLoop):
     """
 
     sql_steps_max = 200_000_000
-    """No time passes during SQL, so the SQL of one call is interrupted after so many of SQLite's instructions."""
+    """The number of SQLite instructions after which the SQL of one call is interrupted.
+
+    A time limit would not work, because no simulated time passes during SQL.
+    """
 
     # BaseEventLoop stores ready callbacks in `_ready` and runs them in `_run_once`, in Python 3.11 to 3.15.
     _ready: Any
@@ -281,7 +284,11 @@ class VirtualLoop(asyncio.BaseEventLoop):
         super().close()
 
     def collect_garbage(self) -> None:
-        """Called before a decision that depends on whether an object was collected, so that a seed replays it."""
+        """Run the garbage collector now.
+
+        totora calls this before a decision that depends on whether an object was collected, so that every run with the
+        same seed decides alike.
+        """
         gc.collect()
 
     # -- not available in virtual time

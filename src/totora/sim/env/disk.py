@@ -28,7 +28,7 @@ class Written(NamedTuple):
 
 
 class Renamed(NamedTuple):
-    """A file has got this name."""
+    """A file was renamed to this name."""
 
     name: str
 
@@ -142,7 +142,8 @@ class MemoryDisk:
 
     fault: a function that is called before each operation and may raise OSError.
     on_change: a function that is called after each write and each rename.
-    operations: (operation, file, bytes) of all operations in order, unless `keeps_operations` is False. count: their number.
+    operations: (operation, file, bytes) of all operations in order, unless `keeps_operations` is False.
+    count: the number of operations.
     sector_bytes: the size of a sector, which is written completely or not at all.
     moved_bytes: the number of bytes that were read and written.
     capacity_bytes: the size of the disk. Writes beyond it raise ENOSPC. None: no limit.

@@ -16,7 +16,7 @@ from .stand_ins import StandIns
 
 ARRIVAL: Final = 0
 TIMER: Final = 1
-"""At equal times, arrivals are handled before timers, as `ports.Clock.call_at` promises."""
+"""The priority of timers. At equal times they run after arrivals, as `ports.Clock.call_at` promises."""
 
 _INSIDE: Final[ContextVar[Gate | None]] = ContextVar("_INSIDE", default=None)
 KEPT.append(_INSIDE)
@@ -29,13 +29,13 @@ def spend_command_time() -> None:
 
 
 class Gate:
-    """The gate of one incarnation of a node.
+    """Lets the simulator pause or crash one process. All callbacks and effects of the process pass through it.
 
     crash_after: the number of further effects (sends, writes, syncs) before `on_crash` is called
         instead of the next one. None: never.
     on_command: called for each command that the state machine of a workload executes.
     on_stored: called after each command of a user's stored machine, because a crash can cut a batch there.
-    stand_ins: the clocks and random numbers of its commands. None: it is no node.
+    stand_ins: the clocks and random numbers of its commands. It is None if the process is not a node.
     """
 
     def __init__(self, on_crash: Callable[[], None] | None = None) -> None:

@@ -18,7 +18,10 @@ _WAYS: Final = ("_machine", "_target", "_hooks")
 
 
 def watch_access(data: StoredData, thread: VirtualMachineThread, fail: Callable[[Exception], None]) -> None:
-    """From now on, `fail` gets an error for each other access."""
+    """From now on, call `fail` with an error whenever the machine is used outside of a job of `thread`.
+
+    Queries that run in threads of their own are exempt.
+    """
 
     def check(user: str) -> None:
         is_parallel_query = user in ("run_query", "stops_query") and data.query_threads is not None

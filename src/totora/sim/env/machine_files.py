@@ -27,15 +27,18 @@ class Link(NamedTuple):
 
 
 Image: TypeAlias = Mapping[str, bytes | Link | None]
-"""The files of a directory at one moment, by their relative paths. None: a subdirectory, which may be empty."""
+"""The contents of a directory at one moment, by relative path. None stands for a subdirectory, which may be empty."""
 
 IMAGES_MAX: Final = 8
 KEPT_SHARE: Final = 0.25
-"""A power failure leaves the files as they were at one of the last moments that were kept, or at the last sync."""
+"""The probability with which `MachineFiles.may_keep` saves a copy of the current files.
+
+A power failure takes the files back to one of the latest copies, or to the last sync.
+"""
 
 
 def read_image(directory: Path) -> Image:
-    """What a killed process would leave in this directory."""
+    """Read all files of a directory, as a process that is killed now would leave them."""
     image: dict[str, bytes | Link | None] = {}
     for path in directory.rglob("*"):
         name = str(path.relative_to(directory))
@@ -49,7 +52,10 @@ def read_image(directory: Path) -> Image:
 
 
 def _read_link(path: Path, directory: Path) -> Link:
-    """An absolute target within the directory becomes a relative one, because the next start gets another directory."""
+    """Read a symbolic link.
+
+    An absolute target within the directory becomes a relative one, because the next start gets another directory.
+    """
     target = path.readlink()
     for root in (directory, directory.resolve()):
         if target.is_relative_to(root):
@@ -71,14 +77,17 @@ def write_image(image: Image, directory: Path) -> None:
 
 
 class MachineFiles:
-    """rng: used for nothing else, so that runs without a stored machine do not depend on this class."""
+    """Keeps the files of a host's stored machine across restarts, and simulates what a crash leaves of them.
+
+    rng: a generator that only stored machines use, so that runs without one do not depend on this class.
+    """
 
     def __init__(self, rng: Random) -> None:
         self._rng = rng
         self._images: list[Image] = [{}]
-        """The oldest is on stable storage, and the next start gets the newest."""
+        """Copies of the files over time. The oldest is on stable storage, and the next start gets the newest."""
         self._directory: Path | None = None
-        """That of the running machine."""
+        """The real directory of the running machine, or None if no machine runs."""
         self._used: list[Path] = []
 
     @property
@@ -87,12 +96,12 @@ class MachineFiles:
         return self._images[-1] if self._directory is None else read_image(self._directory)
 
     def replace(self, image: Image) -> None:
-        """Put these files on the disk. No machine may run."""
+        """Replace all files with those of `image`. Call this only while no machine runs."""
         self._images = [image]
 
     @contextmanager
     def directory(self) -> Generator[str]:
-        """`Ports.machine_directory`."""
+        """Yield a new real directory with the latest files. This implements `Ports.machine_directory`."""
         self.remove_directories()
         # The name is random, which the guard against nondeterminism allows only in other threads.
         with ThreadPoolExecutor(1) as thread:
@@ -105,13 +114,16 @@ class MachineFiles:
             self.process_died()
 
     def remove_directories(self) -> None:
-        """The machines that have used them must be closed."""
+        """Delete the real directories of all starts so far. The machines that used them must be closed."""
         self._directory = None
         while self._used:
             shutil.rmtree(self._used.pop(), ignore_errors=True)
 
     def may_keep(self) -> None:
-        """The system may write the present files to the disk."""
+        """Randomly save the current files as a state that a power failure can leave.
+
+        This simulates an operating system that writes its cache to the disk at any time.
+        """
         if self._directory is not None and self._rng.random() < KEPT_SHARE:
             self._keep()
 
@@ -129,7 +141,7 @@ class MachineFiles:
             self._directory = None
 
     def lose_power(self) -> None:
-        """Lose the last transactions."""
+        """Take the files back to a random saved state since the last sync, which may lose the last transactions."""
         if self._directory is not None:
             self.process_died()
             del self._images[pick(self._rng, range(len(self._images))) + 1 :]

@@ -18,7 +18,7 @@ T = TypeVar("T")
 
 
 class _Job(Generic[T]):
-    """A job that may run before its turn."""
+    """A job that keeps its outcome, because `VirtualMachineThread.call` may run it before its scheduled time."""
 
     def __init__(self, work: Callable[[], T]) -> None:
         self._work = work
@@ -38,7 +38,10 @@ class _Job(Generic[T]):
 
 
 class VirtualMachineThread(VirtualWorker):
-    """`ports.MachineThread`. files: those of the machine, which a power failure can take back to the end of any job."""
+    """Simulates the thread that runs all calls of a stored machine (`ports.MachineThread`).
+
+    files: the machine's files, which a power failure can take back to the end of any job.
+    """
 
     def __init__(self, loop: VirtualLoop, random: Random, gate: Gate, files: MachineFiles) -> None:
         super().__init__(loop, random, gate)
@@ -49,7 +52,7 @@ class VirtualMachineThread(VirtualWorker):
 
     @property
     def is_in_use(self) -> bool:
-        """Whether a node has opened a machine, and has not come to close it."""
+        """Whether a node has opened a machine in this thread, and has not closed the thread yet."""
         return self._was_called and not self._closed
 
     def close(self) -> None:
@@ -69,7 +72,10 @@ class VirtualMachineThread(VirtualWorker):
         super().submit(work, done)
 
     def spend(self, duration_ns: int) -> None:
-        """In a submitted job: let this time pass for it alone. It does its remaining work at once, and reports later."""
+        """Make the current job take this much longer, without delaying the rest of the simulation.
+
+        Call this within a submitted job. The job does its remaining work at once, but its end is reported later.
+        """
         self._loop.spend(duration_ns)
         self._extra_ns += duration_ns
 
@@ -83,15 +89,20 @@ class VirtualMachineThread(VirtualWorker):
     def _run_next(self) -> None:
         extra_before_ns = self._extra_ns
         self._not_run.popleft().run()
-        self._loop.now_ns -= self._extra_ns - extra_before_ns  # Nothing else has seen the later time.
+        # Undo the job's calls of `spend` on the shared clock. Nothing else has seen the later time.
+        self._loop.now_ns -= self._extra_ns - extra_before_ns
 
     def call(self, job: Callable[[], T]) -> T:
-        """The job of another worker happens at one instant. So the submitted jobs run now, and report later."""
+        """Run a job for another worker at once, and return its result.
+
+        The caller cannot wait, because a simulated job happens at one instant. So all jobs that were submitted earlier
+        also run now, and report their ends later.
+        """
         while self._not_run and not self._gate.crashed:
             self._run_next()
         if self._gate.crashed:
             raise OSError(errno.EIO, "the machine is down")
         self._was_called = True
         result = self._as_job(job)
-        self._files.synced()  # These jobs open, restore and close the machine.
+        self._files.synced()  # Jobs of `call` open, restore or close the machine, and count as synced.
         return result

@@ -25,7 +25,7 @@ from .gate import Gate
 from .sampling import between
 
 CONNECT_TIMEOUT_NS: Final = 5_000_000_000
-"""The same value as in `raft.system.network`."""
+"""The time after which an attempt to connect fails. `raft.system.network` has the same value for real connections."""
 
 CONNECT_RETRIES_NS: Final = (1_000_000_000, 3_000_000_000)
 """The times after the first attempt to connect at which a kernel tries again if it gets no answer."""
@@ -71,7 +71,10 @@ class Link:
 
 
 class _End:
-    """One end of a stream: `ports.Stream` for the node, and the data in transit from here to the other end."""
+    """An end of a simulated TCP stream.
+
+    It implements `ports.Stream`, and holds the data on its way to the other end.
+    """
 
     def __init__(self, port: NetworkPort, handler: StreamHandler | None, peer_host: str) -> None:
         self._network = port.network
@@ -241,7 +244,10 @@ class _End:
         self._port.gate.enter(lambda: self._ended(OSError(code, text)))
 
     def process_died(self, *, silently: bool) -> None:
-        """The process has ended, and its kernel closes the stream. silently: the host has lost power, so nothing closes it."""
+        """End the stream because its process has died. The kernel closes or resets it.
+
+        silently: the host has lost power, so the other end is not notified.
+        """
         self.gone = self.closed = True
         if not silently:
             self._push(_END if self._network.random.random() < 0.5 else _RESET)
@@ -294,7 +300,7 @@ class _Datagrams(_Socket):
 
 
 class NetworkPort:
-    """`ports.Network` for one incarnation of a node on a host."""
+    """The access of one process to the simulated network. It implements `ports.Network`."""
 
     def __init__(self, network: VirtualNetwork, host: str, gate: Gate) -> None:
         self.network = network

@@ -19,22 +19,28 @@ from .gate import Gate
 
 
 class Sleepers:
-    """The jobs of all nodes of a world."""
+    """Runs the jobs of all nodes in real threads, one at a time, so that they can sleep in simulated time."""
 
     def __init__(self, loop: VirtualLoop) -> None:
         self._loop: Final = loop
         self._paused: Final = SimpleQueue[tuple[int, SimpleQueue[None]] | None]()
-        """From the thread that runs: how long it sleeps, and what wakes it; None: it has ended."""
+        """The queue through which the running job gives control back to the event loop.
+
+        An item is the duration of the job's sleep with the queue that wakes it, or None if the job has ended.
+        """
         self._sleeping: Final[dict[Thread, SimpleQueue[None]]] = {}
 
     def run(self, job: Callable[[], None], gate: Gate, on_end: Callable[[], None]) -> bool:
-        """Like `CallThread.run`."""
+        """Run a job until it ends or sleeps, and return whether it has ended.
+
+        on_end: called at the end of a job that has slept.
+        """
 
         def work() -> None:
             try:
                 job()
             except CallInterrupted:
-                pass  # It was abandoned.
+                pass  # The node has abandoned the job.
             finally:
                 self._paused.put(None)
 
@@ -53,7 +59,7 @@ class Sleepers:
         return has_ended()
 
     def sleep(self, duration_ns: int) -> None:
-        """In a job: return after this simulated time, or at the end of the run."""
+        """Block the calling job for this simulated time, or until the end of the run."""
         alarm = SimpleQueue[None]()
         self._paused.put((duration_ns, alarm))
         alarm.get()

@@ -12,22 +12,31 @@ from typing import Any, Final
 from ...ports import Clock
 
 _WALL_CLOCK_ID: Final = getattr(time, "CLOCK_REALTIME", None)
-"""None on Windows, which has no function that takes it."""
+"""The ID of the wall clock for `time.clock_gettime`. It is None on Windows, which lacks that function."""
 
 _FORMATS: Final = ("localtime", "gmtime", "ctime")
 """Functions of `time` that take the seconds as their optional argument."""
 
 
 class StandIns:
-    """The functions for one incarnation of a node. rng: belongs to its host, so a restart repeats no value."""
+    """Provides reproducible replacements for clock and random functions in the process of one node.
+
+    rng: a generator that belongs to the host, so that a restart repeats no value.
+    """
 
     def __init__(self, clock: Clock, rng: random.Random) -> None:
         self._clock, self._rng = clock, rng
         self._shared = random.Random(rng.getrandbits(64))
-        """For the functions of `random`. If a command seeds it, the other values must not repeat."""
+        """The generator behind the functions of the module `random`.
+
+        It is separate from `_rng`, so that a command that seeds it does not make UUIDs and other values repeat.
+        """
 
     def of(self, name: str, real: Callable[..., Any]) -> Callable[..., Any]:
-        """The function that is called in place of `real`. name: see `interception.Source`."""
+        """Return the replacement for the function `real`.
+
+        name: the function's name with its module, such as "time.time" (`interception.Source`).
+        """
         module, _, function = name.partition(".")
         match module:
             case "time":
@@ -40,7 +49,7 @@ class StandIns:
                 return lambda size, *_, **__: self._rng.randbytes(size)
             case "uuid" if function != "uuid4":
                 return partial(self._uuid, int(function[-1]))
-            case _:  # It calls `os.urandom`.
+            case _:  # `uuid4` calls `os.urandom`, which has its own replacement.
                 return real
 
     def _seconds(self) -> float:
@@ -60,12 +69,12 @@ class StandIns:
         return read
 
     def _date(self, function: str, real: Any, *args: Any, **kwargs: Any) -> Any:
-        kind = real.__self__  # It may be a subclass.
+        kind = real.__self__  # The class may be a subclass of `date` or `datetime`.
         convert = kind.utcfromtimestamp if function.endswith("utcnow") else kind.fromtimestamp
         return convert(self._seconds(), *args, **kwargs)
 
     def _of_random(self, function: str, real: Callable[..., Any]) -> Callable[..., Any]:
-        if function == "Random":  # A generator gets no seed.
+        if function == "Random":  # The command creates a generator without a seed, so give it one.
             return lambda: real(self._rng.getrandbits(128))
         if function == "seed":
             return lambda a=None, version=2: self._shared.seed(
@@ -75,6 +84,9 @@ class StandIns:
         return method
 
     def _uuid(self, version: int, *_: object, **__: object) -> uuid.UUID:
-        """Those of the versions 6 and 7 sort by their time, and a version 7 has it in milliseconds."""
+        """Make a UUID of this version from the simulated time and seeded random bits.
+
+        It begins with the time in milliseconds, as version 7 requires, so versions 6 and 7 sort by time.
+        """
         bits = (self._clock.wall_ns() // 1_000_000) << 80 | self._rng.getrandbits(80)
         return uuid.UUID(int=bits & ~(0xF << 76 | 0b11 << 62) | version << 76 | 0b10 << 62)

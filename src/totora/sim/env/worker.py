@@ -53,7 +53,7 @@ class VirtualWorker:
         self._moved_bytes = moved_bytes
         self.stalled = False
         self._extra_ns = 0
-        """The current job ends so much later."""
+        """The time that is added to the duration of the current job."""
 
     def submit(self, job: Callable[[], T], done: Callable[[T | None, BaseException | None], None]) -> None:
         if self._gate.crashed:

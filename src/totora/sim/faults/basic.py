@@ -239,7 +239,7 @@ def _hold(injector: Injector, rng: random.Random) -> Undo | None:
 
 
 def _directions_of_a_node(injector: Injector, rng: random.Random) -> list[Direction]:
-    """Return the directions to one node, from it, or both."""
+    """Choose a random running node, and return its incoming links, its outgoing links, or both."""
     host = injector.any_up(rng)
     if host is None:
         return []
@@ -330,7 +330,7 @@ def _io_error(injector: Injector, host: Host, rng: random.Random) -> Undo:
 
 @fault("full-disk", (100, 8_000))
 def _full_disk(injector: Injector, rng: random.Random) -> Undo | None:
-    """One disk or all disks are full, or a process cannot open more files. Work that can wait must wait."""
+    """A disk or all disks are full, or a process cannot open more files. Work that can wait must wait."""
     hosts = [injector.any_host(rng)]
     free_bytes = int(rng.random() * 100_000)
     kind = rng.random()
@@ -367,7 +367,7 @@ def _no_space(injector: Injector, rng: random.Random) -> Undo | None:
 
 @fault("flip", (0, 10_000))
 def _flip(injector: Injector, rng: random.Random) -> Undo | None:
-    """One bit of the log or of a snapshot changes on the disk. A node must detect this, and never return the data."""
+    """A bit of the log or of a snapshot changes on the disk. A node must detect this, and never return the data."""
     host = injector.any_host(rng)
     return (lambda: None) if host.damage(rng, 1) else None
 

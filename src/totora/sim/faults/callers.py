@@ -12,7 +12,7 @@ from ...state.determinism.checking import inspected
 from ..world import World
 
 CALLER_HOST: Final = "caller"
-"""The host of all callers. The clients of the workloads have another one."""
+"""The name of the host on which every `Caller` runs. The clients of the workloads have another host."""
 
 SHORT_TIMEOUTS_S: Final = (0.1, 0.3, 0.9, 1.0)
 
@@ -20,7 +20,7 @@ SHORT_TIMEOUTS_S: Final = (0.1, 0.3, 0.9, 1.0)
 class Caller:
     """A client with the state machine of the nodes. It connects at its first call.
 
-    error: that of the latest call without an answer.
+    error: the error of the latest call that got no answer.
     """
 
     def __init__(self, world: World, rng: random.Random) -> None:
@@ -51,7 +51,7 @@ class Caller:
         try:
             await send()
         except CommandFailed:
-            pass  # This is the result of the command.
+            pass  # The command's own error counts as an answer.
         except RaftError as error:
             self.error = error
             return False

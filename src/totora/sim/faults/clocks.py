@@ -14,7 +14,7 @@ DAY_NS: Final = 86_400 * S
 
 
 def _followers(injector: Injector) -> list[Host]:
-    """The running voters of the leader. Empty without a leader."""
+    """Return the running voters other than the leader, or an empty list if there is no leader."""
     if (leader := injector.leader()) is None:
         return []
     voters = leader.raft.configuration.voters

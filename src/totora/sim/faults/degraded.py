@@ -25,7 +25,7 @@ def _ping_only(injector: Injector, host: Host, rng: random.Random) -> Undo | Non
 
 @fault("reset-one", weight=2)
 def _reset_one(injector: Injector, rng: random.Random) -> Undo | None:
-    """One connection of a node or a client is reset, and the others stay. Its other end may not notice."""
+    """A single connection of a node or a client is reset, and the others stay. Its other end may not notice."""
     is_reset = injector.world.network.reset_one(rng, is_noticed=rng.random() < 0.5)
     return (lambda: None) if is_reset else None
 

@@ -46,7 +46,8 @@ def _diverge(injector: Injector, rng: random.Random) -> Undo | None:
     if divergences is None or host is None or not host.is_member:
         return None
     divergences.diverge(host)
-    injector.copies = None  # A new cluster might begin with a wrong state that nobody has noticed.
+    # Turn off restores and recoveries: their cluster might begin with a wrong state that nobody has noticed.
+    injector.copies = None
     _ = injector.world.task(_operate(injector, divergences, host, rng))
     return lambda: None
 
@@ -54,7 +55,7 @@ def _diverge(injector: Injector, rng: random.Random) -> Undo | None:
 async def _operate(injector: Injector, divergences: Divergences, host: Host, rng: random.Random) -> None:
     world = injector.world
 
-    if rng.random() < 0.7:  # The wrong state is on the disk before anybody knows.
+    if rng.random() < 0.7:  # A snapshot puts the wrong state on the disk before it is detected.
         await world.sleep(0.5)
         _ask_snapshot(injector, host)
     if not await host.logs("diverged", DETECTED_S):

@@ -34,7 +34,10 @@ Direction: TypeAlias = tuple[str, str]
 
 
 class Fault(msgspec.Struct, frozen=True, array_like=True):
-    """One fault: its start, its duration, and the number that determines its random details."""
+    """A scheduled fault, with its kind, its start and its duration.
+
+    number: the seed of its random details, such as the node that it affects.
+    """
 
     kind: str
     at_ns: int
@@ -62,7 +65,7 @@ def schedule(
 
 
 class Divergences(Protocol):
-    """A workload whose replicas can differ, and which knows what must follow."""
+    """A workload that can make one replica differ from the others, and checks the quarantine and repair that follow."""
 
     def diverge(self, host: Host) -> None: ...
 
@@ -76,12 +79,15 @@ class Divergences(Protocol):
 class Injector:
     """Injects the faults of one run into one simulated world.
 
-    injected: the number of faults that took place, by kind. lost: nodes that can never return, at most a minority.
-    copies: the latest data directory that each of the faults `restore` and `recover` has made. None: nothing
-        would check them, so these faults do not happen.
-    divergences: None: the workload expects equal replicas, so the fault `diverge` does not happen.
-    callers: the clients that the fault `short-timeouts` has started. None: nothing would stop them, so it does not happen.
-    may_age_log: whether the time in the log may jump ahead. Keys and leases of a state machine would expire early.
+    injected: the number of faults that took place, by kind.
+    lost: the nodes that have lost their disks, and cannot return as the members that they were.
+    copies: the latest data directory that each of the faults `restore` and `recover` has made. If it is None, these
+        faults do not happen, because nothing would check their results.
+    divergences: the workload that carries out the fault `diverge`. If it is None, that fault does not happen.
+    callers: the clients that the fault `short-timeouts` has started. If it is None, that fault does not happen, because
+        nothing would stop its clients.
+    may_age_log: whether a fault may make the time in the log jump ahead. That would make the keys and leases of a state
+        machine expire early.
     """
 
     def __init__(self, world: World) -> None:
@@ -158,7 +164,7 @@ class Injector:
     def any_up(self, rng: random.Random) -> Host | None:
         up, leader = self.running(), self.leader()
         if leader is not None and rng.random() < 0.4:
-            return leader  # Its faults have the greatest effect.
+            return leader  # Prefer the leader, because its faults have the greatest effect.
         return pick(rng, up) if up else None
 
     def any_pair(self, rng: random.Random) -> Direction | None:
@@ -242,7 +248,9 @@ Inject: TypeAlias = Callable[[Injector, random.Random], Undo | None]
 class Kind:
     """A kind of fault.
 
-    lasts_ms: the minimum and maximum duration. about: the description for users. weight: the frequency relative to other kinds.
+    lasts_ms: the minimum and maximum duration.
+    about: the description for users.
+    weight: the frequency relative to other kinds.
     """
 
     inject: Inject
@@ -255,7 +263,10 @@ KINDS: Final[dict[str, Kind]] = {}
 """All kinds of faults, by name. The other modules of this package register them."""
 
 FAULTS: Final[dict[str, Kind]] = {}
-"""The kinds that happen by default. It does not grow, so that users' tests meet only the new faults that they name."""
+"""The kinds of faults that happen by default, by name.
+
+New kinds are not added here, so that users' tests meet them only if they ask for them by name.
+"""
 
 
 def fault(

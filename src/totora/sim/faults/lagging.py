@@ -18,12 +18,15 @@ BUSY_CALLS: Final = 10
 """A node is busy if this many calls wait for its state machine."""
 
 SLOW_COMMAND_NS: Final = 6 * MS
-"""Longer than a slice of the applier, so that the node handles messages between the commands of a batch."""
+"""The duration of a command during the fault `slow-commands`.
+
+It exceeds the time slice of the applier, so that the node handles messages between the commands of a batch.
+"""
 
 
 @fault("depose", (1_000, 10_000), weight=2)
 def _depose(injector: Injector, rng: random.Random) -> Undo | None:
-    """One leader after the other is isolated, and must truncate its newest entries. Sessions may expire."""
+    """Leaders are isolated one by one, and must truncate their newest entries. Sessions may expire."""
     if len(injector.hosts()) < 3:
         return None
     world, is_active = injector.world, True
@@ -36,7 +39,8 @@ def _depose(injector: Injector, rng: random.Random) -> Undo | None:
             if not injector.stopped and (leader := world.leader()) is not None:
                 heal = injector.isolate(leader)
                 _append_noop(leader)
-                await world.sleep(0.5 * rng.random())  # Its clients append entries too.
+                # Meanwhile, the clients of the isolated leader append entries too.
+                await world.sleep(0.5 * rng.random())
                 _reset_connections(leader)
                 await world.sleep(0.5 * rng.random())
                 heal()

@@ -1,4 +1,7 @@
-"""Faults that one node keeps until the end of a run, and the faults of its line that users can also name."""
+"""Faults that one node keeps until the end of a run, for the workload `lasting`.
+
+The faults of bandwidth and MTU are also registered as ordinary kinds, which users can select by name.
+"""
 
 from __future__ import annotations
 
@@ -67,7 +70,7 @@ def _power(injector: Injector, host: Host) -> Undo:
 
 
 def _stuck_download(injector: Injector, host: Host) -> Undo:
-    """The node is cut off until it needs a snapshot, and then gets only small messages."""
+    """Isolate a node until it needs a snapshot, and block the streams that carry entries and snapshots to it."""
     host.world.loop.call_later_ns(12_000 * MS, injector.isolate(host))
     return host.world.network.stall_bulk(host.name)
 

@@ -45,7 +45,7 @@ async def _back_up_and_restore(host: Host, copies: dict[str, DataCopy], rng: ran
     try:
         await back_up(addresses, world.client_ports(rng), partial(BackupWriter, folder, BACKUP), TIMEOUT_S)
     except RaftError:
-        return  # Other faults have prevented it.
+        return  # Other faults have prevented the backup.
     with open_backup(folder, BACKUP) as backup:
         details = backup.details
         why = f"gives a backup up to {details.index}, but {commit_index} was committed before"

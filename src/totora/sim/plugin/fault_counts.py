@@ -11,11 +11,14 @@ from typing import Any, Final
 import pytest
 
 _ATTRIBUTE: Final = "totora_faults"
-"""That of a report, because pytest-xdist sends only the reports to the process that prints the summary."""
+"""The name of the attribute in which a test report carries its fault counts.
+
+They are on the report, because pytest-xdist sends only reports to the process that prints the summary.
+"""
 
 
 def add_counts(report: pytest.TestReport, counts: list[int]) -> None:
-    """counts: the number of faults in each run of the test."""
+    """Attach the number of faults in each run of a test to its report."""
     setattr(report, _ATTRIBUTE, counts)
 
 

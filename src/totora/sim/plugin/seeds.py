@@ -114,7 +114,8 @@ def _uses_fixtures(item: pytest.Item) -> bool:
         return False
     if "_totora_simulated" in item.fixturenames:
         return True
-    # Earlier releases do not list what a replaced fixture requests. Their internals cannot change any more.
+    # Before 9.1, pytest does not list what an overridden fixture requests. Using the internals of those releases is
+    # safe, because they cannot change any more.
     return pytest.version_tuple[:2] < (9, 1) and any(
         _extends(item._fixtureinfo.name2fixturedefs.get(name, ()), name)
         for name in ("cluster", "simulate_seed")
@@ -122,7 +123,10 @@ def _uses_fixtures(item: pytest.Item) -> bool:
 
 
 def _extends(definitions: Sequence[Any], name: str) -> bool:
-    """Whether the last of these definitions of a fixture leads to that of this module."""
+    """Whether the fixture in effect is this module's own, or overrides and requests it.
+
+    definitions: all definitions of the fixture. The last one is in effect.
+    """
     for definition in reversed(definitions):
         if definition.func.__module__ == __name__:
             return True
@@ -182,7 +186,10 @@ def _seeds(config: pytest.Config, marked: _Marked) -> range:
 
 @pytest.fixture
 def _totora_simulated(request: pytest.FixtureRequest) -> None:
-    """The other fixtures request this one, whose name no project uses. So it shows which tests use them."""
+    """Identify the tests that use this plugin, and fail them if it does not support this version of pytest.
+
+    Both public fixtures request this one. Their own names would not do, because a project may use them too.
+    """
     if (why := request.node.stash.get(_UNSUPPORTED, None)) is not None:
         pytest.fail(why, pytrace=False)
 
@@ -249,14 +256,18 @@ def pytest_pyfunc_call(pyfuncitem: pytest.Function) -> Generator[None, object, o
             shorten(error)
         raise
     finally:
-        if cluster._injector.has_begun or marked.faults:  # Other tests want no random faults.
+        if cluster._injector.has_begun or marked.faults:  # Count faults only for tests that ask for them.
             pyfuncitem.stash[_FAULT_COUNTS].append(cluster._injector.injected.total())
     pyfuncitem.stash[_DIGESTS][pyfuncitem.stash[_SEED]] = _digest_of(cluster)
     return result
 
 
 def _digest_of(cluster: Cluster) -> str:
-    """What must be equal in another process. Effects may have another order there, as even the bytes of a stored set do."""
+    """Return the value that must be equal when this seed runs in another process: usually the hash of the run.
+
+    It is a constant if the log has effects of commands that only the leader executes. Their order may differ between
+    processes, as may the bytes of a stored set.
+    """
     from ...raft.core.batch import Kind
 
     has_effects = any(batch.kind == Kind.EFFECTS for batch in cluster.world.written.values())
@@ -270,7 +281,7 @@ def _write_page(item: pytest.Item, cluster: Cluster, error: Exception) -> None:
 
     recording = item.stash[_RECORDING]
     folders = item.stash.get(_FOLDERS, None)
-    if folders is None:  # -p no:tmpdir
+    if folders is None:  # pytest runs with `-p no:tmpdir`, so it has no temporary directory.
         return
     name = re.sub(r"\W+", "-", item.name)[:NAME_CHARACTERS_MAX]
     trace = folders.mktemp(name) / f"seed-{cluster.seed}.jsonl"
@@ -389,7 +400,8 @@ def _differs(item: pytest.Item, digests: dict[int, str]) -> str | None:
             *_inherited_options(config),
             which,
             f"--simulate-digests={file}",
-            # pytest empties a configured directory, and removes earlier runs from the default one.
+            # The child needs its own temporary directory: pytest would empty a configured one, and remove earlier runs
+            # from the default one.
             f"--basetemp={Path(folder, 'tmp')}",
             item.nodeid,
         ]

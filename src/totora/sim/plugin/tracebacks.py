@@ -15,7 +15,10 @@ HIDDEN: Final = frozenset(("asyncio", "totora"))
 """The packages whose functions are left out."""
 
 EXPLAINED: Final = (Divergence, NondeterminismError, RaftError)
-"""The text of these errors says what to correct. An unexpected error in totora keeps its whole traceback."""
+"""The errors whose tracebacks are shortened even if totora raises them, because their text says what to correct.
+
+An unexpected error in totora keeps its whole traceback.
+"""
 
 
 def shorten(error: BaseException) -> None:
@@ -35,7 +38,7 @@ def shorten(error: BaseException) -> None:
                     shown = TracebackType(shown, step.tb_frame, step.tb_lasti, step.tb_lineno)
             following.__traceback__ = shown
         if isinstance(following, Divergence) and isinstance(following.__cause__, RaftError):
-            following.__cause__ = None  # The text contains that of the cause.
+            following.__cause__ = None  # The message already includes the message of the cause.
         following = following.__cause__ or (None if following.__suppress_context__ else following.__context__)
 
 

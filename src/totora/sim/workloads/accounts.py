@@ -53,7 +53,7 @@ CHANGES: Final[Sequence[Step]] = (
     "cancel",
 )
 FAILURES: Final[Sequence[Step]] = ("raise", "spoil")
-"""A command fails by an exception, or by a row that cannot be stored."""
+"""The steps that make a command fail: it raises an exception, or assigns a row that cannot be stored."""
 
 
 class Order(msgspec.Struct, frozen=True, array_like=True):
@@ -87,7 +87,7 @@ class Account:
 
 
 class Bank(Transactional):
-    """Each payment is taken from `reserve`, so the reserve and all accounts add up to 0.
+    """A ledger of accounts. Each payment is taken from `reserve`, so the reserve and all accounts add up to 0.
 
     begins: receives each order before it is executed, and a list that gets the IDs of its timers.
     """
@@ -106,7 +106,7 @@ class Bank(Transactional):
 
     @command
     def execute(self, order: Order) -> int:
-        """Returns the reserve."""
+        """Perform the steps of an order, and return the new reserve."""
         timers = list[int]()
         self._begins(order, timers)
         for step, name in order.steps:
@@ -130,7 +130,8 @@ class Bank(Transactional):
                 case "cancel":
                     Context(self).cancel(order.cancels)
                 case "raise":
-                    list(self.accounts)  # A loop merges the changed keys into the rows, which must be a copy.
+                    # Iterating merges the changed keys into the rows. This tests that it changes only a copy of them.
+                    list(self.accounts)
                     raise ValueError(order.number)
                 case "spoil":
                     self.accounts[name] = Account(cast(int, name))
@@ -139,7 +140,10 @@ class Bank(Transactional):
 
     @query
     def total(self) -> int:
-        """It empties its copies of the accounts, which must have no effect."""
+        """Return the sum of the reserve and all accounts, which must be 0.
+
+        This also empties the accounts that it reads, to check that a query changes only its own copies.
+        """
         total = self.reserve
         for name in self.accounts:
             total += self.accounts[name].cents
@@ -148,12 +152,16 @@ class Bank(Transactional):
 
     @query
     def close_all(self) -> None:
-        """This must be refused."""
+        """Try to change the state in a query, which must be refused."""
         self.accounts.clear()
 
 
 class _State(NamedTuple):
-    """What a replica has. events: the latest ones. timers: the IDs of those that execute an order."""
+    """The state of a replica as plain values, for the comparison with the model.
+
+    events: the latest events.
+    timers: the IDs of the pending timers that execute an order.
+    """
 
     accounts: dict[str, Account]
     reserve: int
@@ -209,7 +217,7 @@ class _Model:
 
 
 class Progress(Replicated):
-    """Counts the orders. It is a plain object, so failed ones count too."""
+    """Counts the executed orders. It is not transactional, so an order that fails counts too."""
 
     orders: int
 
@@ -244,7 +252,7 @@ class _Machine(Objects):
         self._check(self)
 
     def state(self) -> _State:
-        """Raises AssertionError if the parts of the queue do not match."""
+        """Return the current state as plain values. Raises AssertionError if the queue is inconsistent."""
         queue, calls = self.mails.machine, self.timers.calls
         assert sorted(queue.jobs) == list(range(1, queue.last + 1)), (
             "only the jobs that exist have used an ID"
@@ -279,7 +287,7 @@ class AccountsWorkload(CallersWorkload[_Machine]):
 
     def _check_replica(self, machine: _Machine) -> None:
         if self.world.loop.is_closed():
-            return  # A restored cluster has another history.
+            return  # The run is over. This replica belongs to a restored cluster, which has another history.
         model, count = self._model, machine.progress.orders
         if machine.executed is not None and count == len(model.states):
             model.add(*machine.executed)
@@ -348,7 +356,7 @@ class AccountsWorkload(CallersWorkload[_Machine]):
 
 
 def _steps(rng: random.Random) -> tuple[tuple[Step, str], ...]:
-    """Up to six changes. In two of five cases, a failure is somewhere among them."""
+    """Choose up to six random changes for an order. In two of five cases, insert a failing step among them."""
     steps: list[Step] = [
         "clear" if rng.random() < 0.02 else pick(rng, CHANGES) for _ in range(1 + int(rng.random() * 6))
     ]

@@ -21,13 +21,15 @@ from .load import run_inside
 H = TypeVar("H", bound=Objects)
 
 Turn: TypeAlias = Callable[[], Coroutine[Any, Any, None]]
-"""What a client does in the process of a node before it pauses."""
+"""A coroutine function with the calls that a client makes between two pauses. It runs in the process of a node."""
 
 COMMAND_TIMEOUT_S: Final = 2.0
 
 
 class CallersWorkload(ABC, Generic[H]):
-    """Clients that together take about `rate_per_s` turns per second, each at any member.
+    """The base class of workloads whose clients call replicated objects through random members.
+
+    A turn is what a client does between two pauses. Together they take about `rate_per_s` turns per second.
 
     The constructor calls `machine`, so a subclass first sets what that needs.
 
@@ -53,14 +55,17 @@ class CallersWorkload(ABC, Generic[H]):
 
     @abstractmethod
     def _new_handle(self) -> H:
-        """Make the objects through which clients call one start of a node."""
+        """Make the objects through which clients call a node. Each start of a node gets new ones."""
 
     @abstractmethod
     def _turn(self, rng: random.Random, handle: H) -> Turn:
-        """Choose the next turn of a client."""
+        """Choose the calls that a client makes before its next pause."""
 
     def _slow_down_calls(self, rng: random.Random, durations_ns: Sequence[int]) -> None:
-        """While the clients run, each group of commands and each query takes one of these times. Commands get a limit."""
+        """Let each query and each group of commands take a random one of these durations while the clients run.
+
+        This also sets a timeout for commands, so that a call may fail with CommandInterrupted.
+        """
 
         def duration_ns() -> int:
             return pick(rng, durations_ns) if self.world.loop.now_ns < self._until_ns else 0
@@ -84,7 +89,7 @@ class CallersWorkload(ABC, Generic[H]):
             await self.world.sleep(5 * self._pause_s * rng.random() ** 4)
 
     async def _count_outcome(self, call: Awaitable[str]) -> None:
-        """call: returns the name of its outcome."""
+        """Await a call, and count its outcome: the name that it returns, or the type of an expected error."""
         try:
             outcome = await call
         except self.failures as error:

@@ -52,11 +52,13 @@ KINDS: Final[Sequence[_Kind]] = ("get", "get", "put", "put", "put_if", "swap", "
 
 @dataclass(slots=True, eq=False)
 class Call:
-    """One operation of a client.
+    """An operation of a client on the dictionary, with its outcome.
 
-    value: the value to write, unique to this operation. None: delete the key.
-    expected: the revision or value that the operation requires. known: the latest revision known to any client when it began.
-    applied: the revision of its node when it returned. status: "ok": `result` is set; "none": it certainly had no effect.
+    value: the value to write, which is unique to this operation. None deletes the key.
+    expected: the revision or value that the operation requires.
+    known: the latest revision that any client knew when the operation began.
+    applied: the revision of its node when it returned.
+    status: "ok" if `result` is set, "none" if it certainly had no effect, and otherwise "unknown".
     """
 
     kind: _Kind

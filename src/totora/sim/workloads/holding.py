@@ -69,7 +69,7 @@ EXITS: Final = "Exits"
 """The name of a second queue. It has jobs that make their workers exit, which counts as no delivery."""
 
 EXITING_MAX: Final = 2
-"""The number of such jobs in one run: one during the faults, and one after them."""
+"""The maximum number of jobs in one run that make their workers exit: one during the faults, and one after them."""
 
 
 async def _work_or_exit(exits: Queue[bool], timeout_s: float) -> bool:
@@ -118,7 +118,7 @@ class _Deliveries:
 
 
 class _Process:
-    """One incarnation of a client, inside a node's process. It is the `Caller` of its objects.
+    """A client that lives and dies with a node's process. It passes the calls of its objects to that node.
 
     failures: the number of commands that failed for another reason than an impatient caller.
     """
@@ -147,7 +147,10 @@ class _Process:
         self.failures += not outcome.cancelled() and outcome.exception() is not None
 
     async def impatiently(self, acquire: Any, rng: random.Random) -> Any:
-        """Call `acquire` or `take` with a short timeout, or cancel it soon. None: it gave up."""
+        """Call `acquire` or `take` with a short timeout, or cancel it soon.
+
+        Returns its result, or None on giving up.
+        """
         seconds = GIVE_UP_S * rng.random() ** 4
         with suppress(NotYet, NotAppended, OutcomeUnknown, TimeoutError):
             if rng.random() < 0.5:
@@ -253,7 +256,8 @@ class HoldingWorkload:
         lock, failures = process.locks.lock(f"attempt {self._attempts}", ttl_s=max(TTLS_S)), process.failures
         if (held := await process.impatiently(lock.acquire, rng)) is not None:
             await held.release()
-        for _ in range(2):  # Commands keep their order. These follow the request, and then its release.
+        # Commands keep their order, so these two wait for the abandoned request, and then for its release.
+        for _ in range(2):
             await process.sleep(WATCH_S)
             await process.locks.machine.leases.keep([])
         assert not await lock.holders() or process.failures > failures, (
@@ -336,7 +340,7 @@ class HoldingWorkload:
                 )
 
     async def advance(self, rng: random.Random, timeout_s: float) -> None:
-        """Wait for a job behind others that make their workers exit."""
+        """Check that a job is delivered although the jobs before it make their workers exit."""
         exits, ports = Queue(bool, EXITS, ttl_s=timeout_s), self.world.client_ports(rng)
         async with Client(self.world.addresses, objects=[exits], ports=lambda: ports):
             for is_exiting in True, False:

@@ -73,9 +73,10 @@ class _Client:
 
 @dataclass(slots=True, eq=False)
 class _Call:
-    """One operation of a client.
+    """An operation of a client on the key-value store, with its outcome.
 
-    status: None until the outcome is known. result: the value that the state machine returned, if the client received it.
+    status: None until the outcome is known.
+    result: the value that the state machine returned, if the client received it.
     mismatch: whether this was a compare-and-set that found another value.
     read: the consistency of a get. Default: linearizable. `Leased` does not change which results are allowed.
     """
@@ -115,7 +116,8 @@ class Machine(KeyValue):
 class KvWorkload:
     """Clients that together send about `rate_per_s` operations per second, in bursts.
 
-    counts: the number of operations by outcome. history: all operations with an outcome, in the order of their calls.
+    counts: the number of operations by outcome.
+    history: all operations with an outcome, in the order of their calls.
     """
 
     entry_type: Any = Command
@@ -163,7 +165,7 @@ class KvWorkload:
         await client.start()
         self._remote = client, Gate()
         await world.sleep(seconds + self.patience_s - 1)
-        await client.stop()  # Otherwise it could repeat a request during the final checks.
+        await client.stop()  # A running client could repeat a request during the final checks.
 
     def _number(self) -> int:
         self._numbers += 1

@@ -27,10 +27,16 @@ HEALTHY_S: Final = 8.0
 
 RECOVERY_S: Final = 20.0
 CHECKED_S: Final = 60.0
-"""Writes are checked for at most this time after the recovery. Later, a faulty preferred node gets another attempt."""
+"""The maximum time for which writes are checked after `RECOVERY_S`.
+
+It is limited because a faulty node with a high priority later tries again to become the leader.
+"""
 
 TERMS_MAX: Final = 3
-"""The number of terms that may begin in that time. It allows for a last failed takeover, and the election after it."""
+"""The number of terms that may begin while writes are checked.
+
+It allows for a last failed takeover of the leadership, and the election after it.
+"""
 
 COMPACTION_S: Final = 40.0
 """From this time after the fault began, the leader must no longer keep its log for a stuck download."""
@@ -40,17 +46,23 @@ ALARM_S: Final = 45.0
 
 STEP_S: Final = 0.2
 WRITE_BYTES: Final = 2_000
-"""Such a write exceeds a wrong MTU, and one for each step is more than a narrow line carries."""
+"""The size of each write. It exceeds a wrong MTU, and one write per `STEP_S` is more than a narrow link carries."""
 
 MAY_STAY: Final = ("narrow-download", "mtu-download")
-"""A leader cannot tell these faults of its own from those of a follower, so it may stay (docs/design/failover.md)."""
+"""The faults with which a leader may keep its role, although writes fail.
+
+It cannot tell them from faults of a follower (docs/design/failover.md).
+"""
 
 
 class LastingWorkload:
-    """The seed chooses the fault, its node, the priorities and the places of the callers.
+    """Clients that write at a steady rate while one node has a fault that does not end.
 
-    kind: the name of the fault. victim: the host that has it. None: it has not begun.
-    hits_leader: whether it begins at the leader.
+    The seed chooses the fault, its node, the leader priorities, and the processes that send the writes.
+
+    kind: the name of the fault.
+    victim: the host that has the fault, or None before it begins.
+    hits_leader: whether the fault begins at the leader.
     """
 
     entry_type: Any = str
@@ -117,7 +129,7 @@ class LastingWorkload:
     async def _load(self) -> None:
         world, rng, caller = self.world, self._rng, Caller(self.world, self.world.fork())
         await caller.client.start()
-        # None stands for the client.
+        # Choose the hosts that send the writes. None stands for the separate client process.
         places = [pick(rng, [None, *world.hosts.values()]) for _ in range(pick(rng, (2, 3, 8)))]
         if len(set(places)) == 1:
             places.append(None)  # If only the faulty node had callers, no write would have to succeed.
@@ -136,7 +148,7 @@ class LastingWorkload:
         await caller.client.stop()
 
     def _is_healthy(self, host: Host) -> bool:
-        """Whether the fault spares this host. A partial partition also concerns a node that it parts from the leader."""
+        """Whether the fault leaves this host unaffected. A host that is cut off from the leader counts as affected."""
         if self.kind in ("cut", "reaches-one") and (leader := self.world.leader()) is not None:
             return host is not self.victim and not self.world.network.link(leader.name, host.name).cut
         return host is not self.victim
@@ -158,7 +170,10 @@ class LastingWorkload:
                 self._failing.pop(host, None)
 
     def _check_alarm(self, host: Host) -> None:
-        """Check that failing writes are not silent. This also holds for the faulty node, and if the leader may stay."""
+        """Check that a node whose writes have failed for `ALARM_S` under one leader reports a fault in its status.
+
+        This also applies to the faulty node, and to the faults in `MAY_STAY`.
+        """
         now_ns, status = self.world.loop.now_ns, host.running.status()
         term, since_ns = self._failing.setdefault(host, (status.term, now_ns))
         if status.leader is None or status.term != term:

@@ -12,17 +12,20 @@ from ..env.gate import Gate
 from ..world import Host, World
 
 COMMAND_NS: Final = 15 * MS
-"""All hosts wait meanwhile, so longer commands would cause elections."""
+"""The simulated duration of each command. All hosts wait meanwhile, so longer commands would cause elections."""
 
 STREAMS: Final = 4
 GROUP: Final = 24
-"""The number of groups in flight, and of their commands. A commit takes as long as about 20 commands."""
+"""The number of commands that each of the `STREAMS` sends at once. A commit takes as long as about 20 commands."""
 
 POLL_S: Final = 0.01
 
 
 class Load:
-    """The load of one run. work: sends one command that calls `spend` through a node, and ignores its errors."""
+    """Keeps the leader busy with slow commands during the last part of a run.
+
+    work: sends one command through a node, and ignores its errors. The command must call `spend`.
+    """
 
     def __init__(self, world: World, work: Callable[[Host], Awaitable[object]]) -> None:
         self._world, self._work, self._rng = world, work, world.fork()
@@ -35,7 +38,10 @@ class Load:
         await asyncio.gather(*(self._stream(0.2 * number) for number in range(STREAMS)))
 
     def spend(self) -> None:
-        """Let the current command take its time. Only the leader does, because all hosts share one processor."""
+        """Let the current command take `COMMAND_NS` if it runs on the leader.
+
+        Followers take no time, because all simulated hosts share one processor.
+        """
         if self._world.loop.now_ns < self._until_ns and any(
             host.gate is Gate.inside() and host.role == "leader" for host in self._world.hosts.values()
         ):

@@ -38,7 +38,7 @@ LEASED: Final = 0.25
 """The fraction of the reads that may rely on a lease. They must return the same as other linearizable reads."""
 
 TRIMS: Final = 0.3
-"""The chance in each second that a node is trimmed, if the log keeps its entries until then."""
+"""The probability in each second that `trim` is called on a node, in runs with `keep_until_trimmed`."""
 
 READ: Final = 0.3
 CONDITIONAL: Final = 0.45
@@ -56,7 +56,10 @@ _Channel: TypeAlias = "Channel[ClientRequest[str], Response[str]]"
 
 @dataclass(slots=True)
 class _Operation:
-    """One request of a client. response: None until a response arrives, which may never happen."""
+    """A request of a client, with its times and its response.
+
+    response: None until a response arrives, which may never happen.
+    """
 
     client: int
     channel: int
@@ -81,7 +84,8 @@ class _Connection:
 class LogWorkload:
     """Clients that together send about `rate_per_s` requests per second.
 
-    counts: the number of operations by outcome. operations: all requests that were sent.
+    counts: the number of operations by outcome.
+    operations: all requests that were sent.
     """
 
     entry_type: Any = str
@@ -180,7 +184,7 @@ class LogWorkload:
     def _connect(self, client: int) -> _Connection | None:
         up = [host for host in self.world.hosts.values() if host.up]
         if self._rng.random() < 0.9:
-            # The other requests may go to nodes that are not members, which must reject them.
+            # Most connections go to members. The rest may reach other nodes, which must reject the requests.
             up = [host for host in up if host.is_member]
         if not up:
             return None

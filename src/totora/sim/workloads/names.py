@@ -64,7 +64,7 @@ class Declined(Exception):
 
 
 class Registry(Transactional):
-    """The first release."""
+    """A table of people with a unique index of their names. This is the first release of the simulated program."""
 
     __totora_like_user__ = True
 
@@ -79,7 +79,8 @@ class Registry(Transactional):
 
     def _compare(self) -> None:
         for index, fields in self._indexes():
-            found = index.keys()  # First, because a command sees the records that it has read in any case.
+            # Read the index before the scan, because a command always sees the records that it has already read.
+            found = index.keys()
             scan = sorted((*(getattr(each, name) for name in fields), id) for id, each in self.people.items())
             assert found == [each[-1] for each in scan], f"{EQUALS_SCAN}: {index} has {found}, not {scan}"
 
@@ -102,7 +103,11 @@ class Registry(Transactional):
 
     @command
     def change(self, steps: tuple[Step, ...], is_careful: bool) -> None:
-        """is_careful: look for duplicates with a scan, so that the index has none to refuse."""
+        """Apply these steps to the table.
+
+        is_careful: check the indexes after each step, and raise Declined if a scan finds a duplicate name at the end.
+            The unique index then has nothing to refuse.
+        """
         spend_command_time()
         for step in steps:
             self._make(step)
@@ -122,7 +127,7 @@ class Registry(Transactional):
 
 
 class RankedRegistry(Registry):
-    """The second release. It has a further index, and no mark."""
+    """The second release of `Registry`. It adds an index without declaring a new version."""
 
     __totora_like_user__ = True
 

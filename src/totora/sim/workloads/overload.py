@@ -33,7 +33,7 @@ from .callers import check_equal_replicas
 LIMIT_S: Final = 4.0
 TTL_S: Final = 3.0
 DURATIONS_MS: Final = (0, 0, 20, 200, 1_500, 3_500, 6_000)
-"""The last one stands for a command that hangs."""
+"""The durations from which each command gets one. The last stands for a command that hangs."""
 
 TIMEOUTS_S: Final = (0.3, 1.0, 1.0, 5.0)
 CLIENTS: Final = 3
@@ -41,17 +41,23 @@ CALM_S: Final = 8.0
 """The duration of the load without faults."""
 
 COMMIT_S: Final = 1.0
-"""Enough for a commit without faults."""
+"""A time that is enough to commit a command when there are no faults."""
 
 FLOOD_CALLS: Final = 60
 FLOOD_MS: Final = 100
-"""The last flood takes far longer than its modest neighbour may wait."""
+"""The duration of each command in the final flood of calls.
+
+The whole flood takes far longer than the timeout of the other client, which must be served meanwhile.
+"""
 
 FAILURES: Final = (NotAppended, OutcomeUnknown, CommandInterrupted)
 
 
 class Mill(Transactional):
-    """spend: gets the number and the duration of each execution, and takes that time."""
+    """A replicated object with slow commands, which counts how often each call has taken effect.
+
+    spend: gets the number and the duration of a call, and lets that time pass.
+    """
 
     __totora_like_user__ = True
 
@@ -71,7 +77,7 @@ class Mill(Transactional):
 
     @command
     def flood(self, number: int, duration_ms: int) -> int:
-        """Like `work`. Returns the number of the previous call of a flood."""
+        """Execute `work`, and return the number of the previous call of `flood`, so that their order can be checked."""
         self.work.direct(number, duration_ms)
         previous = self.last_in_flood
         self.last_in_flood = number
@@ -127,7 +133,7 @@ class OverloadWorkload:
         self._sleepers.sleep(duration_ns)
 
     def connect(self) -> tuple[Client[Any, Any, Any, Any], MillObjects]:
-        """A client that is not started, and its objects."""
+        """Make a client without starting it, and return it with the objects through which it calls."""
         world, handle = self.world, self.machine()
         ports = world.client_ports(world.fork())
         return Client(world.addresses, objects=handle, settings=world.settings, ports=lambda: ports), handle
@@ -150,7 +156,8 @@ class OverloadWorkload:
                         raise AssertionError(f"a live holder keeps its lease: {error}") from None
                     self.counts["lease lost"] += 1
                 await self.world.sleep(rng.random())
-            await self._calls(rng, handle)  # It leaves without waiting for anything after these.
+            # The client closes right after these calls, and waits for nothing else.
+            await self._calls(rng, handle)
 
     async def _with_lock(self, rng: random.Random, handle: MillObjects) -> None:
         lock = handle.locks.lock(pick(rng, "abc"), ttl_s=TTL_S)
@@ -193,7 +200,7 @@ class OverloadWorkload:
         return self._number
 
     async def _flood_until(self, rng: random.Random, until_ns: int) -> None:
-        """Faults meet turns, divided proposals and paused clients."""
+        """Send floods of calls until this time, so that faults occur while the leader shares its time among clients."""
         client, handle = self.connect()
         async with client:
             while self.world.loop.now_ns < until_ns:
@@ -236,7 +243,7 @@ class OverloadWorkload:
             await flood
 
     async def run_without_faults(self) -> None:
-        """Raises AssertionError."""
+        """Repeat the load after the faults have ended, and check the outcomes of all calls. Raises AssertionError."""
         await asyncio.gather(*self._tasks)
         client, handle = self.connect()
         async with client:

@@ -36,7 +36,10 @@ DURATIONS_NS: Final = (0, 0, 0, 10 * MS, 200 * MS, 1 * S, 2500 * MS, 3_600 * S)
 
 
 class Journal(Transactional):
-    """ran: gets the number of each report that is executed."""
+    """A replicated object that counts lines in several ways. Its queries check that the counts belong to one state.
+
+    ran: gets the number of each report that is executed.
+    """
 
     __totora_like_user__ = True
 

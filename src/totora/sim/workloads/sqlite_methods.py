@@ -25,10 +25,10 @@ REFUSED: Final = 0.2
 """The share of the commands that raise an error after their insert."""
 
 TIMEOUT_S: Final = 3.0
-"""A call of an isolated leader can outlast the election, and run again at the next leader."""
+"""The timeout of a command. A call at an isolated leader can outlast the election, and run again at the next leader."""
 
 SLOW_NS: Final = 800 * MS
-"""A job of this length outlasts two transfers of the leadership."""
+"""The duration of a slow job in the thread of the leader's machine. It outlasts two transfers of the leadership."""
 
 CHAINED: Final = "a method runs on the state that precedes its entry"
 EQUAL: Final = "all nodes have the rows of the committed records"
@@ -49,11 +49,14 @@ class Line(NamedTuple):
 
 @encoded_as("totora.sim.workloads.sqlite_methods:Refused")
 class Refused(Exception):
-    """Its argument is the last token that the command has seen."""
+    """The error of a command that is meant to fail. Its argument is the last token that the command has seen."""
 
 
 class RecordedLines(Lines):
-    """edition: stands for the body of `add`, which differs in its values and in its statements."""
+    """A SQLite class whose command adds a row with random values.
+
+    edition: simulates an edit of the body of `add`, by changing its values and its statements.
+    """
 
     tables = """
         CREATE TABLE lines_1 (
@@ -92,7 +95,7 @@ class RecordedLines(Lines):
 
 
 class RecordedCluster(ReportedCluster):
-    """One run, which depends only on the seed."""
+    """A simulated run that checks SQLite commands which only the leader executes. It depends only on the seed."""
 
     def __init__(self, seed: int) -> None:
         self._edition = 0
@@ -124,15 +127,15 @@ class RecordedCluster(ReportedCluster):
         return [*super()._events(), self._rebuild, self._lead_again]
 
     async def _rebuild(self) -> None:
-        """A node with edited code builds its database again from its snapshot and its log."""
+        """Restart a random node without its database, so that edited code rebuilds it from the snapshot and the log."""
         host = pick(self._rng, list(self.world.hosts.values()))
         await host.stop()
         host.machine_files.replace({})
         await host.start()
 
     async def _lead_again(self) -> None:
-        """While the leader runs a group, another node leads, commits a command, and hands the leadership back."""
-        self._is_quiet = True  # So the slow job is the group of this caller.
+        """While the leader executes a slow command, let another node lead, commit a command, and hand the role back."""
+        self._is_quiet = True  # Stop the other writers, so that the slow job is the command of `caller`.
         await self.world.sleep(0.5)
         leader = await self.world.elected()
         other, caller = (host for host in self.world.hosts.values() if host is not leader)
@@ -142,7 +145,8 @@ class RecordedCluster(ReportedCluster):
         write = self.world.task(run_inside(caller, partial(self._call, caller), POLL_S))
         await self.world.sleep(POLL_S)
         thread.delay_ns = leader.machine_delay_ns
-        self.world.isolate(caller.id)  # Its retry would make the group a harmless duplicate.
+        # A retry by the caller would turn the slow command into a harmless duplicate.
+        self.world.isolate(caller.id)
         with suppress(TransferFailed, *FAILURES):
             await leader.running.transfer(other.id)
             await run_inside(other, partial(self._call, other), POLL_S)
@@ -180,7 +184,8 @@ class RecordedCluster(ReportedCluster):
 
     async def _check(self) -> None:
         hosts = self.world.hosts.values()
-        for host in hosts:  # These follow all calls whose outcome is unknown.
+        # Send a last command through each node, which follows all calls whose outcome is unknown.
+        for host in hosts:
             with suppress(Refused):
                 await _machine(host).add.using(timeout_s=SETTLES_S)(0, is_refused=True)
         lines, *others = [await _machine(host).lines.using(timeout_s=SETTLES_S)() for host in hosts]

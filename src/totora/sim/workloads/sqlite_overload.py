@@ -26,9 +26,10 @@ FAILING: Final = (
     f"INSERT INTO done {ENDLESS}",
     "INSERT INTO texts (rowid, body) SELECT 0 - rowid, term FROM words",
 )
-"""The first one leaves a handle of a virtual table open, so SQLite keeps its interruption.
+"""Statements that make a command fail with CommandInterrupted.
 
-The last one changes a table while it reads that, which SQLite reports like a failure of the storage.
+The first two never end. The first also leaves a handle of a virtual table open, so SQLite keeps its interruption. The
+last changes a table while it reads that table, which SQLite reports like a failure of the storage.
 """
 
 VIRTUAL_WRITES: Final = (
@@ -44,7 +45,10 @@ ONCE: Final = "an answered method has taken effect once"
 
 
 class Mill(SqliteMachine):
-    """spend: lets simulated time pass in a command of this object."""
+    """A SQLite class with virtual tables, whose caller chooses the duration and the statements of each command.
+
+    spend: lets simulated time pass in a command of this object.
+    """
 
     tables = f"""
         CREATE TABLE done (number);
@@ -75,7 +79,7 @@ class Mill(SqliteMachine):
 
 
 class OverloadedCluster:
-    """One run, which depends only on the seed.
+    """A simulated run that overloads the leader of a SQLite class. It depends only on the seed.
 
     outcomes: the type of the result or error of each call that has ended, by its number.
     executions: the number of commands that have begun, on all nodes.
@@ -94,7 +98,10 @@ class OverloadedCluster:
         self.connected: Final = AsyncExitStack()
 
     def run(self, scenario: Callable[[], Awaitable[None]] | None = None) -> None:
-        """Raises AssertionError. scenario: replaces the random events."""
+        """Start the cluster, run the events, and check the effects of all calls. Raises AssertionError.
+
+        scenario: runs in place of the random events.
+        """
 
         async def play(world: World) -> None:
             await world.start_all()
@@ -114,7 +121,7 @@ class OverloadedCluster:
     # -- clients
 
     async def client(self, *ids: NodeId) -> Mill:
-        """A new client of these nodes, or of a random one. It is connected."""
+        """Connect a new client to these nodes, or to a random one, and return the object through which it calls."""
         world, mill = self.world, Mill(self._spend)
         ports = world.client_ports(world.fork())
         nodes = {id: world.addresses[id] for id in ids or (pick(self._rng, list(world.hosts)),)}
@@ -126,7 +133,10 @@ class OverloadedCluster:
     def call(
         self, mill: Mill, duration_ms: int | None, timeout_s: float, *statements: str
     ) -> asyncio.Task[type]:
-        """Begin a call, and note its outcome. duration_ms: None: it is a quick command with another name."""
+        """Begin a call, and return a task that records and returns the type of its outcome.
+
+        duration_ms: the duration of the command `work`. With None, the quick command `note` is called instead.
+        """
         self._last_number = number = self._last_number + 1
 
         async def call() -> type:
@@ -159,7 +169,7 @@ class OverloadedCluster:
             await events.pop(pick(rng, range(len(events))))()
 
     async def interrupt(self, mill: Mill, sql: str) -> None:
-        """A command writes to virtual tables, and fails between two others."""
+        """Check that a command which fails in `sql` after writing to virtual tables harms no node or other call."""
         writes = self._rng.sample(VIRTUAL_WRITES, 2)
         calls = [self.call(mill, 0, 10, *statements) for statements in (writes, (*writes, sql), writes)]
         outcomes = await asyncio.gather(*calls)
@@ -169,7 +179,10 @@ class OverloadedCluster:
     async def overload(
         self, mills: list[Mill], duration_ms: int, *, together: int = 1, factor: int = 2
     ) -> None:
-        """Offer so many times the calls that the leader can execute. The time before the queue is full does not count."""
+        """Send `factor` times the calls that the leader can execute, and check that it keeps nearly its full rate.
+
+        Only the second half of the calls counts, because the queue must fill first.
+        """
         timeout_s, capacity = 8 * duration_ms / 1e3, 24
         calls = []
         for number in range(2 * capacity * factor // together):
@@ -181,7 +194,7 @@ class OverloadedCluster:
         await self.call(mills[0], None, SETTLES_S)
 
     async def wait_behind(self, first: Mill, second: Mill) -> None:
-        """The timeouts of some calls pass during a long one."""
+        """Check that calls whose timeouts end during another, long command are refused with Overloaded."""
         long = self.call(first, 3_000, SETTLES_S)
         await self.world.sleep(0.1)
         calls = [self.call(second, None, timeout_s) for timeout_s in (1, SETTLES_S, 0.5, 2)]
@@ -189,7 +202,10 @@ class OverloadedCluster:
         assert outcomes == [int, Overloaded, int, Overloaded, Overloaded], f"{IN_TIME}: {outcomes}"
 
     async def _change_leader(self, mills: list[Mill]) -> None:
-        """Calls are refused behind a long one, while their copies go to the next leader."""
+        """Change the leader while calls wait behind a long command.
+
+        The old leader may then refuse a call whose retry goes to the next leader.
+        """
         world, rng = self.world, self._rng
         leader = await world.elected()
         calls = [self.call(pick(rng, mills), 3_000, pick(rng, (0.5, 0.5, 5)))]

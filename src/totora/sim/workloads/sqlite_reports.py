@@ -38,7 +38,10 @@ FAILURES: Final = (NodeStopped, NotAppended, NotYet, OutcomeUnknown, Unavailable
 
 
 class Lines(SqliteMachine):
-    """Each version has another name for the table. pause: lets simulated time pass."""
+    """A table of numbers that each migration renames, with a slow report that must see only one state.
+
+    pause: lets simulated time pass within a query.
+    """
 
     tables = "CREATE TABLE lines_1 (number)"
 
@@ -78,7 +81,10 @@ def release_of(kind: type[Lines], version: int) -> type[Lines]:
 
 
 class ReportedCluster:
-    """One run, which depends only on the seed. counts: the outcomes of calls, and the events."""
+    """A simulated run that checks slow SQLite queries. It depends only on the seed.
+
+    counts: the numbers of successful writes, reads and events.
+    """
 
     def __init__(self, seed: int) -> None:
         settings = Settings(segment_bytes=SEGMENT_BYTES, election_min_s=0.5, election_max_s=1.0)
@@ -95,7 +101,10 @@ class ReportedCluster:
             host.machine_delay_ns = pick(self._rng, ((1_000, 20_000), (MS, 40 * MS), (20 * MS, S // 10)))
 
     def run(self) -> None:
-        """Raises AssertionError, and QueryFailed for an error within a query."""
+        """Run the clients and the events, and check the answers.
+
+        Raises AssertionError, and QueryFailed for an error within a query.
+        """
         self.world.run(self._play)
 
     def _new_machine(self) -> Any:
@@ -142,9 +151,10 @@ class ReportedCluster:
             self.counts["restored"] += 1
 
     async def _depose(self) -> None:
-        """The leader still accepts commands, but cannot commit them."""
+        """Isolate the leader, and check that its queries do not see a command that it accepts but cannot commit."""
         leader = await self.world.elected()
-        await self._report(leader, 0, 0, timeout_s=SETTLES_S)  # A stale read needs an earlier one.
+        # The stale read below is possible only after an earlier read.
+        await self._report(leader, 0, 0, timeout_s=SETTLES_S)
         self.world.isolate(leader.id)
         last_number = self._last_number
         write = self.world.task(run_inside(leader, partial(self._write, leader), POLL_S))

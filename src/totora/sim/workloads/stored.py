@@ -67,7 +67,12 @@ class Content(msgspec.Struct):
 
 
 class Journal(ABC):
-    """A stored machine. fail: ends the run. is_restore_optional: whether its node starts, without an unfinished repair."""
+    """A stored machine that keeps numbered lines in a file, and checks how its node calls it.
+
+    fail: ends the run with a message.
+    is_restore_optional: returns whether the node is starting and has no unfinished repair. A needless restore is then
+        an error.
+    """
 
     def __init__(self, fail: Callable[[str], None], is_restore_optional: Callable[[], bool]) -> None:
         self._fail, self._is_restore_optional = fail, is_restore_optional
@@ -123,11 +128,14 @@ class Journal(ABC):
 
     @abstractmethod
     def has_results(self, batch: Batch) -> bool:
-        """Whether it can tell all results of this batch."""
+        """Whether the journal can recall the results of all commands in this batch."""
 
 
 class LineJournal(Journal):
-    """Writes each command by itself. It stores no owner, so only its index shows foreign data."""
+    """A journal that writes its file after each command.
+
+    It stores no owner, so a node can recognize foreign data only by its index.
+    """
 
     def result_at(self, index: LogIndex) -> int:
         return {line.at: position for position, line in enumerate(self.data.lines, 1)}[index]
@@ -139,7 +147,7 @@ class LineJournal(Journal):
 
 
 class BatchJournal(Journal):
-    """Writes a run of commands at once, with the results that the node has encoded."""
+    """A journal that writes several commands in one transaction, with the results that the node has encoded."""
 
     def claim(self, owner: str) -> str:
         self.data.owner = self.data.owner or owner
@@ -152,7 +160,7 @@ class BatchJournal(Journal):
         self._commit()
 
     def _added(self) -> None:
-        """The transaction writes the line."""
+        """Do nothing, because `transaction` writes the file at its end."""
 
     def keep_results(self, index: LogIndex, data: bytes) -> None:
         self.data.results[index] = data
@@ -167,7 +175,7 @@ class BatchJournal(Journal):
 class StoredWorkload:
     """Clients that together send about `rate_per_s` groups of commands per second, with long pauses.
 
-    last_files: those of a journal after the last command. None: the run has not come so far.
+    last_files: the files of one journal at the end of the workload, or None before that.
     """
 
     patience_s: float = 2 * TIMEOUT_S
@@ -191,7 +199,10 @@ class StoredWorkload:
         return self._kind(self._fail, self._is_restore_optional)
 
     def _fail(self, why: str) -> None:
-        """A node would take an error of the machine for the result of the command."""
+        """End the run with an AssertionError.
+
+        The machine cannot simply raise it, because a node would take it for the result of the command.
+        """
         self.world.loop.abort(AssertionError(why))
 
     def _is_restore_optional(self) -> bool:
@@ -216,7 +227,8 @@ class StoredWorkload:
         )
         await client.start()
         while world.loop.now_ns < self._until_ns:
-            if rng.random() < 0.02:  # Without commands, snapshots end after the index of the machine.
+            # Pause all clients at times, so that some snapshots end after the last index that the machine has stored.
+            if rng.random() < 0.02:
                 self._quiet_until_ns = world.loop.now_ns + round(10 * rng.random() * S)
             if world.loop.now_ns >= self._quiet_until_ns:
                 await (self._ask(client) if rng.random() < 0.3 else self._add(client, rng))
@@ -256,7 +268,10 @@ class StoredWorkload:
     # -- results
 
     async def _recall_results(self, rng: random.Random) -> None:
-        """Few requests are repeated at a node that has just started. So this asks as their clients would."""
+        """Keep asking random nodes for the results of recent commands, as a client that retries would.
+
+        Real retries reach a node that has just started too rarely to test this.
+        """
         while self.world.loop.now_ns < self._until_ns:
             if (host := self.world.any_member(rng)) is not None:
                 await run_inside(host, partial(self._recall, host, rng), POLL_S)
@@ -266,7 +281,7 @@ class StoredWorkload:
         applier, journal, log = host.running._applier, _journal(host), host.raft.log
         if applier is None or not journal.data.lines:
             return
-        if applier.gate.is_held:  # It checks a replay, which faults can delay beyond the timeout.
+        if applier.gate.is_held:  # The node is checking a replay, which faults can delay beyond the timeout.
             return
         position = max(1, len(journal.data.lines) - int(30 * rng.random()))
         index, progress = journal.data.lines[position - 1].at, applier.progress

@@ -34,7 +34,7 @@ from ..world import SEGMENT_BYTES, Host, World
 ROUNDS: Final = 3
 TIMEOUT_S: Final = 60.0
 LOGGED_S: Final = 6.0
-"""After this time, the leader has logged all results."""
+"""A time that is enough for the leader to record the results of all commands in the log."""
 
 KEPT: Final = "no caller reads a state that contradicts an acknowledged result"
 SPREADS: Final = "all members get the original state"
@@ -61,7 +61,10 @@ class BareStamps:
         return max(self.stamps, default=0)
 
     def apply(self, has_result: bool | None, index: LogIndex) -> int | None:
-        """has_result: None: the result depends on all data."""
+        """Store the number of the release that executes this command.
+
+        has_result: True returns that number, False returns nothing, and None returns a sum over all stored data.
+        """
         self.executed.append(index)
         self.stamps[index] = self.release
         self._path.write_bytes(msgspec.msgpack.encode(self.stamps))
@@ -74,7 +77,7 @@ class BareStamps:
 
 
 class CopiedStamps(BareStamps):
-    """The same with snapshots."""
+    """A `BareStamps` machine that also supports snapshots."""
 
     on_restore: Callable[[], None] | None = None
 
@@ -90,7 +93,7 @@ class CopiedStamps(BareStamps):
 
 
 class Stamps(CopiedStamps):
-    """The same with snapshots and comparisons."""
+    """A `CopiedStamps` machine that also has `content`, so that nodes can compare their data."""
 
     def content(self) -> Iterator[tuple[str, bytes]]:
         return iter([("stamps", next(self.snapshot()))])
@@ -100,7 +103,12 @@ class Stamps(CopiedStamps):
 def release_of(
     number: int, kind: type[BareStamps] = Stamps, *, has_own_type: bool = False
 ) -> type[BareStamps]:
-    """It has a module of its own, because the code of totora is no part of the fingerprint of a program."""
+    """Make the class of one release of the machine.
+
+    The class names a module outside of totora, because totora's code is not part of a program's fingerprint.
+
+    has_own_type: whether this release has a type of results that no other release has.
+    """
     members: dict[str, object] = {"__module__": "simulated_release", "release": number}
     if has_own_type:
         record = make_dataclass("Stamp", [("release", int), (f"field_{number}", int)])
@@ -118,7 +126,7 @@ def _stamps(host: Host) -> Stamps:
 
 
 class EditedCluster:
-    """One run, which depends only on the seed."""
+    """A simulated run in which the code of a stored machine changes between restarts. It depends only on the seed."""
 
     def __init__(self, seed: int) -> None:
         self._release = 1
@@ -134,7 +142,7 @@ class EditedCluster:
             host.machine_delay_ns = pick(self._rng, ((1_000, 20_000), (MS, 20 * MS)))
 
     def run(self) -> None:
-        """Raises AssertionError."""
+        """Run the scenario with all its checks. Raises AssertionError."""
         self.world.run(self._play)
 
     def _new_machine(self) -> BareStamps:
@@ -146,7 +154,8 @@ class EditedCluster:
     async def _play(self, world: World) -> None:
         for host in self._members:
             await host.start()
-        if self._kind is BareStamps:  # Nothing can repair it, so there is only one edit.
+        # A machine without snapshots cannot be repaired, so it gets only one edit.
+        if self._kind is BareStamps:
             await self._outnumber_original()
             return
         for _ in range(ROUNDS):
@@ -169,7 +178,10 @@ class EditedCluster:
             self._acknowledged.append(self._release)
 
     async def _deploy(self) -> None:
-        """The leader keeps the original data. The others may lag, or lose their data."""
+        """Restart all members with the next release, and check that all of them end up with the original data.
+
+        The leader keeps its data. The others may lag, or lose theirs.
+        """
         leader = await self.world.elected()
         others = [host for host in self._members if host is not leader]
         await self._write(leader)
@@ -221,7 +233,7 @@ class EditedCluster:
         assert all(host.running.status().why for host in others), REPORTED
 
     async def _copy_replay(self) -> None:
-        """An empty node copies a replay while the original is absent."""
+        """Let an empty node copy data that edited code has replayed, while the original's node is down."""
         original, others = await self._lose_commands()
         empty = pick(self._rng, others)
         empty.machine_files.replace({})
@@ -237,7 +249,7 @@ class EditedCluster:
             host.lose_power_after(pick(self._rng, range(40)))
         else:
             _stamps(host).on_restore = partial(host.lose_power_after, pick(self._rng, range(10)), "kept")
-        with suppress(AssertionError):  # It may need no copy, or fewer writes.
+        with suppress(AssertionError):  # The power may never fail, if the node needs no copy or fewer writes.
             await self.world.until(lambda: not host.up, within_s=LOGGED_S, step_s=0.1)
         if host.up:
             host.kill()
@@ -248,7 +260,8 @@ class EditedCluster:
             return
         has_majority = 2 * sum(host.up for host in self._members) > len(self._members)
         if has_majority and self._happens(0.4):
-            await self.world.sleep(0.02)  # It has the entries then, but may not know that they are committed.
+            # After this pause the follower has the entries, but may not know that they are committed.
+            await self.world.sleep(0.02)
             await follower.stop()
             assert _stamps(follower).query(None) == self._acknowledged, f"{DRAINED}: node {follower.id}"
         elif self._happens(0.5):
@@ -266,7 +279,7 @@ class EditedCluster:
             await host.start()
         elif self._happens(0.2):
             await self._crash_around_copy(host)
-            is_rebuilt = False  # It may have the data of its snapshot now.
+            is_rebuilt = False  # The node may have the data of its snapshot now.
         await self._read(host, is_empty=is_rebuilt)
 
     async def _kill_after_replay(self, host: Host) -> None:
@@ -310,7 +323,7 @@ class EditedCluster:
         if self._has_results:
             source = await world.elected()
             await self._write(source)
-        else:  # The backup comes from a node that serves a replay.
+        else:  # Take the backup from a node whose data the edited code has replayed.
             original, others = await self._lose_commands()
             for host in (original, *others):
                 await host.start()
@@ -332,7 +345,7 @@ class EditedCluster:
         await self._read(host, is_empty=True)
 
     async def _rebuild_alone(self) -> None:
-        """No member has the original data."""
+        """Rebuild the data of the only member with edited code, and check that the replay is refused or reported."""
         (host,) = self._members
         await self._write(host)
         await host.stop()

@@ -68,7 +68,10 @@ CHAIN_LINKS: Final = 20
 """The length of a chain of timers for past times. It runs without a pause, so an endless one would make runs slow."""
 
 OVERTAKEN_MAX: Final = 2
-"""So many timers of such a chain may run before another timer that is due: those that were set before it became due."""
+"""The maximum number of timers of a chain for past times that may run before another timer that is due.
+
+These are the ones that were set before the other timer became due.
+"""
 
 
 class Request(msgspec.Struct, frozen=True, array_like=True):
@@ -176,7 +179,7 @@ class Race(Replicated):
 
     @command
     def begin(self) -> int:
-        """Set a timer and start its chain. Returns their number."""
+        """Set a timer, and start the chain that competes with it. Returns the number that identifies both."""
         ctx = Context(self)
         self.count += 1
         self.overtaken[self.count] = 0
@@ -207,7 +210,11 @@ def _timer_name(request: Request, index: int) -> str:
 
 
 class _Timer(NamedTuple):
-    """set_ns, number: the simulated time at which it was set, and the action that did."""
+    """A pending timer in the model.
+
+    set_ns: the simulated time at which it was set.
+    number: the number of the action that set it.
+    """
 
     id: int
     due: datetime
@@ -239,7 +246,7 @@ class _Model:
             timer = self.pending.pop(request.name, None)
             assert timer is not None, f"a cancelled timer never runs: {action}"
             assert action.time >= timer.due, f"no timer runs early: {action} for {timer}"
-            # The real times have nanoseconds.
+            # Allow for a microsecond of rounding, because the node's own times have nanoseconds.
             earlier = [
                 each for each in self.pending.values() if each.due < timer.due - timedelta(microseconds=1)
             ]
@@ -305,9 +312,7 @@ class TimersWorkload:
         self._load = Load(world, self._work)
         rng = world.fork()
         self._is_busy = rng.random() < BUSY
-        if (
-            self._is_busy
-        ):  # Calls have their own timeouts, which must count although the backlog is longer than this.
+        if self._is_busy:  # The backlog exceeds this default timeout, so the calls' own timeouts must apply.
             world.settings = dataclasses.replace(world.settings, request_timeout_s=0.5)
         if rng.random() < DRIFTING:
             for host in world.hosts.values():
@@ -324,7 +329,7 @@ class TimersWorkload:
 
     def _executed(self, event: tuple[Action, int]) -> None:
         if self.world.loop.is_closed():
-            return  # A restored cluster has another history.
+            return  # The run is over. This replica belongs to a restored cluster, which has another history.
         action, position = event
         if action.number < len(self._model.events):
             first = self._model.events[action.number]
@@ -398,7 +403,8 @@ class TimersWorkload:
             request = self._keyed[-1 - int(rng.random() ** 4 * len(self._keyed))]
             return replace(request, variant=int(rng.random() < 0.2)), request.name
         self._calls += 1
-        # A pending timer wakes the leader, which then sees new ones too. That would hide a busy leader that does not look.
+        # Runs with a busy leader get short delays. A pending timer wakes the leader, which then sees new timers too,
+        # and that would hide a leader that does not look for them.
         delay_s = (1 if self._is_busy else DELAY_MAX_S) * rng.random() ** 3
         timers = list(self._model.timer_names)[-8:]
         request = Request(
@@ -418,7 +424,10 @@ class TimersWorkload:
     async def _call(
         self, agenda: Agenda, request: Request, key: str | None, timeout_s: float, host: Host | None
     ) -> None:
-        """host: of the node that sends the call; None: a client process does."""
+        """Send one call, and check its outcome against the model.
+
+        host: the host whose node sends the call, or None if a client process does.
+        """
         outcome: Action | str
         began_ns = self.world.loop.now_ns
         self._sent_ns.setdefault(request.name, began_ns)
@@ -453,7 +462,7 @@ class TimersWorkload:
             await self.world.sleep(NOTICED_S)
 
     async def _check_lateness(self, host: Host, agenda: Agenda) -> None:
-        """While timers are overdue, a leader executes some for every three calls that it answers one after the other.
+        """Check that, while timers are overdue, the leader runs at least one for every three consecutive calls.
 
         This bound holds for any load and for any speed of disks and networks.
         """
