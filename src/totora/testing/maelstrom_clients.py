@@ -31,8 +31,10 @@ KEYS_READ_MAX: Final = 20
 class Clients:
     """All clients of a cluster.
 
-    send: sends a message from a client to a node. written: called with each completed operation.
-    counts: the number of operations by outcome. latencies_ns: the latencies of successful operations.
+    send: sends a message from a client to a node.
+    written: called with each completed operation.
+    counts: the number of operations by outcome.
+    latencies_ns: the latencies of successful operations.
     """
 
     def __init__(

@@ -43,7 +43,8 @@ class ProtocolViolation(Exception):
 class NetworkFaults:
     """The faults of the network between nodes.
 
-    latency_s: the mean latency. loss, duplication: the shares of messages that are lost or duplicated, from 0 to 1.
+    latency_s: the mean latency.
+    loss, duplication: the shares of messages that are lost or duplicated, from 0 to 1.
     """
 
     latency_s: float = 0.0
@@ -80,7 +81,7 @@ def ring(names: Sequence[str], rng: random.Random) -> set[frozenset[str]]:
     the same one. Needs at least four nodes.
     """
     circle = rng.sample(names, len(names))
-    reach = (len(names) // 2 + 1) // 2  # nodes on each side, for a majority with the node itself
+    reach = (len(names) // 2 + 1) // 2  # With this many nodes on each side, a node reaches a majority.
     near = {
         frozenset((name, circle[(index + step) % len(circle)]))
         for index, name in enumerate(circle)
@@ -107,8 +108,10 @@ class _Process:
 class Cluster:
     """The nodes n1, n2 and so on, and their network.
 
-    command: the command that starts one node. folder: the directory for the stderr output of each node.
-    replied: called with each message from a node to a client: the name of the client, the body, and the time in nanoseconds.
+    command: the command that starts one node.
+    folder: the directory for the stderr output of each node.
+    replied: called with each message from a node to a client: the name of the client, the body, and the time in
+        nanoseconds.
     broken: gets an exception when a node violates the protocol.
     """
 

@@ -38,7 +38,10 @@ HISTORY: Final = "history.jsonl"
 
 
 class _Report(msgspec.Struct, kw_only=True):
-    """The report at the end. recovered_s: the recovery time of each node; None: the node did not recover."""
+    """The results of a test run, which the harness prints at its end.
+
+    recovered_s: the recovery time of each node, or None for a node that did not recover.
+    """
 
     operations: int
     succeeded: int

@@ -40,7 +40,7 @@ DEFINITE: Final = frozenset(Code) - {Code.TIMEOUT, Code.CRASH}
 
 
 class Packet(msgspec.Struct, frozen=True):
-    """One message, with its sender and receiver."""
+    """A Maelstrom message, with the names of its sender and its receiver."""
 
     src: str
     dest: str
@@ -116,7 +116,8 @@ def canonical_json(value: msgspec.Raw) -> str:
 class Lines(asyncio.Protocol):
     """Splits the data of a pipe into lines.
 
-    received: called with each line, without the newline. ended: called once, after the last line.
+    received: called with each line, without the newline.
+    ended: called once, after the last line.
     overlong: called in place of `received` for a line that is too long.
     """
 
