@@ -12,7 +12,7 @@ from .spec.specification import Specification
 
 @dataclass(frozen=True)
 class Refused:
-    """The first record that is not allowed.
+    """The first record of a trace that the specification does not allow.
 
     before: the state of the server before the record. None: it was never started.
     """

@@ -10,7 +10,7 @@ import msgspec
 from .records import BatchRef, Crashed, Header, Record, ServerState, Started, Step, Wrote
 
 OMITTED_FIELDS: Final = frozenset(("type", "batches", "round", "current_leader", "candidate_id", "leader_id"))
-"""Fields of messages that are not listed by name. Most follow from the sender."""
+"""The fields that the description of a message does not list by name. Most of them follow from its sender."""
 
 ITEMS_MAX: Final = 4
 """The maximum number of messages or batches that are described. Others are counted."""

@@ -55,7 +55,7 @@ class _Reducer:
         self._trials = 0
 
     def contradicts(self, calls: _Calls) -> bool:
-        """Whether no order explains `calls`. False if the search takes too long."""
+        """Whether these calls are certainly not linearizable. Returns False if the search takes too long."""
         self._trials += 1
         if self._trials > TRIALS_MAX:
             return False

@@ -32,12 +32,15 @@ STEPS_MAX: Final = 500_000
 
 @dataclass(slots=True, eq=False)
 class Call(Generic[S]):
-    """One operation on one object.
+    """An operation on one object, in the form that the linearizability search uses.
 
-    effect: returns the state after the operation for a given state before it, or None if its result is impossible in that state.
-    needs: `(state,)` if the operation is possible only in this state. leaves: `(state,)` if it always results in this state.
+    effect: returns the state after the operation for a given state before it, or None if its result is impossible in
+        that state.
+    needs: `(state,)` if the operation is possible only in this state.
+    leaves: `(state,)` if it always results in this state.
     observes: whether the operation changes nothing.
-    optional: whether the outcome is unknown. Such an operation may never take effect, and has no return unless it expires.
+    optional: whether the outcome is unknown. Such an operation may never take effect, and has no return unless it
+        expires.
     expires: for an optional operation: it does not take effect after `return_ns`.
     label: a description for error messages.
     """
@@ -57,7 +60,8 @@ class Call(Generic[S]):
 class Violation:
     """The reason why a history is not linearizable.
 
-    operation: the operation whose result is impossible. states: the states that the object may have had before its return.
+    operation: the operation whose result is impossible.
+    states: the states that the object may have had before its return.
     pending: the operations that were in progress at the same time.
     """
 
@@ -75,7 +79,8 @@ class Violation:
 class Verdict:
     """The result of `check_history`.
 
-    checked: the number of operations. undecided: the keys that required too many search steps.
+    checked: the number of operations.
+    undecided: the keys that required too many search steps.
     """
 
     checked: int = 0
@@ -92,7 +97,9 @@ class _Undecided(Exception):
 
 
 _Configurations: TypeAlias = "dict[tuple[S, int], list[int]]"
-"""The configurations, by state and by the non-optional pending operations that have taken effect.
+"""The possibilities that the search still considers, by the object's state and the pending operations that are done.
+
+The key includes only operations that have a return.
 
 Each value lists the possible sets of optional operations that have taken effect. No set contains another one.
 """
@@ -101,7 +108,8 @@ Each value lists the possible sets of optional operations that have taken effect
 class _Search(Generic[S]):
     """The search for one object. A set of operations is an integer with one bit for each position in the history.
 
-    initial: the possible initial states. steps_max: the maximum number of search steps for one return. Default: STEPS_MAX.
+    initial: the possible initial states.
+    steps_max: the maximum number of search steps for one return. Default: STEPS_MAX.
     """
 
     def __init__(
@@ -152,7 +160,8 @@ class _Search(Generic[S]):
             if call.observes:
                 self._found = self._settled(self._found)
         elif call.leaves is None:
-            self._optional[number] = [number]  # It is not interchangeable with other operations.
+            # An operation without a fixed resulting state, such as an append, is not interchangeable with others.
+            self._optional[number] = [number]
         elif call.needs is None:
             self._leaving.setdefault(call.leaves[0], []).append(number)
         else:

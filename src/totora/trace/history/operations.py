@@ -21,11 +21,13 @@ Value: TypeAlias = Any
 
 
 class Operation(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """One operation of one client.
+    """An operation of a client on one key: a line of a history.
 
-    value: for a get the value that was read (None: absent), for a cas `[old, new]`, for an append the suffix, for a put the new
+    value: for a get the value that was read (None: absent), for a cas `[old, new]`, for an append the suffix, for a put
+        the new
         value.
-    mismatch: the cas failed because it found another value, so it counts as a read. actual: that value, if it is known.
+    mismatch: the cas failed because it found another value, so it counts as a read.
+    actual: that value, if it is known.
     """
 
     client: int

@@ -139,7 +139,8 @@ class Specification:
             known.machine_version = max(known.machine_version, server.machine_version)
             known.lost = (*server.lost, server.stable.log) if record.wiped else server.lost
             if log.lease_ns >= server.grant.length_ns and not record.wiped:
-                # The server waits after a start for the lease in its log. Leaders do not count voters whose log has no lease.
+                # The promise not to vote survives the restart, because a server that starts waits for the lease
+                # duration in its log. Leaders do not count voters whose log has no lease.
                 known.grant = server.grant
         self._state.servers[node] = known
 
@@ -235,8 +236,9 @@ class Specification:
         while server.writes and server.writes[0][0] <= (record.token or 0):
             _, stages = server.writes.popleft()
             for stage in stages:
-                # One sync may cover both an acknowledged entry and its later removal. Other servers cannot distinguish this from
-                # two syncs with a delayed acknowledgement, so promises are checked after each stage.
+                # A single sync may cover both an acknowledged entry and its later removal. Other servers cannot
+                # distinguish this from two syncs with a delayed acknowledgement, so promises are checked after each
+                # stage.
                 server.stable = stage
                 keep_promises(server)
         keep_promises(server)
