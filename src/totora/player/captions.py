@@ -9,14 +9,15 @@ from dataclasses import dataclass
 from typing import Final, Literal, TypeAlias
 
 Kind: TypeAlias = Literal["routine", "change", "important", "fault"]
-"""How important a step is. The player first hides routine."""
+"""How important a step is. By default, the player hides routine steps."""
 
 
 @dataclass(frozen=True, slots=True)
 class Caption:
-    """One row of the table.
+    """The explanation that the player shows for one kind of step.
 
-    short: the text in the timeline. why: one sentence that explains the step. Both are templates for `str.format`.
+    short: the text in the timeline, as a template for `str.format`.
+    why: one sentence that explains the step, also as a template.
     paper: the section of the Raft paper, or of Ongaro's thesis.
     code: the module and the function of totora that implement the rule. Empty: the event comes from outside.
     """

@@ -17,7 +17,7 @@ Labels: TypeAlias = Mapping[tuple[int, int], str]
 """The content of entries as text, by index and term."""
 
 Case: TypeAlias = tuple[str, dict[str, Any]]
-"""The name of the row, and the values that it needs in addition to the state of the node."""
+"""The explanation of a record: a key of `CAPTIONS`, and the values that its templates need beside the node's state."""
 
 
 def case_of(
@@ -29,7 +29,9 @@ def case_of(
 ) -> Case:
     """Choose the explanation of a record.
 
-    before: the state of the server before the record. server: the state after it. change: what changed in its log.
+    before: the state of the server before the record.
+    server: the state after it.
+    change: what changed in its log.
     """
     if isinstance(record, Started):
         if record.wiped:

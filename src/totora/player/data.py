@@ -18,7 +18,10 @@ from .server import Server, Span
 T = TypeVar("T")
 
 COLUMNS: Final = ("kinds", "at", "short", "why", "rule", "state")
-"""The numbers of an event. Notes and failures have -1 as their node (`at`), rule and state."""
+"""The names of the integers that describe an event in the data of the page.
+
+Notes and failures have -1 as their node (`at`), rule and state.
+"""
 
 KINDS: Final = ("routine", "change", "important", "fault", "note", "failure")
 """The kinds of events. The page uses their numbers."""
@@ -28,7 +31,8 @@ KINDS: Final = ("routine", "change", "important", "fault", "note", "failure")
 class Failure:
     """An error in the run.
 
-    text: what is wrong. line: the line of the trace, from 1; None: at the end of the run.
+    text: what is wrong.
+    line: the line of the trace, counted from 1, or None for the end of the run.
     allowed: what would have been right, if this is known.
     """
 
@@ -58,7 +62,8 @@ class _Builder:
 
     def __init__(self, labels: Labels) -> None:
         self.labels = dict(labels)
-        self.internal: dict[tuple[int, int], str] = {}  # the entries that leaders write themselves
+        # The labels of the entries that leaders write themselves.
+        self.internal: dict[tuple[int, int], str] = {}
         self.all_labels = ChainMap(self.labels, self.internal)
         self.events: list[tuple[int, ...]] = []
         self.times_ns: list[int] = []
@@ -96,7 +101,8 @@ class _Builder:
         if isinstance(record.cut, list):
             self.network.changed(event, record.cut)
         if self.start_ns is None:
-            self.start_ns = record.t_ns  # The times may be those of a system clock.
+            # Count from the first record, because a trace may use a system clock.
+            self.start_ns = record.t_ns
         self.end_ns = max(self.end_ns, record.t_ns)
         match record:
             case Started():
@@ -119,7 +125,7 @@ class _Builder:
             self.changes.append((event, id, change.keep, change.base, change.spans))
 
     def _read_labels(self, batches: Iterable[BatchRef], entries: object, server: Server) -> None:
-        """Read the contents of entries: members, and the optional field `entries`, by index."""
+        """Collect the labels of entries: the members of each configuration, and the texts in a record's `entries`."""
         for batch in batches:
             if batch.voters is not None:
                 new, old = (" ".join(map(str, ids)) for ids in batch.voters)
@@ -139,7 +145,7 @@ class _Builder:
         )
         short, kind = caption.short.format_map(values), caption.kind
         if (short, state) == self.before.get(id) and kind == "change":
-            kind = "routine"  # It does the same again.
+            kind = "routine"  # The node only repeats its last notable step.
         elif kind != "routine":
             self.before[id] = short, state
         self.add_event(kind, short, caption.why.format_map(values), node=id, rule=self.captions[name])
@@ -150,7 +156,8 @@ class _Builder:
         cuts = self.network.cuts(last) if self.network.is_recorded else self.arrows.cuts(self.downs)
         return {
             **{name: [event[column] for event in self.events] for column, name in enumerate(COLUMNS)},
-            "times": [time - before for before, time in pairwise([0, *self.times_ns])],  # shorter numbers
+            # Differences are shorter than absolute times, which keeps the page small.
+            "times": [time - before for before, time in pairwise([0, *self.times_ns])],
             "nodes": list(self.names.items()),
             "joiners": self.joiners,
             "texts": list(self.texts),
@@ -180,7 +187,10 @@ def _columns_of(arrows: Sequence[Arrow]) -> dict[str, Any]:
 def page_data(
     lines: Iterable[bytes | str], failures: Sequence[Failure], notes: Sequence[Note], labels: Labels
 ) -> dict[str, Any]:
-    """Read a trace. The lines must be a valid trace, which `totora.trace.records.numbered_trace` checks."""
+    """Convert a trace to the data of the page.
+
+    The lines must be a valid trace, which `totora.trace.records.numbered_trace` checks.
+    """
     builder = _Builder(labels)
     before_line: dict[float, list[tuple[str, str, str]]] = defaultdict(list)
     for failure in failures:

@@ -34,7 +34,10 @@ _Key: TypeAlias = tuple[int, int, bytes]
 
 @dataclass(slots=True)
 class Arrow:
-    """One message from an event of its sender to an event of its receiver. received: None if it never arrived."""
+    """A message, which the page draws from an event of its sender to an event of its receiver.
+
+    sent, received: the numbers of these events. `received` is None if the message never arrived.
+    """
 
     sent: int
     sent_ns: int
@@ -48,7 +51,10 @@ class Arrow:
 
 @dataclass(slots=True)
 class Cut:
-    """The events from the first to the last one between which no message passes from one node to another."""
+    """A period in which no message passes from one node to another.
+
+    begin, end: the numbers of its first and its last event.
+    """
 
     nodes: tuple[int, int]
     begin: int
@@ -99,9 +105,9 @@ class Arrows:
                 arrow.fate = LATE
 
     def cuts(self, downs: Mapping[int, list[tuple[int, int]]]) -> list[Cut]:
-        """Find pairs of nodes that could not reach each other for a while, in a trace that does not say it.
+        """Infer from lost and late messages when links were cut, for a trace that does not record its cuts.
 
-        downs: the events between which each node was down. What is sent to such a node is lost, too, but says nothing.
+        downs: the events between which each node was down. Messages to such a node are lost too, but show no cut.
         """
         sent: dict[tuple[int, int], list[Arrow]] = {}
         arrivals: dict[tuple[int, int], list[int]] = {}
@@ -144,7 +150,7 @@ class Arrows:
 
 
 class Network:
-    """The cuts of a trace whose records have the field `cut`."""
+    """Collects the periods in which links were cut, from the field `cut` of a trace's records."""
 
     def __init__(self) -> None:
         self.is_recorded = False

@@ -29,7 +29,9 @@ def make_page(
 ) -> str:
     """Return a page that shows a trace, without external files.
 
-    lines: a valid trace. failures: what went wrong in the run. notes: notes that the page shows between the events.
+    lines: a valid trace.
+    failures: what went wrong in the run.
+    notes: notes that the page shows between the events.
     labels: the content of entries as text, by index and term.
     routine: whether the page first shows heartbeats and other events that change nothing.
     """
@@ -47,6 +49,6 @@ def make_page(
 
 
 def _embedded(data: object) -> str:
-    """JSON that ends no script element, whatever text it contains: `<`, `>` and `&` are written as escapes."""
+    """Encode data as JSON for a script element. `<`, `>` and `&` are escaped, so that no text can end the element."""
     text = msgspec.json.encode(data).decode()
     return text.replace("&", r"\u0026").replace("<", r"\u003c").replace(">", r"\u003e")

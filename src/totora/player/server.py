@@ -70,7 +70,7 @@ class Server:
         return self._write(wrote.batches[0].first_index - 1, None, wrote.batches) if wrote.batches else None
 
     def crashed(self) -> None:
-        """The server is down. Its log is what it had written."""
+        """Mark the server as down. Its log stays as it was last written."""
         self.state = self.state._replace(role="down")
 
     def _write(self, keep: int, base: int | None, batches: Iterable[BatchRef]) -> LogChange:
