@@ -22,6 +22,8 @@ JUDGES = [
         *("sqlite/methods/auditor.py", "sqlite/disk", "sqlite/saving", "sqlite/store.py"),
         *("raft/node/requests/backups.py", "state/node/backup_check.py", "offline/download.py"),
         *("cli/support/cluster_copy.py", "sqlite/running/damage.py"),
+        *("raft/node/directory/opening.py", "raft/node/directory/restoring.py", "raft/node/snapshots.py"),
+        *("state/node/backups.py", "state/node/snapshots.py", "sqlite/methods/executors.py"),
     )
 ]
 """Each order to the reader counts in these files. Elsewhere, only the words of `REPAIRS` do."""
