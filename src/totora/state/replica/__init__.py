@@ -13,6 +13,15 @@
 
 A *replica* is the whole state of one node. Its *origin* is the saved state with which the node starts.
 
+- A *replay* executes commands that are older than this start of the node. It may have another outcome, for example
+  after an edit of the program. A state is *original* if each command has had the effect that was acknowledged.
+- A *checksum entry* is an entry with the leader's checksums of results or of its state. A *comparison point* is an
+  entry at which every node computes the checksums of its state (`state.apply.checksum_entries`).
+- A *view* is what one node has found at a checksum entry. Members send each other their views in *reports*.
+- The *holders* of a state are the members that have reached it independently.
+- A *loss* is a value that a saved state would not restore. A state with a loss allows no checkpoints.
+- The *keeper* is the worker thread that writes snapshots, checkpoints and the audit file.
+
 These words describe a state that may be wrong. `judging.rights` says what a node may do with it.
 
 - *unchecked*: a replay that is not compared yet.
@@ -20,13 +29,13 @@ These words describe a state that may be wrong. `judging.rights` says what a nod
 - *contradicted*: a replay that differs from a checksum entry.
 - *disputed*: members differ, and no majority agrees.
 - *outvoted*: a majority has another state. The node is *quarantined* as soon as a restart would know that.
-- *halted*: the node cannot repeat a record of a leader, or restore its snapshot. It is then *unusable*, which is the status
-  of any node whose release cannot use its state.
+- *halted*: the node cannot repeat a record of a leader, or restore its snapshot. It is then *unusable*, which is the
+  status of any node whose release cannot use its state.
 
-A node's state is replaced when the leader sends a snapshot because the node lags, when an operator asks, or when its replay is
-contradicted or stays unconfirmed (`Auditor.need`). Unless the operator names the source, a contradicted or outvoted state gives
-way only to one that two members hold, or to one original if a change of the program or of SQLite explains the difference; an
-unconfirmed one gives way to the most original member (`repairing.verdict.choose_sources`).
+A node's state is replaced when the leader sends a snapshot because the node lags, when an operator asks, or when its
+replay is contradicted or stays unconfirmed (`Auditor.need`). Unless the operator names the source, a contradicted or
+outvoted state gives way only to one that two members hold, or to one original if a change of the program or of SQLite
+explains the difference; an unconfirmed one gives way to the most original member (`repairing.verdict.choose_sources`).
 Only `repairing.repair` carries that out, and it first saves the former state in a file (`repairing.replaced`).
 
 A version rises only after all members have confirmed a new comparison. Only an operator removes the record of a

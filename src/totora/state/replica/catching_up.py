@@ -15,15 +15,18 @@ from ...types import FAR_NS, LogIndex, NodeId
 from .context import Context
 
 MEMORY_BYTES_MAX: Final = 256 << 20
-"""The limit for a log in memory, in place of the free disk space."""
+"""The free space that is assumed for a log in memory, which has no disk to measure."""
 
 SPARE_SEGMENTS: Final = 2
 SPARE_STATES: Final = 4
-"""The disk keeps room for this many files of the log, and for a snapshot, a checkpoint, and the two files of a repair."""
+"""The disk keeps room for `SPARE_SEGMENTS` files of the log, and for this many copies of the state.
+
+These are a snapshot, a checkpoint, and the two files of a repair.
+"""
 
 
 class CatchUpLog:
-    """The limit of one node's compaction. The kept entries take at most half of the disk space that is not spare.
+    """Limits the compaction of one node's log. The kept entries take at most half of the disk space that is not spare.
 
     may_send: whether the node may send its snapshots.
     """
@@ -32,13 +35,16 @@ class CatchUpLog:
         self._context, self._raft, self._may_send = context, context.raft, may_send
         self._free_bytes = (lambda: MEMORY_BYTES_MAX) if opened.volatile else opened.snapshots.disk.free_bytes
         self._applied: dict[NodeId, LogIndex] = {}
-        """What the voters have reported last. One that has not reported since this start may lack everything."""
+        """The applied index that each other voter has reported last.
+
+        It is 0 for a voter that has not reported since this start, because that one may lack everything.
+        """
         self._usual_bytes = self._raft.log.summary.log_bytes
         """The size of the log, with its compacted part, when it last had no entries that are kept only for others."""
         self._is_measuring = False
 
     def reported(self, peer: NodeId, applied_index: LogIndex) -> None:
-        """A member has the log up to this entry."""
+        """Note that a member has applied the log up to this entry, so it no longer needs the earlier ones."""
         self._applied[peer] = applied_index
         self._limit()
 
@@ -65,7 +71,10 @@ class CatchUpLog:
         return older_index > max(state.compaction_limit, state.log.base_index)
 
     def _measured(self, free_bytes: int | None, error: BaseException | None) -> None:
-        """free_bytes: None: the disk has failed, which its next write reports."""
+        """Drop the entries that are kept for other voters if they take too much of the disk.
+
+        free_bytes: the free space, or None if the disk has failed, which its next write reports.
+        """
         context = self._context
         self._is_measuring = False
         kept_bytes = self._raft.log.summary.log_bytes - self._usual_bytes

@@ -19,7 +19,10 @@ if TYPE_CHECKING:
     from .replica import Replica
 
 PAUSE_NS: Final = 2_000_000_000
-"""Calls after an election, and new commands, wait this long for a comparison. Then they get the previous version."""
+"""How long the calls after an election, and commands of the new version, wait for the comparison before an upgrade.
+
+After this time they get the previous version.
+"""
 
 STEP_NS: Final = BUSY_TICK_NS
 """The time between two questions to the members."""
@@ -36,11 +39,17 @@ def _derived_difference(reports: Mapping[NodeId, StateReport | None]) -> str | N
 
 
 ATTEMPT_INTERVALS: Final = 2
-"""A member that saves its state skips a comparison point. So another is requested after this many intervals of checkpoints."""
+"""The longest wait before another comparison point is requested, in intervals of checkpoints.
+
+One point may not suffice, because a member that is saving its state skips it.
+"""
 
 
 class FullComparison:
-    """One comparison, during one term. Only what follows the present end of the log counts.
+    """A leader's comparison of the results and states of all members, within one term.
+
+    Only comparison points after the present end of the log count, because the states may have diverged since an earlier
+    one.
 
     wants_snapshots: it also needs `snapshots`, the checksums of the snapshots of all members at one comparison point.
     difference: a sentence about a difference that a member has reported. The comparison then begins again.
@@ -65,7 +74,9 @@ class FullComparison:
         self._index: LogIndex = self._context.raft.log.last_index
         self.began_ns = self._context.clock.now_ns()
         self._results_index: LogIndex | None = None
-        """The entry up to which the log has the digests of all results before the beginning. None: it lacks some."""
+        """The entry up to which the log has the digests of all results before the beginning. It is None while the log
+        lacks some.
+        """
         self._entries: list[LogIndex] = []
         """The entries with the checksums of this node at comparison points after the beginning."""
         self._point_ns = self._wait_ns = 0
@@ -88,7 +99,7 @@ class FullComparison:
         return has_rules and self._context.local.takes_snapshots and len(self._members) > 1
 
     def step(self) -> None:
-        """Call this until `is_confirmed`."""
+        """Evaluate the members' reports, and request what is still missing. Call this until `is_confirmed`."""
         now = self._context.clock.now_ns()
         if now < self.due_ns:
             return
@@ -112,7 +123,10 @@ class FullComparison:
         self.due_ns = now + (STEP_NS if self.difference is None else TICK_NS)
 
     def _collect_snapshots(self, reports: Mapping[NodeId, StateReport | None]) -> None:
-        """Members may have confirmed at different points. Those that lack the last one then count as missing."""
+        """Set `snapshots` to the views of all members at one comparison point.
+
+        Members may have confirmed at different points. Those that lack the last one then count as missing.
+        """
         for index in self._entries:
             views = {
                 id: view
@@ -168,6 +182,8 @@ def _first_difference(reports: Mapping[NodeId, StateReport | None]) -> str | Non
     for id, report in reports.items():
         if report is not None and (found := report.diverged or report.unacknowledged):
             return f"node {id} reports a difference: {found}"
-        if report is not None and report.is_quarantined:  # Release 0.3.0 sends no sentence.
+        if (
+            report is not None and report.is_quarantined
+        ):  # Release 0.3.0 reports a quarantine without a description.
             return f"node {id} differs from a majority"
     return None

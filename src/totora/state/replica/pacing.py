@@ -14,23 +14,29 @@ from ..apply.progress import Progress
 
 REST_FACTOR: Final = 2
 REST_NS_MAX: Final = 100_000_000
-"""A save rests so many times as long as its last group has taken, but at most for this time."""
+"""A paced save rests `REST_FACTOR` times as long as its last group of pieces has taken, but at most for this time."""
 
 IDLE_NS: Final = 100_000_000
 """A node counts as idle after this time without a command."""
 
 ASKED_NS: Final = 2_000_000_000
-"""A member that awaits a comparison asks for reports more often than this."""
+"""How long saves run at full speed after a request for reports. A member that awaits a comparison asks more often."""
 
 HURRIED_SHARE: Final = 1 / 3
-"""A save hurries on this last part of its way to the next snapshot, which would cancel it or be left out."""
+"""A save runs at full speed once only this share of its initial distance to the next snapshot is left.
+
+If it were still running then, that snapshot would cancel it or be left out.
+"""
 
 DISPLACED_MAX: Final = 2
-"""A snapshot cancels a checkpoint or a comparison. After so many in a row, nothing rests until one has finished."""
+"""How many paced checkpoints or comparisons in a row may be cancelled by a snapshot.
+
+After that, saves run at full speed until one has finished. Otherwise none might ever finish under load.
+"""
 
 
 class Pacing:
-    """The decision for all saves of one node.
+    """Decides for all saves of one node whether they rest, so that commands get the interpreter.
 
     urgencies: each tells whether a save must now run at full speed. The parts that await one add theirs.
     displaced_count: see `DISPLACED_MAX`.
@@ -43,7 +49,10 @@ class Pacing:
         self.displaced_count = self._index = self._busy_until_ns = self._asked_until_ns = 0
 
     def begin(self) -> None:
-        """Forget the commands before a new save, because later ones may have to wait for its end."""
+        """Start pacing a new save.
+
+        Earlier commands do not slow it down, because later ones may be waiting for its end.
+        """
         self._index, self._busy_until_ns = self._progress.applied_index, 0
         self._first_distances = self._raft.distances_to_marks()
 

@@ -33,7 +33,7 @@ DRAIN_NS: Final = 3_000_000_000
 
 
 class Replica(Observer):
-    """The protection of the state of one node. It is the `ApplyObserver` of the applier."""
+    """Coordinates the saving, comparing and repairing of one node's state. It is the `ApplyObserver` of the applier."""
 
     def __init__(
         self,
@@ -59,7 +59,9 @@ class Replica(Observer):
     # -- the start
 
     async def start(self) -> None:
-        """Wait until a replay is compared with the checksum entries and the checkpoint that another program has left.
+        """Start the periodic work, and wait until a replay is compared with what another program has left.
+
+        That evidence is the checksum entries in the log, and a checkpoint that the start has skipped.
 
         The node has failed afterwards if this program must not run.
         """
@@ -104,7 +106,8 @@ class Replica(Observer):
 
         self._applier.at(self._opened.recovered.commit_index, compare_rest)
         while not self._is_stopped and (entries or auditor.awaits_skipped or auditor.replay.is_contradicted):
-            if auditor.awaits_members:  # The caller may start them only after this node.
+            # Waiting could deadlock, because the caller may start the other members only after this node.
+            if auditor.awaits_members:
                 return
             if self._local.halt_reason is not None:  # The replay cannot end, but the others need its vote.
                 return
@@ -124,7 +127,8 @@ class Replica(Observer):
         self.expedite()
 
     def cannot_execute(self, batch: Batch, error: ConfigurationError) -> None:
-        if not (self.is_old(batch) or self.auditor.is_verifying):  # It fails on all members.
+        # This is no replay, so the entry fails on all members, and none could supply a state.
+        if not (self.is_old(batch) or self.auditor.is_verifying):
             raise error
         self.auditor.cannot_execute(batch.first_index, error)
         self.expedite()
@@ -151,14 +155,15 @@ class Replica(Observer):
             self.auditor.compare(batch.first_index, entry)
             self.expedite()
         elif self._local.is_in_memory and not self._local.state.is_canonical and skips_to(batch) is not None:
-            self.auditor.comparer.passed_restore()  # Such a state is compared only if the program has changed.
+            # A custom state is compared only if the program has changed, and a backup may come from another program.
+            self.auditor.comparer.passed_restore()
 
     @property
     def has_work(self) -> bool:
         return self._is_expedited or self.writer.has_work or self._local.may_be_refused(self.context.settings)
 
     def applied(self, index: LogIndex) -> None:
-        """More entries are executed."""
+        """Check the program and the replay, and write the checksum entries that are due, after entries were applied."""
         self._check_program()
         if self._is_expedited:
             self.auditor.review_check()
@@ -239,7 +244,11 @@ class Replica(Observer):
     # -- the stop
 
     async def record_results(self) -> None:
-        """Write the last digests to the log if this node leads, because its last checkpoint may fail."""
+        """Write the digests of the last results to the log, before a stopping leader hands over.
+
+        Its last checkpoint may fail. The next program would then execute these commands again, and without the digests
+        it could not notice that they have other results.
+        """
         context, raft = self.context, self.context.raft
         if context.program != LIBRARY_ONLY and not self._opened.volatile:
             last_index = raft.log.last_index
@@ -253,7 +262,11 @@ class Replica(Observer):
         return min(DRAIN_NS, self.context.settings.election_min_ns)
 
     async def drain(self, read_index: Callable[[float, Callable[..., None]], None]) -> None:
-        """Execute what is committed, then pause the applier for the last checkpoint."""
+        """Execute what is committed, then pause the applier for the last checkpoint of a stopping node.
+
+        An acknowledged command that this checkpoint lacked would be executed by the next program, which may be edited.
+        A follower learns of commits late, so it first asks the leader for the commit index.
+        """
         context, raft = self.context, self.context.raft
         if not self.checkpoints.is_state_kept:
             return
@@ -277,17 +290,21 @@ class Replica(Observer):
             self.checkpoints.has_changes if self._local.is_in_memory else self._progress.command_index > 0
         )
         if has_followers and self._has_user_classes and has_changes:
-            # The states that they keep must include what this node has acknowledged.
+            # Tell the followers the commit index. If they stop next, the states that they save must include what this
+            # node has acknowledged.
             await exchange_commit_index()
 
     def stop(self) -> None:
-        """The node stops."""
+        """Cancel the periodic work, and fail an operator's pending request for a repair."""
         self._is_stopped = True
         self._arm()
         self.auditor.repair.end_request(NodeStopped(None))
 
     async def save(self) -> None:
-        """Take the checkpoint of a node that has stopped without an error."""
+        """Take the checkpoint of a node that has stopped without an error.
+
+        A node that has stopped within a batch takes none, because a restart could not continue from there.
+        """
         if self._applier.is_between_batches:
             await self.checkpoints.take_last()
 

@@ -1,4 +1,4 @@
-"""`AcceptedReplay`: remembers which other results an operator has accepted, because each start may execute them again."""
+"""`AcceptedReplay`: remembers which differences an operator has accepted, because each start may repeat the replay."""
 
 from __future__ import annotations
 
@@ -15,7 +15,11 @@ from .comparing import Finding
 
 
 class AcceptedReplay:
-    """start_index: the replay begins after this entry. option_index: all differences up to this entry are accepted now."""
+    """The differences of a replay that an operator has accepted with `--accept-replay`.
+
+    start_index: the replay begins after this entry.
+    option_index: the setting of this start accepts all differences up to this entry.
+    """
 
     def __init__(self, context: Context, audit: AuditKeeper, start_index: LogIndex) -> None:
         self._audit, self._program = audit, context.program
@@ -23,16 +27,18 @@ class AcceptedReplay:
         option, stored = context.settings.accept_replay, audit.accepted
         if stored is not None and stored.start_index != start_index:
             stored = None
-        # An option that is left from an earlier edit accepts nothing new. A refusal would name a later entry.
+        # A setting that is left over from an earlier edit must not accept the differences of a new one. It is
+        # recognized by its value, because the refusal of a new edit would name a later entry.
         is_left = stored is not None and stored.option == option < context.raft.log.last_index
         self.option_index: LogIndex = 0 if is_left else option
         self._stored = stored if stored is not None and stored.last_index > self.option_index else None
         self._seen = Accepted(option, context.program, start_index)
 
     def judge(self, finding: Finding) -> Literal["accepted", "edited", "changed"] | None:
-        """Whether a stored acceptance covers this finding. None: it says nothing about it.
+        """Judge a finding by the acceptance that an earlier start has stored, and record a newly accepted difference.
 
-        edited, changed: the replay no longer has the accepted outcome, with another program or with the same one.
+        Returns "accepted" if the stored acceptance covers the difference, and None if it says nothing about it. If the
+        replay no longer has the accepted outcome, returns "edited" for another program, and "changed" for the same.
         """
         view, stored = finding.view, self._stored
         differs = finding.difference is not None or finding.lost_difference is not None

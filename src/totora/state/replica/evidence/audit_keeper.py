@@ -52,9 +52,11 @@ class AuditKeeper:
 
     @property
     def _is_kept(self) -> bool:
-        """Whether a mismatch or a dispute outlasts a restart. Without checkpoints, that executes the log again.
+        """Whether a mismatch or a dispute must outlast a restart.
 
-        A quarantine always does, because the restart may begin with a snapshot of the wrong state.
+        It need not if the state allows no checkpoints, because the restart then executes the log again.
+
+        A quarantine is always kept, because the restart may begin with a snapshot of the wrong state.
         """
         return self._context.saver.loss is None
 
@@ -75,7 +77,8 @@ class AuditKeeper:
     def write(self) -> None:
         """Update the file if it is outdated. Call this regularly, because a write may fail."""
         context, checkpoints, stored = self._context, self._checkpoints, self._file.stored
-        # A repair writes the file during its restore, and these values would undo that.
+        # A repair clears the quarantine in the file during its restore (`record_repair`). The values in memory are
+        # still the old ones then, so writing them would mark the repaired state as wrong again.
         if self._is_writing or context.progress.is_restoring:
             return
         quarantine, mismatch = checkpoints.quarantine, checkpoints.mismatch if self._is_kept else None
@@ -127,7 +130,7 @@ class AuditKeeper:
     # -- differences
 
     def remember(self, found: Found) -> None:
-        """Keep this until an operator has seen it."""
+        """Record a difference durably, until an operator has seen it."""
         is_own = any(each.difference == found.difference and not each.is_dispute for each in self.found)
         # The record of a dispute ends with the repair of another member, so it must not replace one that does not.
         if found not in self.found and not (found.is_dispute and is_own):
@@ -136,12 +139,15 @@ class AuditKeeper:
             self.write()
 
     def forget(self, *, only_disputes: bool) -> None:
-        """An operator has repaired this node, or another member."""
+        """Forget the recorded differences, because an operator has repaired a node.
+
+        only_disputes: the repaired node is another member, so the differences of this one stay.
+        """
         self.found = tuple(each for each in self.found if only_disputes and not each.is_dispute)
         self.write()
 
     def acknowledge(self, resolve: Callable[[tuple[str, ...] | RaftError], None]) -> None:
-        """Forget all differences. resolve: gets them when that is durable."""
+        """Forget all recorded differences, and pass their descriptions to `resolve` once that is durable."""
         seen, self.found = self.found, ()
 
         def written(error: BaseException | None) -> None:
@@ -155,7 +161,10 @@ class AuditKeeper:
         self._context.keeper.submit(update, lambda _, error: self._context.guard(written, error))
 
     def record_check(self, failure: str | None, done: Callable[[], None]) -> None:
-        """done: follows an attempt to make that durable. `write` repeats one that has failed."""
+        """Record the outcome of a check of the machine's data file in the audit file.
+
+        done: called after the write, even if that has failed. `write` repeats it then.
+        """
         self.failed_check = failure
         update = partial(self._file.update, failed_check=failure)
         self._context.keeper.submit(update, lambda *_: self._context.guard(done))
@@ -163,12 +172,18 @@ class AuditKeeper:
     # -- repairs
 
     def record_download(self, download: Download, source: NodeId) -> None:
-        """Call this on the keeper before the checkpoint gets its name. Raises StorageError."""
-        # That checkpoint ends all other evidence.
+        """Record in the audit file that a repair has downloaded a checkpoint from `source`. Raises StorageError.
+
+        Call this on the keeper before the checkpoint gets its name, because a start would use it from then on.
+        """
+        # Write the differences too, because a start from that checkpoint has no other evidence of them.
         self._file.update(download=download, found=self.found, copied_from=source)
 
     def record_repair(self, download: Download) -> None:
-        """Call this on the keeper when the checkpoint is restored, and `repaired` afterwards. Raises StorageError."""
+        """Clear the quarantine, mismatch and dispute in the audit file, and reject the snapshots of the former state.
+
+        Call this on the keeper when the checkpoint is restored, and `repaired` afterwards. Raises StorageError.
+        """
         found, earlier = self._snapshots.found(), self._file.stored.rejected
         rejected = tuple(each for each in found if each in earlier or download.rejects([each]))
         self._file.update(
@@ -177,7 +192,7 @@ class AuditKeeper:
 
     @property
     def continued_index(self) -> LogIndex:
-        """See `Audit`."""
+        """The last entry by which the node has kept its own outcomes instead of those that a leader recorded."""
         return self._file.stored.continued_index
 
     def record_continued(self, index: LogIndex, done: Callable[[BaseException | None], None]) -> None:
@@ -189,7 +204,7 @@ class AuditKeeper:
         self.discard_rejected()
 
     def discard_rejected(self) -> None:
-        """The core offers them no more, and takes a new snapshot."""
+        """Make the Raft core forget the rejected snapshots, so that it stops offering them and takes a new one."""
         for snapshot in list(self._context.raft.state.snapshots):
             if snapshot in self.rejected:
                 self._context.engine.snapshot_lost(snapshot)
@@ -200,5 +215,5 @@ class AuditKeeper:
         return self._context.snapshot_index < max(map(index_of, self.rejected), default=0)
 
     def snapshotted(self, snapshot: Snapshot) -> None:
-        """A new snapshot may be equal to a rejected one, which was right then."""
+        """Stop rejecting a snapshot if the node has written an identical one, which shows that it was right."""
         self.rejected = tuple(each for each in self.rejected if each != snapshot)

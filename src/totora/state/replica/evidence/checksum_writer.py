@@ -19,7 +19,7 @@ QUIET_NS: Final = 4_500_000_000
 
 
 class ChecksumWriter:
-    """The checksum entries of one node.
+    """Decides when checksum entries are due, and appends them while this node leads.
 
     on_due: calls `write`, if the node may write checksum entries.
     on_work: called when `has_work` may have become true.
@@ -42,7 +42,9 @@ class ChecksumWriter:
         self._results_ns = self._point_ns = FAR_NS
         self._results_index: LogIndex = 0
         self._point_index: LogIndex = 0
-        """The results up to the first of these entries are due, and a comparison point after the second."""
+        """The requested checksum entries: digests up to `_results_index`, and a comparison point after
+        `_point_index`.
+        """
         self._written: tuple[Term, LogIndex] = 0, 0
 
     def tick(self) -> None:
@@ -60,7 +62,10 @@ class ChecksumWriter:
 
     @property
     def _command_index(self) -> LogIndex:
-        """The last command or migration that needs a comparison. Members may have stopped before comparing a restored state."""
+        """The index of the last command or migration whose effect needs a comparison of the states.
+
+        The commands in a restored state count too, because the members may have stopped before they compared it.
+        """
         progress, raft = self._progress, self._context.raft
         # Renewals of leases need no comparison point, and they do not count as changes.
         index = max(min(progress.command_index, progress.changed_index), progress.migrated_index)
@@ -69,7 +74,7 @@ class ChecksumWriter:
         return min(progress.restored_index, raft.log.summary.last_user_index)
 
     def request_results(self) -> None:
-        """Write the digests of all results so far."""
+        """Request a checksum entry with the digests of all results so far."""
         self._results_index = self._progress.command_index
         self._on_work()
 

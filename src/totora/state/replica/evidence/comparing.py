@@ -17,15 +17,16 @@ from ..saving.checkpoints import Checkpoints
 
 NAMES_MAX: Final = 5
 NAMED_ENTRIES_MAX: Final = 1_000
-"""A description has at most this many names of commands, from this many entries."""
+"""The description of a difference names at most `NAMES_MAX` commands, from at most this many entries."""
 
 
 class Finding(NamedTuple):
     """The outcome of a comparison with a checksum entry.
 
-    difference: a description; None: there is no difference.
+    difference: a description of the difference, or None if there is none.
     may_differ: after the replay of a changed program, checksums differ that may also do so between correct replicas.
-    lost_difference: a description of that, if the state allows no checkpoints, here or where the checksum entry was written.
+    lost_difference: a description of those checksums, if the state allows no checkpoints, here or where the checksum
+        entry was written.
     is_identical: the states were compared, and all checksums agree, also the strict ones.
     is_partial: the node has only some of the results of the entry, so the difference is reported without a vote.
     """
@@ -40,20 +41,23 @@ class Finding(NamedTuple):
 
 
 class Comparer:
-    """The comparisons of one node.
+    """Compares the results and the state of one node with the checksum entries that it applies.
 
-    found: called with the outcome of each one. is_repairing: whether the state is about to be replaced.
+    found: called with the outcome of each comparison.
+    is_repairing: whether the state is about to be replaced.
     is_changed: the node has started with a state of another program, or has replayed its commands.
-    point_index: the last comparison point. checksums: of the state there, until the leader's have arrived.
+    point_index: the last comparison point.
+    checksums: the checksums of the state there, until the leader's have arrived.
     has_loss: that state allows no checkpoints.
     failed_point_index: the last comparison point at which the state could not be encoded, or not in the leader's way.
     confirmed_index: the last entry at which the state was equal to the leader's.
     duration_ns: the time that the last checksums of the state have taken, without rests.
-    warning: a sentence about a replay whose results cannot be compared, if no state can be either. None: there is none.
+    warning: a sentence about a replay whose results cannot be compared, if no state can be either, or None if there is
+        none.
     """
 
     can_compare_beside_commands = False
-    """Whether it compares data on disk, and no command waits for that."""
+    """Whether this comparer reads data on disk without making commands wait."""
 
     def __init__(
         self,
@@ -79,7 +83,7 @@ class Comparer:
         self.checksums: dict[str, int] = {}
         self.has_loss = False
         self.last_checksum = 0
-        """One number for all `checksums` that were compared last."""
+        """A single checksum over all `checksums` of the last comparison of the states."""
         self.duration_ns = 0
         self.warning: str | None = None
         self._start_index: Final = context.raft.log.last_index
@@ -117,17 +121,17 @@ class Comparer:
         return entry.program not in (0, self._context.program)
 
     def reset(self) -> None:
-        """The state was replaced."""
+        """Forget the current comparison point, because the state was replaced."""
         self.point_index, self.checksums, self._recorded = 0, {}, None
         self.on_changed()
 
     def passed_restore(self) -> None:
-        """The entries so far are those of a backup. If none of them names their program, it may be another one."""
+        """Note that the entries so far come from a backup. If none of them names its program, assume another one."""
         if self.is_replayed and not (self._has_seen_program or self.is_changed):
             self.is_changed = self._is_change_assumed = True
 
     def compare(self, index: LogIndex, entry: ChecksumEntry) -> None:
-        """The applier has reached this checksum entry."""
+        """Handle a checksum entry that the applier has reached: compute checksums at a point, or compare them."""
         self._has_seen_program = True
         if self.is_replayed and self.is_foreign(entry):
             self.is_changed, self._is_change_assumed = True, False
@@ -144,14 +148,17 @@ class Comparer:
         if not differing_names(self._local.signature.result_types, entry.result_types):
             if (
                 index <= self._start_index
-            ):  # A release with these types has served before, and has reported it then.
+            ):  # A release with these result types has served before this start, and has given the warning then.
                 self.warning = None
             self._judge_results(index, entry, wrong, mine)
         elif 0 < wrong <= self._progress.replayed_index and not self._local.takes_snapshots:
             self._report_unconfirmed(index, wrong)
 
     def _report_unconfirmed(self, index: LogIndex, wrong: LogIndex) -> None:
-        """The new type may explain another result, so that is no difference. But it shows no agreement either."""
+        """Warn that replayed results could not be compared, because their type has changed.
+
+        The new type may explain another result, so that is no difference. But it shows no agreement either.
+        """
         if self.warning is None and index > self._context.settings.accept_replay:
             self.warning = (
                 f"the type of its results has changed, so the commands from entry {wrong:,} on were executed again "
@@ -186,7 +193,8 @@ class Comparer:
             for entry in filter(None, map(checksum_entry_in, applier.source.upcoming))
         )
         is_urgent = must_wait and self.is_changed and not self._checkpoints.may_save()
-        # An urgent job cancels the current one, which must not be the copy that a repair may return to.
+        # Starting a job cancels the saver's current one. Even an urgent comparison must not do that during a repair,
+        # because that job may write the copy to which a failed repair returns.
         is_occupied = self._context.saver.is_busy and (self._is_repairing() or not is_urgent)
         if is_outdated or is_occupied or not local.takes_snapshots:
             return
@@ -207,7 +215,7 @@ class Comparer:
                 self.checksums, self.has_loss = job.checksums, self._context.saver.loss is not None
                 self.on_changed()
                 self._context.guard(self._compare_states)
-                applier.wake()  # A leader writes its checksum entries when the applier rests.
+                applier.wake()  # A leader writes its checksum entries at the end of a slice of the applier.
 
         if must_wait:  # The result of a replay is neither read nor saved before this comparison.
             applier.pause()
@@ -281,7 +289,7 @@ class Comparer:
 
 
 def _had_loss(entry: ChecksumEntry, ordinary: Iterable[str]) -> bool:
-    """Whether the state of the writer allowed no checkpoints. An edit may have removed the cause.
+    """Whether the state of the leader that wrote this entry allowed no checkpoints. An edit may have fixed that since.
 
     ordinary: names of ordinary checksums of this node. Release 0.3.0 shows a loss only by leaving them out.
     """

@@ -12,7 +12,10 @@ from .comparing import Comparer, Finding
 
 
 class ProvenanceKeeper:
-    """The facts of `Provenance`. A change needs evidence, because it lets a single holder replace the state of this node.
+    """Tracks where the state of this node comes from, and whether a changed program may explain a difference.
+
+    The node reports both in its `Provenance`. It claims a change only with evidence, because the state of a changed
+    node may be replaced by that of a single member, where otherwise two must agree.
 
     is_inherited: the node starts with a replay of an earlier start, or of a later program.
     may_be_edited: nothing shows that the same program has run before this start.
@@ -44,7 +47,7 @@ class ProvenanceKeeper:
         return self._logged_by == "another"
 
     def comparing(self, entry: ChecksumEntry) -> None:
-        """The results of this node are about to be compared with this entry."""
+        """Note which program has logged the results in this entry, before they are compared with those of this node."""
         comparer, digests = self._comparer, self._progress.digests
         if not (digests and entry.digests) or entry.first_index + len(entry.digests) <= digests.first_index:
             return
@@ -57,18 +60,24 @@ class ProvenanceKeeper:
             self._logged_by = "this program"
 
     def agreed(self, finding: Finding) -> None:
-        """A comparison of the states has found no difference, and none is known."""
+        """Note that a comparison of the states has found no difference, while no other difference is known."""
         if finding.is_identical and not finding.entry.is_replayed:
             self._logged_by = "nobody"
         if self._audit.copied_from is None:
             self._note(None, is_unexplained=False)
 
     def contradicted(self, *, is_changed: bool) -> None:
-        """Remember if no change explains this, so that a later restart or deploy does not pass for its cause."""
+        """Note that a replay was contradicted, and whether a change of the program explains that.
+
+        Without this record, a later restart or deploy could be mistaken for the cause.
+        """
         self._note(self._audit.copied_from, is_unexplained=not is_changed)
 
     def copied(self, source: NodeId | None, index: LogIndex, *, is_unexplained: bool = False) -> None:
-        """The state was replaced. is_unexplained: by one that another member contradicts without a change."""
+        """Note that the state was replaced by that of `source` at the entry `index`.
+
+        is_unexplained: another member contradicts the new state, and no change explains that.
+        """
         self._logged_by, self.copied_index = "nobody", index
         self._note(source, is_unexplained=is_unexplained)
 
@@ -76,5 +85,5 @@ class ProvenanceKeeper:
         self._note(None, is_unexplained=False)
 
     def _note(self, copied_from: NodeId | None, *, is_unexplained: bool) -> None:
-        """The auditor writes the file at its next tick, or with the difference."""
+        """Update the provenance in memory. The auditor writes it to its file at the next tick, or with a difference."""
         self._audit.copied_from, self._audit.is_unexplained = copied_from, is_unexplained

@@ -34,7 +34,7 @@ class Reports:
     """The reports that one node sends and receives.
 
     may_send: whether this node may pass its state on.
-    views: of the latest checksum entries on this node. The one at `disputed_index` is kept in any case.
+    views: what it has found at the latest checksum entries. The one at `disputed_index` is kept in any case.
     """
 
     def __init__(
@@ -51,7 +51,7 @@ class Reports:
         self._received: dict[NodeId, StateReport] = {}
         self._wanted: dict[NodeId, LogIndex] = {}
         self._offers: dict[NodeId, Snapshot | None] = {}
-        """The checkpoint for each member that wants one. None: it could not be taken or read."""
+        """The checkpoint for each member that wants one, or None if it could not be taken or read."""
         self._saved_steps = Counter[NodeId]()
         self.views: dict[LogIndex, StateView] = {}
         self.disputed_index: LogIndex = 0
@@ -80,7 +80,9 @@ class Reports:
         return next((view for view in views if view.index == index), None)
 
     def has_view(self, peer: NodeId, view: StateView) -> bool:
-        """Whether a member has found the same, and in the same way."""
+        """Whether a member reports the same checksum as `view` for its entry, and both or neither come
+        from a replay.
+        """
         theirs = self.view_of(peer, view.index)
         return theirs is not None and (theirs.checksum, theirs.is_replayed) == (
             view.checksum,
@@ -100,7 +102,7 @@ class Reports:
         return has_all and all(_has_judged(report, index) for report in latest.values())
 
     def is_awaited(self, index: LogIndex) -> bool:
-        """Whether a member in service is still on its way to this entry."""
+        """Whether a connected member that is not quarantined has yet to compare itself with this entry."""
         return not all(_has_judged(report, index) for report in self.in_service.values())
 
     def can_supply(self, peer: NodeId) -> bool:
@@ -122,11 +124,14 @@ class Reports:
         return not self._may_send() or progress.snapshot is None
 
     def forget(self) -> None:
-        """Decide by new reports only."""
+        """Discard the received reports, so that the next decision uses only new ones."""
         self._received.clear()
 
     def ask_all(self, own: StateReport, source: NodeId | None) -> None:
-        """source: the only member that gets the `wanted_index`."""
+        """Send this node's report to all connected members, and ask for theirs.
+
+        source: the source of the current repair. Only it gets the `wanted_index`, which asks for a checkpoint.
+        """
         self._context.saver.pacing.note_comparison()
         for peer in self.peers:
             wanted_index = own.wanted_index if peer == source else 0

@@ -20,9 +20,9 @@ from .comparing import NAMES_MAX
 
 
 class SkippedCheckpoint:
-    """One comparison. Create it before the applier executes an entry.
+    """Compares the replay with a checkpoint that the start has skipped. Create it before any entry is executed.
 
-    done: called once, with the index of the checkpoint and a description of the difference; None: there is none.
+    done: called once, with the index of the checkpoint and a description of the difference, or None if they agree.
     """
 
     def __init__(
@@ -41,7 +41,10 @@ class SkippedCheckpoint:
 
     @property
     def _is_needed(self) -> bool:
-        """False if no command was executed again, or if the state of a member has replaced the replay."""
+        """Whether the state is a replay that stands at the checkpoint's entry, and so can be compared with it.
+
+        It is not if no command was executed again, or if the state of a member has replaced the replay.
+        """
         return self._progress.applied_index == self._index and self._progress.replayed_index > 0
 
     def _reached(self) -> None:

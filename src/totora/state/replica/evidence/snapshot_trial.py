@@ -20,17 +20,20 @@ from ..saver import SaveJob
 
 
 class SnapshotTrial:
-    """One comparison of a replay with the copy that replaces it."""
+    """Compares a replay with the member's state that replaces it, by saving both with this program."""
 
     def __init__(self, context: Context) -> None:
         self._context, self._applier, self._saver = context, context.applier, context.saver
         self._index: LogIndex = 0
         self._replay: dict[str, int] = {}
-        """The checksums of the replay after the entry `_index`. Empty: they could not be computed."""
+        """The checksums of the replay after the entry `_index`. They are empty if they could not be computed."""
         self._is_reading = False
 
     def prepare(self, index: LogIndex) -> bool:
-        """Returns whether the replay may be replaced by a state that ends with this entry. Otherwise call it again."""
+        """Compute the checksums of the replay, before it is replaced by a state that ends with the entry `index`.
+
+        Returns whether that is done. Otherwise call it again later.
+        """
         if index > self._index and not self._is_reading:
             self._is_reading = True
             self._applier.at(index, self._read_replay)
@@ -44,13 +47,17 @@ class SnapshotTrial:
             if not job.is_cancelled:
                 self._index, self._replay = index, job.checksums
 
-        if self._saver.is_busy:  # The other job may be the copy that a repair returns to.
+        # Do not cancel the other job, which may write the copy to which a failed repair returns.
+        if self._saver.is_busy:
             self._is_reading = False
         else:
             self._saver.start(SaveJob(None, read))
 
     def conclude(self, done: Callable[[bool], None]) -> None:
-        """Call this directly after the repair. done: gets False if the states are equal, or their bytes show nothing."""
+        """Compare the new state with the checksums of the replay. Call this directly after the repair.
+
+        done: gets whether the states differ. It gets False too if even two snapshots of one state have other bytes.
+        """
 
         def end(differs: bool) -> None:
             self._applier.resume()
@@ -69,7 +76,7 @@ class SnapshotTrial:
             if self._replay and self._context.progress.applied_index == self._index:
                 self._applier.pause()
                 read(compare)
-            else:  # Nothing has explained the other bytes.
+            else:  # No comparison is possible, so the different snapshot bytes count as a different state.
                 done(True)
 
         self._applier.at(self._index, reached)

@@ -38,18 +38,20 @@ _DISPUTED: Final = "the members have differed, and no comparison has shown since
 
 
 class Auditor:
-    """The judgement of one node about its state.
+    """Judges whether the state of one node is right, and restricts the node while it may be wrong.
 
     A state that is known to be wrong reaches nobody (`rights`), or it would spread to callers, backups and new members.
 
     audit: makes its judgement durable.
-    last_comparison: the last comparison point at which the states were compared, and the entry with the leader's checksums.
-    before_catalog_index: the last checksum entry from before this start that the copy for the first catalog may follow.
+    last_comparison: the last comparison point at which the states were compared, and the entry with the leader's
+        checksums.
+    before_catalog_index: the last checksum entry from before this start that was applied to a state without a catalog
+        (see `_precedes_catalog`).
     """
 
     _remedy = ""
     _is_mismatch_expected = False
-    """See `ReplayJudge`."""
+    """Whether a mismatch of the replay needs no acknowledgement by an operator, because a copy will end it."""
 
     def __init__(
         self,
@@ -89,7 +91,10 @@ class Auditor:
         )
         self._acceptance = AcceptedReplay(context, audit, opened.start_index)
         self._accepted_index = self._acceptance.option_index
-        """Differences up to this entry are accepted. It is older than this start, whatever the setting says."""
+        """The entry up to which `--accept-replay` accepts differences.
+
+        It is kept older than this start, or a setting that is too high would also hide differences in new commands.
+        """
         self.last_comparison: tuple[LogIndex, LogIndex] = 0, 0
         self.before_catalog_index: LogIndex = 0
         self._gate_calls()
@@ -103,14 +108,14 @@ class Auditor:
             is_changed=is_changed,
         )
 
-    # -- for data that outlasts a start (`stored.auditor`)
+    # -- hooks for data on disk, which outlasts a restart (`stored.auditor`)
 
     def resume_refusal(self) -> bool:
         """Returns whether the state still has a replay for which the last start was refused."""
         return False
 
     def restored(self) -> None:
-        """The node has started, or its state was replaced."""
+        """Called when the node has started, and when its state was replaced."""
 
     @property
     def awaits_members(self) -> bool:
@@ -119,12 +124,12 @@ class Auditor:
 
     @property
     def _first_index(self) -> LogIndex:
-        """The first command whose original effect the data lacks. 0: there is none."""
+        """The first command whose original effect the data lacks, or 0 if there is none."""
         return 0
 
     @property
     def _halt(self) -> Halt | None:
-        """The record of a leader that this node cannot repeat."""
+        """The leader's record at which this node has halted because it cannot repeat it, or None."""
         return None
 
     def prepare_backup(self) -> bool:
@@ -162,24 +167,27 @@ class Auditor:
 
     @property
     def is_verifying(self) -> bool:
-        """Whether calls wait."""
+        """Whether calls must wait, because the state is still being verified."""
         return not self.may("answer")
 
     @property
     def is_busy(self) -> bool:
-        """Whether somebody waits for `tick`."""
+        """Whether calls or a repair wait for the auditor, so that `tick` should run more often."""
         return self.is_verifying or self.repair.is_pending
 
     # -- what it knows
 
     @property
     def quarantine(self) -> str | None:
-        """Why the node answers no calls. None: it does, or they wait because a restart would still forget the quarantine."""
+        """The reason why the node refuses all calls, or None if it is not quarantined.
+
+        It is also None until the quarantine is on disk, because a restart would forget it. Calls wait meanwhile.
+        """
         return self.majority.difference if self.majority.is_outvoted and self.audit.is_durable else None
 
     @property
     def difference(self) -> str | None:
-        """A sentence about the known difference. None: there is none."""
+        """A sentence about the known difference, or None if there is none."""
         if self.majority.is_outvoted:
             return self.majority.difference
         return self.replay.difference or self.majority.difference
@@ -193,7 +201,7 @@ class Auditor:
 
     @property
     def announced_difference(self) -> str | None:
-        """`difference`, for the status. A quarantine appears there only after an attempt to record it."""
+        """The difference that the status shows. A quarantine appears there only after an attempt to record it."""
         return None if self.majority.is_recording else self.difference
 
     @property
@@ -222,7 +230,7 @@ class Auditor:
 
     @property
     def unconfirmed_index(self) -> LogIndex:
-        """The entry after which this node needs a comparison point. 0: it needs none."""
+        """The entry after which this node needs a comparison point, or 0 if it needs none."""
         recheck_index = self.majority.recheck_index
         is_due = self._local.takes_snapshots and recheck_index > self.comparer.point_index
         return self.replay.awaited_index or (recheck_index if is_due else 0)
@@ -230,7 +238,7 @@ class Auditor:
     # -- replays
 
     def reached_new_entry(self, index: LogIndex) -> None:
-        """This entry is younger than this start, so no replay includes it."""
+        """Note an entry that is younger than this start, so that `--accept-replay` covers nothing from there on."""
         self._accepted_index = min(self._accepted_index, index - 1)
 
     def review_check(self) -> None:
@@ -241,14 +249,17 @@ class Auditor:
     def contradicted(
         self, index: LogIndex, difference: str, *, is_fatal: bool, cause: MismatchCause = "replay"
     ) -> None:
-        """The state up to `index` is not the one that the original execution has left."""
+        """Handle the finding that the state up to `index` is not the one that the original execution has left.
+
+        is_fatal: the node must stop unless a member supplies its state.
+        """
         mismatch = Contradicted(difference, is_fatal, self._deadline(is_fatal=is_fatal), cause=cause)
         if isinstance(self.replay.stage, OnTrial):
             self.replay.end_trial(self.replay.stage, index, mismatch)
         self._contradict(index, mismatch)
 
     def _deadline(self, *, is_fatal: bool) -> int:
-        """Until when calls wait for the state of a member."""
+        """Return the time until which calls wait for a member to supply its state."""
         timeouts = 2 if is_fatal else 1
         return self._context.after_timeouts(timeouts if self._has_members else 0)
 
@@ -269,17 +280,24 @@ class Auditor:
             self._await_state(index, mismatch)
 
     def compared_skipped(self, index: LogIndex, difference: str | None) -> None:
-        """The replay was compared with the checkpoint of a later program. difference: None: they agree."""
+        """Handle the comparison of the replay with the checkpoint of a later program (`SkippedCheckpoint`).
+
+        difference: a description, or None if they agree.
+        """
         replay = self.replay
         replay.awaits_skipped = False
         if difference is not None:
             if replay.has_mismatch and not replay.is_fatal and index > self._accepted_index:
-                replay.trust()  # That mismatch would only be reported.
+                # Drop the earlier mismatch, which would only be reported, so that the fatal one takes its place.
+                replay.trust()
             self.contradicted(index, difference, is_fatal=True)
         self._gate_calls()
 
     def cannot_execute(self, index: LogIndex, error: ConfigurationError) -> None:
-        """A replay cannot pass this entry. Raises the error if there is no member that may have passed it."""
+        """Wait for the state of a member, because the replay cannot execute this entry.
+
+        Raises `error` if there is no member whose state the node could take.
+        """
         if not self._has_members:
             raise error
         if not isinstance(self.replay.stage, Stuck):
@@ -299,13 +317,13 @@ class Auditor:
         self._gate_calls()
 
     def _review_mismatch(self, mismatch: Contradicted) -> None:
-        """A subclass may move the deadline first."""
+        """End the wait for a member's state if its deadline has passed. A subclass may move the deadline first."""
         self.replay.review_mismatch()
 
     # -- comparisons
 
     def compare(self, index: LogIndex, entry: ChecksumEntry) -> None:
-        """The applier has reached this checksum entry."""
+        """Compare this node with a checksum entry that the applier has reached."""
         self._provenance.comparing(entry)
         self.comparer.compare(index, entry)
 
@@ -332,7 +350,11 @@ class Auditor:
             self.contradicted(view.index, why, is_fatal=judged == "edited")
 
     def _precedes_catalog(self, finding: Finding) -> bool:
-        """Then this program may have other initial values, which the copy for the catalog replaces."""
+        """Whether a finding concerns an old comparison point of another program, before the state had a catalog.
+
+        A difference there proves nothing. This program may have other initial values, which are replaced when the
+        leader copies its state for the first catalog.
+        """
         is_before = 0 < finding.entry.point_index <= self.before_catalog_index
         return is_before and self.comparer.is_foreign(finding.entry) and not finding.view.is_replayed
 
@@ -343,7 +365,9 @@ class Auditor:
             self._compared_states(finding)
             if self._local.state.is_canonical:
                 view = replace(view, point_index=point_index)
-            elif self._local.is_in_memory:  # Otherwise nothing was compared.
+            elif (
+                self._local.is_in_memory
+            ):  # For data on disk without canonical checksums, nothing was compared.
                 view = replace(view, point_index=point_index, snapshot_checksum=self.comparer.last_checksum)
         if self._accepted_index < view.index <= self._context.raft.commit_index:
             self.reports.add_view(view if self.may("count") else replace(view, is_replayed=True))
@@ -357,7 +381,11 @@ class Auditor:
         self.last_comparison = finding.entry.point_index, finding.view.index
 
     def _judge(self, finding: Finding) -> None:
-        """The log judges a replay. The members judge the difference of a node that has executed new commands."""
+        """Act on the outcome of a comparison with a checksum entry.
+
+        A replay that differs is contradicted at once, because the log records what was acknowledged. If new commands
+        differ, the leader may be the node that is wrong, so the members are asked for their views.
+        """
         entry, view, difference, local = finding.entry, finding.view, finding.difference, self._local
         is_fatal = self.replay.is_refusable(entry)
         self.replay.note_writer(entry)
@@ -453,11 +481,15 @@ class Auditor:
 
     @property
     def _copy_view_index(self) -> LogIndex:
-        """The entry from which comparisons can confirm that the state, which is a copy, is right. 0: there is none yet."""
+        """The entry from which comparisons can confirm that the state, which is a copy, is right, or 0 if there is none
+        yet.
+        """
         if self.audit.copied_from is None or self._local.has_catalog:
             return 0
         views = [view for view in self.reports.views.values() if view.index > self._provenance.copied_index]
-        if self.comparer.compares_regularly:  # Otherwise the results must do.
+        if (
+            self.comparer.compares_regularly
+        ):  # Without regular comparisons of the states, equal results must suffice.
             views = [view for view in views if view.point_index]
         return max((view.index for view in views), default=0)
 
@@ -480,13 +512,16 @@ class Auditor:
         return self.replay.awaits_skipped
 
     def need(self) -> Need | None:
-        """Why the node should take the state of a member by itself. None: it should not."""
+        """Return why the node should take the state of a member without an operator, or None if it should not."""
         return self.replay.need(self._first_index)
 
     def request_repair(
         self, source: NodeId | None, resolve: Callable[[RepairStatus | RaftError], None]
     ) -> None:
-        """Replace the state with that of `source`; None: of a member of the majority. Raises RepairFailed."""
+        """Begin an operator's repair from `source`, or from a member of the majority if that is None.
+
+        Raises RepairFailed.
+        """
         if not (self._local.is_in_memory or self._local.takes_snapshots):
             raise RepairFailed(
                 "its machine has no snapshots: restart the node without the data of its machine"
@@ -505,7 +540,7 @@ class Auditor:
         raise RepairFailed("it does not differ from a majority: name the member whose state it should take")
 
     def installing(self, index: LogIndex) -> None:
-        """A snapshot of the leader replaces the state."""
+        """Record that the state becomes a copy of the leader's, whose snapshot is being installed."""
         if not self._local.has_catalog:
             self._provenance.copied(self._context.raft.leader_id, index)
             self.audit.write()
@@ -514,7 +549,11 @@ class Auditor:
         self.replay.repairing(has_witness=has_witness)
 
     def repaired(self, outcome: RepairStatus | RaftError, *, is_requested: bool) -> None:
-        """A repair has ended."""
+        """Handle the end of a repair. After a success, drop the verdicts on the former state.
+
+        Only a repair that an operator has requested also removes the recorded differences. Otherwise a node could
+        repair itself without anybody learning that it had been wrong.
+        """
         if isinstance(outcome, RaftError):
             self._context.log("warning", "repair_failed", cause=str(outcome))
             self.replay.repair_failed(outcome)

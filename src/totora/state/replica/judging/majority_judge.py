@@ -32,25 +32,25 @@ class _Settled:
 
 @dataclass(frozen=True, slots=True)
 class _Recording:
-    """It was outvoted at this entry, and the first attempt to write that to the audit file has not ended."""
+    """The node was outvoted at `index`, and the first attempt to write that to the audit file has not ended."""
 
     index: LogIndex
 
 
 @dataclass(frozen=True, slots=True)
 class _Restarted:
-    """It has started in quarantine, and is still to be compared at a point from this entry on."""
+    """The node has started in quarantine, and is still to be compared at a comparison point from `index` on."""
 
     index: LogIndex
 
 
 class MajorityJudge:
-    """The quarantine and the dispute of one node.
+    """Tracks whether a majority has outvoted this node, or the members differ without a majority.
 
     on_changed: called when calls may have to wait, or may continue.
     pending_difference: how this node differs from a checksum entry, until the members have judged that.
     dispute: how the members differ, if no majority agrees.
-    state_view: of the last comparison of the states.
+    state_view: what this node has found at the last comparison of the states.
     recheck_index: the states must be compared after this entry, although no call waits for that.
     others_differ: the members that have outvoted this node offer no state that a repair may take.
     """
@@ -83,7 +83,7 @@ class MajorityJudge:
         """Whether the leader's state allowed no checkpoints at the last comparison."""
 
     def reset(self) -> None:
-        """The state was replaced."""
+        """Forget all findings, because the state was replaced."""
         self._stage, self.state_view, self.recheck_index = _Settled(), None, 0
         self.pending_difference = self.dispute = self._legacy_difference = ""
 
@@ -97,7 +97,7 @@ class MajorityJudge:
 
     @property
     def difference(self) -> str | None:
-        """A sentence about the quarantine or the dispute. None: there is neither."""
+        """A sentence about the quarantine or the dispute, or None if there is neither."""
         if self.is_outvoted:
             id, difference = self._context.raft.id, self._checkpoints.quarantine
             return f"node {id} differs from a majority: {difference}: remove the cause, and {self._remedy}"
@@ -110,7 +110,7 @@ class MajorityJudge:
     @property
     def _remedy(self) -> str:
         context = self._context
-        if len(context.raft.configuration.members) == 1:  # As after a recovery.
+        if len(context.raft.configuration.members) == 1:  # This happens after a recovery, for example.
             return "move its *.checkpoint files and AUDIT elsewhere while it is stopped, because it is the only member"
         if not (self._local.is_in_memory or self._local.takes_snapshots):
             return "restart it without the data of its machine, which the log builds again"
@@ -127,7 +127,9 @@ class MajorityJudge:
         self.recheck_index = max(self.recheck_index, index)
 
     def end_quarantine_after_restart(self, finding: Finding) -> bool:
-        """The states were compared. Returns whether that has ended the quarantine of a state that no repair can replace.
+        """End the quarantine of a restarted node if its state equals the leader's, and return whether it has ended.
+
+        This applies only to a state that allows no checkpoints, because no repair can replace that.
 
         A restart alone proves nothing, because it may begin with a snapshot of the wrong state. Nor do the checksum entries from
         before it, which this node may have written itself. Nor do the ordinary checksums, which omit the inexact
@@ -174,7 +176,10 @@ class MajorityJudge:
         self._checkpoints.tick()
 
     def recorded(self) -> None:
-        """An attempt to write the audit file has ended. After a failure the operator is told, but calls still wait."""
+        """Log a new quarantine, now that an attempt to write it to the audit file has ended.
+
+        If the write has failed, the operator is told nevertheless, but calls still wait.
+        """
         if isinstance(stage := self._stage, _Recording):
             self._stage = _Settled()
             if self.is_outvoted:
@@ -187,7 +192,11 @@ class MajorityJudge:
             context.clock.call_at(context.after_timeouts(1), lambda: context.guard(self._log_dispute))
 
     def _log_dispute(self) -> None:
-        """Called after a while, because the deciding report usually follows at once."""
+        """Record and log a dispute that has lasted for an election timeout.
+
+        Two members look like a dispute until a third has reported, which usually follows at once. Without the delay,
+        that would raise an alarm on the correct member too.
+        """
         if self.dispute and not self.is_outvoted:
             self._checkpoints.is_disputed |= self._local.takes_snapshots and not self._comparer.is_replayed
             program = self._context.program if self.has_newest_program else None
@@ -206,7 +215,7 @@ class MajorityJudge:
         return bool(came_at) and 0 < own < JOINED and own >= max(came_at.values())
 
     def cleared(self) -> None:
-        """No report speaks against this node."""
+        """Handle reports of which none speaks against this node, which may end a dispute or a pending difference."""
         if self._checkpoints.is_disputed:
             self._review_dispute()
         self.dispute = ""
@@ -214,7 +223,11 @@ class MajorityJudge:
             self.pending_difference = ""
 
     def _review_dispute(self) -> None:
-        """No views differ. That alone settles nothing, because a restart drops the views of a member."""
+        """End a recorded dispute once a majority has agreed with this node in a new comparison.
+
+        It is not enough that no views differ, because a member loses its views at a restart. Restarting one side would
+        then end the dispute while the states still differ.
+        """
         raft, view = self._context.raft, self.state_view
         if self.dispute:
             self.state_view, self.recheck_index = None, self._progress.applied_index

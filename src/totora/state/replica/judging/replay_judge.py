@@ -34,7 +34,9 @@ from ..saving.checkpoints import Checkpoints
 
 
 class Start(NamedTuple):
-    """How the program relates to the one that has saved the origin. If there is none, it may be neither changed nor unchanged.
+    """Whether this program is the one that has saved the state with which the node starts.
+
+    Without such a state, it may count as neither changed nor unchanged.
 
     has_gone_back: a later program has saved a state since this one ran, so this one does not count as unchanged.
     """
@@ -65,14 +67,20 @@ class _Unchecked:
 
 @dataclass(slots=True)
 class _EqualToReplay(_Unchecked):
-    """It agrees with the entry at `checksums_index`. That was written after a replay too, so the members must compare first."""
+    """The replay agrees with the checksum entry at `checksums_index`, whose writer had replayed the log too.
+
+    Both replays may be wrong in the same way, so calls wait until the other members have compared their states.
+    """
 
     checksums_index: LogIndex
 
 
 @dataclass(slots=True)
 class _Unconfirmed(_Unchecked):
-    """Only strict checksums differ, so the state of a member is preferred."""
+    """The replay differs only in checksums that may also differ between correct replicas.
+
+    That raises no alarm, but the node takes the state of a member if it can.
+    """
 
     need: Need
 
@@ -91,7 +99,10 @@ class Mismatch:
 
 @dataclass(slots=True)
 class Contradicted(Mismatch):
-    """Calls wait for the state of a member until `deadline_ns`. is_fatal: the node must not continue without one."""
+    """The replay is wrong, and calls wait until `deadline_ns` for a member to supply its state.
+
+    is_fatal: the node must not continue without such a state.
+    """
 
     is_fatal: bool
     deadline_ns: int
@@ -121,13 +132,13 @@ _Stage: TypeAlias = _Trusted | _Unchecked | Contradicted | _Reported
 
 
 class ReplayJudge:
-    """The stage of the replay of one node.
+    """Tracks whether the replay of one node is trusted, still unchecked, or contradicted.
 
     on_changed: called when calls may have to wait, or may continue.
     remedy: what a refusal advises in addition.
-    is_mismatch_expected: no operator needs to acknowledge one, because a copy will end it.
-    awaits_skipped: the program has gone back, and is still to be compared with the checkpoint of the later one. Until then no
-        repair begins that could return to the own state, because that would cancel the comparison.
+    is_mismatch_expected: no operator needs to acknowledge a mismatch, because a copy will end it.
+    awaits_skipped: the program has gone back, and is still to be compared with the checkpoint of the later one. Until
+        then no repair begins that could return to the own state, because that would cancel the comparison.
     awaits_trial: a repair has ended, and calls wait for the outcome of its `SnapshotTrial`.
     wrote_last_checksums: the last checksum entry in the log at the start is of this program.
     """
@@ -153,7 +164,7 @@ class ReplayJudge:
         self.stage: _Stage = _Trusted()
         if checkpoints.mismatch is not None:
             self.stage = _Reported(checkpoints.mismatch, cause=audit.mismatch_cause)
-            # The views of that time are lost, so a new comparison must choose its source.
+            # The restart has lost the views of the mismatch, so a new comparison must choose the source of a repair.
             reports.disputed_index = context.raft.log.last_index
         self.awaits_skipped = start.has_gone_back
         self.awaits_trial = self.wrote_last_checksums = False
@@ -182,7 +193,7 @@ class ReplayJudge:
 
     @property
     def difference(self) -> str | None:
-        """A sentence about the mismatch. None: there is none, or it raises no alarm yet."""
+        """A sentence about the mismatch, or None if there is none, or it raises no alarm yet."""
         if not isinstance(self.stage, Mismatch) or isinstance(self.stage, OnTrial):
             return None
         choice = f"; it keeps its state, because {NO_MAJORITY} on another" * self._repair.rounds.is_disputed
@@ -191,20 +202,20 @@ class ReplayJudge:
 
     @property
     def lack_of_room(self) -> str:
-        """The end of a sentence about a difference. Empty: there is room for a repair."""
+        """A clause for messages which says that there is no room for a repair, or "" if there is room."""
         refusal = self._repair.replaced.refusal
         return "" if refusal is None else f"; it takes no other state, because {refusal}"
 
     @property
     def awaited_index(self) -> LogIndex:
-        """The entry after which the replay needs a comparison point. 0: it needs none."""
+        """The entry after which the replay needs a comparison point, or 0 if it needs none."""
         if isinstance(self.stage, _Unchecked):
             return self.stage.index
         has_returned = self.has_mismatch and self._repair.restore_has_failed
         return self._progress.restored_index + 1 if has_returned else 0
 
     def trust(self) -> None:
-        """The state was replaced, or the replay needs no more evidence."""
+        """Trust the state from now on, because it was replaced, or because the replay needs no more evidence."""
         self.stage = _Trusted()
 
     # -- which programs are refused
@@ -231,10 +242,14 @@ class ReplayJudge:
     # -- unchecked
 
     def replaying(self) -> None:
-        """The applier begins a batch of commands that are older than this start."""
+        """Note that the applier begins a batch of commands that are older than this start.
+
+        If the program may have changed, calls wait until the replay is compared. Otherwise callers could see a state
+        that contradicts what was acknowledged to them.
+        """
         stage, deadline_ns = self.stage, self._context.after_timeouts(1)
         if isinstance(stage, Contradicted):
-            # A node that joins may not know the present members yet.
+            # Extend the wait for a state, because a node that joins may not know the present members yet.
             stage.deadline_ns = max(stage.deadline_ns, deadline_ns)
         elif isinstance(stage, _Reported):
             return
@@ -253,7 +268,7 @@ class ReplayJudge:
         return self._checkpoints.quarantine is not None
 
     def agreed(self, finding: Finding) -> None:
-        """A comparison has found no difference."""
+        """Advance the stage after a comparison that has found no definite difference."""
         stage, progress = self.stage, self._progress
         if finding.may_differ and not (self.has_mismatch or self._is_outvoted):
             claim = Claim("unconfirmed", finding.view.index)
@@ -297,7 +312,7 @@ class ReplayJudge:
     # -- contradicted
 
     def review_mismatch(self) -> None:
-        """End the wait of the calls if no member has supplied a state."""
+        """End the wait for a member's state at its deadline: stop the node, or let it serve and report the mismatch."""
         mismatch, context = self.stage, self._context
         if not isinstance(mismatch, Contradicted) or self._repair.is_pending:
             return
@@ -321,12 +336,16 @@ class ReplayJudge:
         self._on_changed()
 
     def _remember(self, mismatch: Contradicted) -> None:
-        """Called when the node goes on. A refusal needs no record, because the operator sees it, and a restart repeats it."""
+        """Record a mismatch for the operator, when the node continues to run in spite of it.
+
+        A refused start needs no record, because the operator sees it, and a restart repeats it.
+        """
         if mismatch.is_remembered or self._is_mismatch_expected:
             return
         mismatch.is_remembered = True
         program, has_peers = self._context.program, bool(self._context.raft.link_peers)
-        # The only node stays ready, because no other one could serve instead.
+        # A node whose program is blamed is not ready. A single node is never blamed, because no other could serve
+        # instead.
         is_blamed = has_peers and program != LIBRARY_ONLY and not mismatch.has_witness
         self._audit.remember(Found(mismatch.difference, program if is_blamed else None, mismatch.has_witness))
 
@@ -338,7 +357,10 @@ class ReplayJudge:
     # -- trials
 
     def end_trial(self, trial: OnTrial, index: LogIndex, found: Mismatch) -> Contradicted:
-        """Raise the alarm, because more than the bytes differ, or no member supplies a state to compare with."""
+        """Turn a trial into an ordinary mismatch, and raise the alarm.
+
+        This happens if more than the bytes of the snapshot differ, or if no member supplies a state to compare with.
+        """
         self.stage = mismatch = Contradicted(
             found.difference,
             trial.is_fatal,
@@ -369,7 +391,10 @@ class ReplayJudge:
     # -- repairs
 
     def need(self, first_index: LogIndex) -> Need | None:
-        """Why the node should take the state of a member. None: it should not. first_index: see `Claim`."""
+        """Return why the node should take the state of a member, or None if it should not.
+
+        first_index: the first command whose original effect its data on disk may lack.
+        """
         stage, repair = self.stage, self._repair
         if self.awaits_skipped and not self.is_fatal:
             return None
@@ -379,9 +404,10 @@ class ReplayJudge:
         if not isinstance(stage, Mismatch) or repair.restore_has_failed:
             return None
         is_stuck = isinstance(stage, Stuck)
-        # Then the node itself knows that its state is wrong, so one holder of another state is enough.
+        # In these cases the node itself knows that its state is wrong, so one holder of another state is enough.
         is_broken = is_stuck or stage.cause == "restore"
-        # No declaration lets a program read the state of a later one, although the error of the restore suggests that.
+        # After going back, this program may be unable to restore the state of a member. The error of that restore
+        # suggests a declaration, but none can help. So the node stops with the mismatch instead.
         is_later_state = self._start.has_gone_back and not is_stuck
         raises_no_alarm = isinstance(stage, OnTrial | Stuck) and self._checkpoints.mismatch is None
         return Need(
@@ -394,7 +420,7 @@ class ReplayJudge:
         )
 
     def repairing(self, *, has_witness: bool) -> None:
-        """An automatic repair begins."""
+        """Record the mismatch for the operator, because an automatic repair begins that will remove it."""
         stage = self.stage
         if isinstance(stage, Mismatch):
             stage.has_witness = has_witness
@@ -410,7 +436,10 @@ class ReplayJudge:
             )
 
     def conclude_trial(self, copy: str) -> None:
-        """An automatic repair has ended. copy: the path of the state that it has replaced."""
+        """Finish a `SnapshotTrial` after an automatic repair, and keep the replaced state if it has differed.
+
+        copy: the path of the file with the replaced state.
+        """
         if isinstance(stage := self.stage, OnTrial):
             self.awaits_trial = True
             stage.trial.conclude(partial(self._concluded_trial, stage, self._reports.disputed_index, copy))

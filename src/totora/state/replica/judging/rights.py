@@ -1,4 +1,4 @@
-"""`may`: what a node may do with its state. This is the only place that decides it, and it knows no node.
+"""`may`: what a node may do with its state. This pure function is the only place that decides it.
 
 A node is in any number of conditions at once. It has each right that none of them denies.
 """
@@ -11,7 +11,8 @@ from typing import Final, Literal, TypeAlias
 Right: TypeAlias = Literal[
     "admit", "answer", "lead", "count", "log", "vouch", "send", "supply", "save", "migrate"
 ]
-"""
+"""Something that a node may do only while its state is trusted enough.
+
 admit: take calls, instead of refusing them. Without this right, a leader hands over.
 answer: let the calls that it has taken end, instead of holding them.
 lead: offer itself as the successor of the leader.
@@ -27,9 +28,10 @@ migrate: try a migration for the cluster.
 _DENIED: Final[dict[str, tuple[Right, ...]]] = {
     # A replay is not compared yet.
     "unchecked": ("answer", "vouch"),
-    # The previous program must still be able to start.
+    # The replay of an edited program is not compared yet. If it were saved and then refused, the previous program could
+    # no longer start from its own state.
     "unchecked edit": ("save",),
-    # As a leader, it would log its own results as the acknowledged ones.
+    # Replayed results are not compared yet. As a leader, the node would log them as the acknowledged ones.
     "unchecked results": ("log",),
     # A replay is not compared yet with the checkpoint of a later program.
     "gone back": ("answer", "save"),
@@ -37,24 +39,27 @@ _DENIED: Final[dict[str, tuple[Right, ...]]] = {
     "held data": ("answer", "vouch", "supply"),
     # A replay had another outcome, and calls wait for the state of a member.
     "contradicted": ("answer", "lead", "count", "log", "vouch", "send", "supply", "save", "migrate"),
-    # No member has supplied one, so it serves.
+    # A replay had another outcome, but no member has supplied a state, so the node serves its own.
     "reported": ("count", "vouch"),
     # A majority has another state. `decide` ends its vote.
     "outvoted": ("lead", "log", "send", "supply", "migrate"),
-    # A restart would know that too.
+    # The node is outvoted, and has recorded that on disk.
     "quarantined": ("admit",),
-    # A restart would forget a difference.
+    # A difference is not on disk yet, so a restart would forget it.
     "recording": ("answer",),
-    # Its release cannot use the state, or it is halted.
+    # The node's release cannot use the state, or the node is halted.
     "unusable": ("admit", "lead", "migrate"),
-    # It gets no further than an entry that it cannot repeat.
+    # The node gets no further than an entry that it cannot repeat.
     "halted": ("supply",),
-    # Its state is about to be replaced.
+    # The state is about to be replaced.
     "repairing": ("supply", "save", "migrate"),
     "without checkpoints": ("supply",),
 }
 
 
 def may(right: Right, conditions: Mapping[str, object]) -> bool:
-    """conditions: each has a true value if the node is in it."""
+    """Return whether a node has this right.
+
+    conditions: maps the names in `_DENIED` to a true value if the node is in that condition.
+    """
     return not any(holds and right in _DENIED[name] for name, holds in conditions.items())

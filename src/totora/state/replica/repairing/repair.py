@@ -40,10 +40,15 @@ PAUSE_NS: Final = 60_000_000_000
 """The longest pause between two rounds of automatic repairs."""
 
 COMPARE_NS: Final = 60_000_000_000
-"""The longest time that a repair waits for a comparison, or for a slow member. Then their known differences decide."""
+"""The longest time that a repair waits for a comparison or a slow member, before the known reports choose
+its source.
+"""
 
 STALL_NS: Final = 60_000_000_000
-"""A repair fails if it makes no progress for this time. It doubles after each such failure, up to the following multiple."""
+"""A repair fails if it makes no progress for this time.
+
+Each such failure doubles it, up to `STALL_FACTOR_MAX` times.
+"""
 
 STALL_FACTOR_MAX: Final = 16
 
@@ -51,12 +56,15 @@ STALL_FACTOR_MAX: Final = 16
 class Need(NamedTuple):
     """What a repair must know about the state that it replaces.
 
-    was_served: callers have seen it. Otherwise only its replay may be wrong, so the node can still go back to an earlier program.
-    needs_copy: it is only replaced if its copy succeeds. False: it is empty, or this program cannot use or save it.
+    was_served: callers have seen it. Otherwise only its replay may be wrong, so the node can still go back to an
+        earlier program.
+    needs_copy: it is only replaced if its copy succeeds. This is False if it is empty, or this program cannot use or
+        save it.
     is_routine: ordinary deploys need this repair, so later ones may displace its copy (`replaced`).
     kept_index: it is original up to this entry, so the snapshots up to there stay in use.
     may_stop: the node must not continue with it, so an error of the restore stops the node.
-    refusal: the node then stops with this, if this program cannot read the member's state. None: with that error.
+    refusal: the node then stops with this, if this program cannot read the member's state. If it is None, the node
+        stops with the error of the restore.
     """
 
     claim: Claim
@@ -87,10 +95,13 @@ class Judge(Protocol):
 
 @dataclass(slots=True)
 class _Plan:
-    """former: the checkpoints of earlier programs that stay. copy: of the own state, among `copies`. None: there is none.
+    """The parameters and the progress of one repair, which all its stages share.
 
-    copied_from: of the own state. position: that of the repair when it has last moved, at `moved_ns`.
-    halt: the source has stopped there, and an operator has chosen its rows.
+    former: the checkpoints of earlier programs that stay.
+    copied_from: the member from which the node's own state came, which a failed repair puts back.
+    halt: the record at which the source has halted, if an operator has chosen its rows.
+    copy: the saved copy of the node's own state, among `copies`, or None.
+    position: the last value of `Repair.position`, which was first seen at `moved_ns`.
     """
 
     source: NodeId
@@ -114,7 +125,10 @@ class _Idle:
 
 @dataclass(slots=True)
 class _Copying:
-    """The node saves its own state. has_begun: it no longer waits for the end of a command."""
+    """The node saves its own state.
+
+    has_begun: it no longer waits for the end of a command.
+    """
 
     plan: _Plan
     has_begun: bool = False
@@ -122,7 +136,10 @@ class _Copying:
 
 @dataclass(slots=True)
 class _Fetching:
-    """The source saves its state after `wanted_index`, and sends it. download: None: it has offered no file yet."""
+    """The source saves its state after `wanted_index`, and sends it.
+
+    download: the file that it has offered, or None if there is none yet.
+    """
 
     plan: _Plan
     wanted_index: LogIndex
@@ -157,7 +174,7 @@ _Stage: TypeAlias = _Idle | _Copying | _Fetching | _Continuing | _Verifying | _R
 
 @dataclass(slots=True)
 class _Request:
-    """An operator waits for a repair. source: None: the reports decide."""
+    """An operator's request for a repair. If `source` is None, the reports of the members choose one."""
 
     source: NodeId | None
     claim: Claim
@@ -166,7 +183,10 @@ class _Request:
 
 @dataclass(slots=True)
 class _Asking:
-    """The members are asked until `until_ns`, unless all answer before. has_compared: a comparison was requested."""
+    """The members are asked until `until_ns`, unless all answer before.
+
+    has_compared: a comparison was requested.
+    """
 
     began_ns: int
     until_ns: int
@@ -175,9 +195,11 @@ class _Asking:
 
 @dataclass(slots=True)
 class Rounds:
-    """Automatic repairs try each source once in a round. The pauses between the rounds double.
+    """The progress of automatic repairs, which try each source once in a round. The pauses between rounds double.
 
-    failed: the number of rounds that brought no state. failure: why the last attempt did not. next_ns: the end of the pause.
+    failed: the number of rounds that brought no state.
+    failure: why the last attempt has failed.
+    next_ns: the end of the pause.
     is_disputed: only an operator may choose a source.
     """
 
@@ -189,7 +211,7 @@ class Rounds:
 
 
 def restore_difference(local: LocalMachine) -> str | None:
-    """A sentence about values that the last restore has changed. None: there are none."""
+    """A sentence about values that the last restore has changed, or None if there are none."""
     if not local.state.not_restored:
         return None
     name = local.state.not_restored[0]
@@ -240,7 +262,7 @@ class Repair:
 
     @property
     def wanted_index(self) -> LogIndex:
-        """See `StateReport`."""
+        """The entry that the source's checkpoint must include, or 0 if the node is not fetching one."""
         return self._stage.wanted_index if isinstance(self._stage, _Fetching) else 0
 
     @property
@@ -250,21 +272,24 @@ class Repair:
 
     @property
     def chosen_halt(self) -> Halt | None:
-        """See `StateReport`."""
+        """The halt after which an operator lets the source continue with its own rows, or None. Reports carry it."""
         if isinstance(self._stage, _Fetching | _Continuing) and self._earlier_release is None:
             return self._stage.plan.halt
         return None
 
     @property
     def _earlier_release(self) -> str | None:
-        """Why a halted majority cannot continue now. Release 0.9.0 stops with an error if it gets its own halt."""
+        """A sentence about a member whose release keeps a halted majority from continuing, or None.
+
+        Release 0.9.0 stops with an error if it gets its own halt.
+        """
         rules = self._context.raft.rules_known
         earlier = [peer for peer in self._reports.peers if rules[peer] < Rule.OWN_OUTCOMES]
         return f"node {earlier[0]} runs an earlier totora: upgrade or stop it first" if earlier else None
 
     @property
     def position(self) -> Hashable:
-        """Changes with each progress of a repair before its restore."""
+        """A value that changes whenever a repair makes progress before its restore, so that a stall can be noticed."""
         context, stage = self._context, self._stage
         if isinstance(stage, _Copying):
             return context.saver.step_count
@@ -286,7 +311,10 @@ class Repair:
     def request(
         self, source: NodeId | None, claim: Claim, resolve: Callable[[RepairStatus | RaftError], None]
     ) -> None:
-        """An operator asks for the state of `source`; None: of the member that the reports choose. Raises RepairFailed."""
+        """Accept an operator's request for the state of `source`. If that is None, the reports choose a member.
+
+        Raises RepairFailed.
+        """
         # The repair of another member may have let this node begin the same one by itself.
         if self._request is not None or (self.is_running and source not in (None, self.source)):
             raise RepairFailed("another repair is in progress")
@@ -321,7 +349,11 @@ class Repair:
         return choose_sources(raft.id, claim, all_reports, reports.peers, raft.configuration)
 
     def _has_asked(self, claim: Claim, choice: Choice) -> bool:
-        """Whether all members that can be reached have had their say. One may not be connected yet, so it gets some time."""
+        """Return whether the members have been asked for long enough to act on `choice`.
+
+        Acting on the first reports could replace a state that a slow or still unconnected member would confirm. So this
+        waits for a limited time, and requests a comparison if the choice lacks one.
+        """
         context, now = self._context, self._context.clock.now_ns()
         until_ns = now + context.settings.election_max_ns
         asking = self._asking = self._asking or _Asking(now, until_ns)
@@ -381,10 +413,10 @@ class Repair:
     # -- the stages
 
     def begin_continuing(self) -> None:
-        """An operator has chosen the rows of this halted node."""
+        """Begin a repair in which this halted node keeps its own rows, because an operator has chosen them."""
         if not self.is_running:
             self._begin(self._context.raft.id, Need(Claim("contradicted")), halt_of(self._judge.report()))
-            self.review()  # It may be refused before it leaves a file.
+            self.review()  # If the repair must be refused, do so before it leaves a file.
 
     def continued(
         self,
@@ -392,7 +424,10 @@ class Repair:
         recounted: tuple[LogIndex, ...],
         to_check: tuple[LogIndex, LogIndex],
     ) -> None:
-        """The node has passed the entry that lets it continue. See `RepairStatus`."""
+        """Finish the repair of a halted node, which has applied the entry that lets it continue with its rows.
+
+        `RepairStatus` describes the arguments.
+        """
         if isinstance(stage := self._stage, _Continuing):
             self._stage, self._asking, path = _Idle(), None, stage.path
             status = RepairStatus(source=stage.plan.source, index=self._progress.applied_index, copy=path)
@@ -433,7 +468,8 @@ class Repair:
             elif plan.halt is not None and plan.copy_name is not None:
                 self._stage = _Continuing(plan, self.replaced.add(plan.copy_name))
             else:
-                self._stage = _Fetching(plan, max(index, 1))  # Even the first entry can fail.
+                # The index is 0 if the first entry has failed, but a wanted index of 0 would ask for nothing.
+                self._stage = _Fetching(plan, max(index, 1))
 
         label = Label(context.program, changed_index=self._checkpoints.changed_index)
         context.saver.start(SaveJob(partial(plan.copies.create, index, self._local.time.term, label), saved))
@@ -483,7 +519,8 @@ class Repair:
             self._context.saver.cancel()
         if not isinstance(stage, _Idle):
             self._audit.copied_from = stage.plan.copied_from
-            # The leader may still append the entry that changes the rows in that file.
+            # A node that was about to continue keeps its copy, because the leader may still append the entry that
+            # changes its rows.
             if (name := stage.plan.copy_name) is not None and not isinstance(stage, _Continuing):
                 self.replaced.discard(name)
         self._end(RepairFailed(why))
@@ -498,7 +535,11 @@ class Repair:
             self.on_abandoned(self.download)
 
     def offered(self, peer: NodeId, checkpoint: Snapshot) -> None:
-        """Download this file, or continue to, once the log of this node has reached it."""
+        """Begin or continue to download the checkpoint that the source offers.
+
+        The download waits until its last entry is committed and on this node's disk. A repair leaves the log as it is,
+        and after a crash a checkpoint is only usable if the log has that entry.
+        """
         raft, stage = self._context.raft, self._stage
         if not isinstance(stage, _Fetching) or peer != stage.plan.source:
             return
@@ -513,7 +554,10 @@ class Repair:
             self._context.engine.snapshots.fetch(peer, checkpoint)
 
     def arrived(self, checkpoint: Snapshot) -> Callable[[], None]:
-        """The whole file is here. Call the result on the keeper before the file gets its name, from when a start would use it."""
+        """Note that the download is complete, and return a function that records it in the audit file.
+
+        Call that on the keeper before the file gets its name, because a start would use the file from then on.
+        """
         assert isinstance(self._stage, _Fetching), "a download ends with its repair"
         plan = self._stage.plan
         self._stage = _Verifying(plan, checkpoint)
@@ -521,7 +565,7 @@ class Repair:
         return partial(self._audit.record_download, Download(checkpoint, plan.need.kept_index), plan.source)
 
     def downloaded(self, checkpoint: Snapshot) -> None:
-        """The file is verified and durable."""
+        """Begin to restore the downloaded checkpoint, which is now verified and durable."""
         assert isinstance(self._stage, _Verifying), "a download ends with its repair"
         context, index, plan = self._context, checkpoint.last_included_index, self._stage.plan
         self._end_download()
@@ -529,6 +573,8 @@ class Repair:
             self._stage = _Fetching(plan, context.snapshot_index)
             return
         self._stage = _Restoring(plan)
+        # The node can return to its copy only if no snapshot is newer, because the log may lack the entries between the
+        # two.
         has_fallback = not plan.need.may_stop and index_of(plan.copy) >= context.snapshot_index
         fallback = plan.copy if has_fallback else None
         former_index = self._progress.applied_index if fallback is None else index_of(fallback)
@@ -546,7 +592,11 @@ class Repair:
         context.keeper.submit(partial(self._restore, plan, checkpoint, fallback), restored)
 
     def _restore(self, plan: _Plan, checkpoint: Snapshot, fallback: Snapshot | None) -> str | None:
-        """Returns why the fallback was restored instead; None: it was not."""
+        """Restore the downloaded checkpoint on the keeper. If that fails, restore `fallback`, the node's own copy.
+
+        Returns None after a success, and otherwise why the download could not be used. Without a fallback the error is
+        raised, unless the node has had no usable state before either.
+        """
         files, copies = self._checkpoints.files, plan.copies
         try:
             self._local.state.restore(state_of(files.parts(checkpoint)))

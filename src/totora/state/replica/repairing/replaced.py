@@ -26,17 +26,21 @@ ROUTINE_MAX: Final = 3
 FILES_MIN: Final = 3
 FILES_MAX: Final = 1_000
 DISK_SHARE: Final = 0.25
-"""From the first number of kept files on, another one is saved only while they take less than this share of the space that
-would be free without them. The second number limits the size of the status."""
+"""The limits for the kept files of replaced states.
+
+From `FILES_MIN` files on, another one is saved only while they take less than this share of the space that would be
+free without them. `FILES_MAX` limits the size of the status, which lists them.
+"""
 
 REVIEW_NS: Final = 10_000_000_000
 """The status names a file for up to this time after an operator has removed it."""
 
 
 class ReplacedStates:
-    """names: of the files in the directory at the start.
+    """Manages the files in which repairs have saved the former states of one node.
 
-    refusal: why the last repair was not allowed to keep another file. None: it was, or there is room again.
+    names: the names of the files in the data directory at the start.
+    refusal: why the last repair was not allowed to keep another file. None if it was, or if there is room again.
     """
 
     def __init__(self, context: Context, checkpoints: CheckpointFiles, names: Iterable[str]) -> None:
@@ -47,7 +51,7 @@ class ReplacedStates:
 
     @property
     def paths(self) -> tuple[str, ...]:
-        """The oldest first."""
+        """The paths of all files with replaced states, the oldest first."""
         return tuple(f"{self._disk.path}/{name}" for name in self._names)
 
     def files_for(self, index: LogIndex, *, is_routine: bool) -> CheckpointFiles:
@@ -57,17 +61,17 @@ class ReplacedStates:
         return files
 
     def _free_suffix(self, index: LogIndex, end: str) -> str:
-        """An earlier repair may have replaced another state with the same index."""
+        """Return a suffix for an unused file name. An earlier repair may have replaced a state with the same index."""
         suffixes = (end if number == 1 else f"{number}.{end}" for number in count(1))
         return next(each for each in suffixes if snapshot_name(index, each) not in self._names)
 
     def add(self, name: str) -> str:
-        """The state in this file was replaced. Returns its path."""
+        """Register the file of a state that a repair has replaced, and return its path."""
         self._names.append(name)
         return self.paths[-1]
 
     def keep(self, path: str) -> None:
-        """The state in this file has turned out to differ, although its repair began as a routine one."""
+        """Rename the copy of a routine repair so that it is kept, because its state has turned out to differ."""
         name = path.rpartition("/")[2]
         if name not in self._names or _is_kept(name):
             return
@@ -93,7 +97,10 @@ class ReplacedStates:
         self._context.keeper.submit(remove, ignore)
 
     def make_room(self, done: Callable[[str | None], None], *, is_routine: bool) -> None:
-        """done: gets why no further state may be saved; None: one may."""
+        """Make room for another copy: remove the oldest routine ones, or check the limits for kept ones.
+
+        done: gets None if the copy may be saved, and otherwise the reason why not.
+        """
 
         def reviewed(refusal: str | None) -> None:
             self.refusal = refusal

@@ -37,7 +37,7 @@ class Verdict:
 
 
 def decide(id: NodeId, reports: _Reports, configuration: Configuration) -> Verdict | None:
-    """The verdict for node `id`, whose own report is among the others. None: nothing speaks against its state.
+    """Return the verdict for node `id`, or None if nothing speaks against its state. `reports` includes its own.
 
     Replays alone outvote nobody. A member has no vote after the checksum entry at which it was outvoted, so that a majority
     always remains.
@@ -72,7 +72,10 @@ def decide(id: NodeId, reports: _Reports, configuration: Configuration) -> Verdi
 
 
 def disputed_replays(reports: _Reports) -> LogIndex:
-    """If all these members have a replay flag, an entry at which two of them have last compared other states. 0: none."""
+    """Return an entry at which two members have found different states, if all members have a replay flag.
+
+    Only the last comparison of each pair counts. Returns 0 if there is no such entry.
+    """
     if not all(map(is_flagged, reports.values())):
         return 0
     states = (
@@ -105,7 +108,7 @@ class Claim:
 
 
 class Choice(NamedTuple):
-    """The answer to a `Claim`.
+    """The sources that `choose_sources` allows for a repair.
 
     sources: the members whose state may be taken, the best first. The node itself: it continues with its own rows.
     is_disputed: members offer their states, but only an operator may choose one.
@@ -122,7 +125,7 @@ class Choice(NamedTuple):
 def choose_sources(
     id: NodeId, claim: Claim, reports: _Reports, connected: Collection[NodeId], configuration: Configuration
 ) -> Choice:
-    """Whose state may replace that of node `id`, whose own report is among the others."""
+    """Choose the members whose state may replace that of node `id`. `reports` includes its own."""
     present = {peer: each for peer, each in reports.items() if peer == id or peer in connected}
     if halted := halted_majority(present, configuration):
         if not may_continue(halted, present, configuration):
@@ -185,7 +188,8 @@ def _holders(group: Set[NodeId], replays: Set[NodeId], reports: _Reports) -> set
     """The members that count as holders of the state that this group has in common."""
     if _has_earlier_release(reports):
         return set(group - replays)
-    # A copy counts as one holder together with its source.
+    # A copy counts as one holder together with its source. Otherwise a wrong state would gain a majority merely by
+    # being copied.
     by_source: dict[NodeId, NodeId] = {}
     for member in sorted(group):
         source = _source_of(member, reports)
@@ -209,7 +213,7 @@ def _source_of(id: NodeId, reports: _Reports) -> NodeId:
 
 
 def confirms_copy(id: NodeId, index: LogIndex, reports: _Reports, configuration: Configuration) -> bool:
-    """Whether the comparisons from this entry on show that the copy of node `id` is not only right if its source is."""
+    """Whether the comparisons from `index` on confirm the copied state of node `id` independently of its source."""
     states, source = _States(reports, index), _source_of(id, reports)
     group = states.group(id)
     if source in reports and states.have_compared(id, source) and states.agree(id, source) is None:
@@ -232,7 +236,10 @@ class _States:
         return not self._points.isdisjoint(self._views[one].keys() & self._views[other].keys())
 
     def agree(self, one: NodeId, other: NodeId) -> bool | None:
-        """None: nothing shows that. Equal results of other commands do not, because these may not have read the difference."""
+        """Return whether two members have equal states, or None if their reports do not show that.
+
+        Equal results of other commands prove nothing, because these may not have read the values that differ.
+        """
         reports = self._reports[one], self._reports[other]
         if halts := [halt for halt in map(halt_of, reports) if halt is not None]:
             if len(halts) == 2 and halts[0] == halts[1]:
@@ -265,7 +272,7 @@ class _States:
 
 
 def halted_majority(reports: _Reports, configuration: Configuration) -> list[NodeId]:
-    """The members of a majority that all get the same other outcome for a record. Empty: there is none."""
+    """Return the members of a majority that have halted at the same record with the same outcome, or an empty list."""
     for halt in set(map(halt_of, reports.values())):
         group = sorted(
             id for id, each in reports.items() if halt_of(each) == halt and not each.is_quarantined
@@ -327,7 +334,10 @@ def halt_of(report: StateReport) -> Halt | None:
 
 
 def _original_index(report: StateReport) -> LogIndex:
-    """A state in memory has no replay flag, and release 0.7.0 knows none."""
+    """Return the entry up to which a member's state has the effect of the original execution.
+
+    That is its applied index if it reports no replay flags, as with a state in memory and with release 0.7.0.
+    """
     return report.applied_index if report.data is None else report.data.original_index
 
 

@@ -28,9 +28,12 @@ def save_for_backup(
 ) -> None:
     """Save the committed state, so that a restore need not execute the log.
 
-    If it cannot be saved, for example on a full disk or while the removal of an attribute waits, the backup gets the last
-    checkpoint. on_progress: see `Checkpoints.request`.
-    index: that of a `BackupCheck`, which says nothing about an earlier checkpoint. None: there was no check.
+    If it cannot be saved, for example on a full disk or while the removal of an attribute waits, the backup gets the
+    last checkpoint.
+
+    on_progress: see `Checkpoints.request`.
+    index: the entry that a `BackupCheck` requires, or None without a check. With a check, no earlier checkpoint is
+        reused, because the check says nothing about it.
     """
     local = context.local
 
@@ -54,7 +57,10 @@ def save_for_backup(
 def use_last_checkpoint(
     context: Context, checkpoints: Checkpoints, resolve: Callable[[BackupState], None], cause: str
 ) -> None:
-    """Provide the checkpoint that a restart would use. cause: why the present state cannot be saved."""
+    """Provide the checkpoint that a restart would use.
+
+    cause: why the present state cannot be saved.
+    """
     is_on_disk = not context.local.is_in_memory
     warning, agreement = "", Agreement.EQUAL
     if is_on_disk and context.local.takes_snapshots:

@@ -30,11 +30,13 @@ from ..saver import SaveJob
 INTERVAL_NS: Final = 4_500_000_000
 BATCHES_MAX: Final = 20_000
 UNIT_BYTES: Final = 1 << 20
-"""A change is saved after this time or this many batches. Both grow with the state, in multiples of this size, so the
-share of processor time stays the same."""
+"""A change is saved after `INTERVAL_NS` or `BATCHES_MAX` batches.
+
+Both limits grow with the state, in multiples of this size, so that saving takes a constant share of processor time.
+"""
 
 POINT_WAIT_NS: Final = 1_500_000_000
-"""How much longer a node waits for the leader's comparison point."""
+"""How long a due checkpoint waits for the leader's comparison point, so that one pass over the state serves both."""
 
 STOP_NS: Final = 15_000_000_000
 """The checkpoint at a clean stop is given up after this time."""
@@ -51,7 +53,10 @@ WARN_EVERY_NS: Final = 600_000_000_000
 
 @dataclass(slots=True)
 class _Request:
-    """See `Checkpoints.request`. progress: the applied index and the steps of the saver at the last tick."""
+    """A waiting call of `Checkpoints.request`.
+
+    progress: the applied index and the saver's step count at the last tick.
+    """
 
     last_index: LogIndex
     resolve: Callable[[Snapshot | None], None]
@@ -61,10 +66,10 @@ class _Request:
 
 
 class Checkpoints:
-    """The checkpoints of one node.
+    """Decides when one node takes a checkpoint, and which checkpoints it keeps.
 
     may_save: false while the state may be the wrong result of a replay, or is being replaced.
-    former: the last ones of earlier programs.
+    former: the last checkpoints of earlier programs.
     quarantine, mismatch, is_disputed: see `Label`.
     """
 
@@ -96,8 +101,11 @@ class Checkpoints:
         self.former = opened.origin.former_checkpoints
         is_own = local.is_in_memory and not (is_inherited or opened.origin.skipped)
         self._own_label = self._label if is_own else None
-        """The label of `newest`. None: this program has not written it, a later one has run since, or the data on disk
-        may have changed while the node was stopped."""
+        """The label of `newest`.
+
+        It is None if this program has not written it, a later one has run since, or the data on disk may have changed
+        while the node was stopped.
+        """
         self._recent_indexes = deque([0], maxlen=RESULTS_CHECKPOINTS)
         self._pinned: dict[Snapshot, int] = {}
         self._requests = deque[_Request]()
@@ -107,11 +115,14 @@ class Checkpoints:
         self._batches = self._retry_ns = 0
         self._version = program_of(context.local.time.version)
         self._newest_version = self._version
-        """That of `newest`, if it has `_own_label`. A migration of data on disk does not count as an executed entry."""
+        """The program's version in `newest`, which is valid if `_own_label` is set.
+
+        It is compared separately, because a migration of data on disk does not count as an executed entry.
+        """
         self._is_waiting = False
         self._warning_limit = RateLimiter(WARN_EVERY_NS)
         self.last_failure: str | None = None
-        """Why the latest checkpoint has failed; None: it has not."""
+        """Why the latest checkpoint has failed, or None if it has succeeded."""
         self._lossy_index: LogIndex = 0
         """The state after this entry could not be saved exactly, so it is not tried again."""
         self._cleared_index: LogIndex = 0
@@ -121,7 +132,9 @@ class Checkpoints:
 
     @property
     def changed_index(self) -> LogIndex:
-        """See `Label`."""
+        """The end of the log when this program replaced another one, or `JOINED` for a node that has
+        joined (`Label`).
+        """
         return JOINED if self._context.engine.has_joined else self._changed_index
 
     @property
@@ -131,7 +144,7 @@ class Checkpoints:
 
     @property
     def failure(self) -> str | None:
-        """`last_failure`, while something is left to save."""
+        """Why the latest checkpoint has failed, or None if it has not, or if nothing is left to save."""
         return self.last_failure if self.last_failure is not None and self.has_changes else None
 
     def is_outdated(self, snapshot: Snapshot) -> bool:
@@ -194,7 +207,10 @@ class Checkpoints:
             self._applier.at(self._requests[0].last_index if self._requests else 0, self._take_due)
 
     def _report_progress(self) -> None:
-        """A node that waits for its disk or for entries reports nothing, so that the client tries another one."""
+        """Call `on_progress` of each request that has come closer to its checkpoint since the last tick.
+
+        A node that waits for its disk or for entries reports nothing, so that the client tries another one.
+        """
         saver = self._context.saver
         for request in self._requests:
             before = request.progress
@@ -256,7 +272,7 @@ class Checkpoints:
 
         def taken(job: SaveJob) -> None:
             if job.is_incomplete and not job.is_inexact and job.failure is None:
-                self.save_again()  # The label is written first, and has promised too much.
+                self.save_again()  # The label is written first, and has wrongly called the file complete.
             elif not job.is_cancelled:
                 if job.failure is None:
                     self._saved_label = label
@@ -302,7 +318,8 @@ class Checkpoints:
         keep.update(each for each in self.former if each.last_included_index >= context.raft.log.base_index)
 
         def remove() -> None:
-            # After a crash, a checkpoint is only usable if the log has its last entry.
+            # After a crash, a checkpoint is only usable if the log has its last entry. The newest may be ahead of this
+            # node's disk, so the latest one that is not stays too.
             stored = [each for each in self.files.found() if each.last_included_index <= durable_index]
             self.files.keep_only(keep.union(stored[:1]))
 
@@ -326,7 +343,7 @@ class Checkpoints:
             clock, saver = self._context.clock, self._context.saver
             until_ns = clock.now_ns() + STOP_NS
             await self._context.wait(self.take, STOP_NS)
-            if self._saved_label is None and not saver.is_busy:  # It must be saved again.
+            if self._saved_label is None and not saver.is_busy:  # The first attempt has called `save_again`.
                 await self._context.wait(self.take, until_ns - clock.now_ns())
             if saver.is_busy:
                 cause = f"it took more than {STOP_NS / 1e9:.0f} s while the node was stopping"
@@ -345,7 +362,7 @@ class Checkpoints:
         may_reuse: bool = False,
         on_progress: Callable[[], None] | None = None,
     ) -> None:
-        """Take a checkpoint that includes the committed entry `index`. None: this node cannot take one.
+        """Take a checkpoint that includes the committed entry `index`. `resolve` gets it, or None if that fails.
 
         may_reuse: provide the last one instead if no entry up to `index` has changed the state since.
         on_progress: called at each tick before which the node has come closer to the checkpoint.
@@ -378,7 +395,9 @@ class Checkpoints:
             self._context.clock.call_soon(then)
 
     def request_stored(self, resolve: Callable[[Snapshot | None], None]) -> None:
-        """Provide the checkpoint that a restart would use, without writing. None: there is no readable one."""
+        """Pass the checkpoint that a restart would use to `resolve`, without writing one. It gets None if none is
+        readable.
+        """
         newest = self.newest
         if newest is None or newest.last_included_index < self._context.snapshot_index:
             resolve(None)
@@ -394,11 +413,14 @@ class Checkpoints:
         return checkpoint
 
     def unpin(self, checkpoint: Snapshot) -> None:
-        """This file cannot be read, so it is no longer offered."""
+        """Stop offering a checkpoint, because its file cannot be read."""
         self._pinned.pop(checkpoint, None)
 
     def renew(self, offer: Snapshot) -> Snapshot | None:
-        """Pin this file again, or the one with the same index that has replaced it. None: it is lost."""
+        """Pin and return an offered checkpoint again, or the one with the same index that has replaced it.
+
+        Returns None if the file is lost.
+        """
         newest = self.newest
         if newest is not None and newest != offer and index_of(newest) == index_of(offer):
             return self.pin(newest)
@@ -412,7 +434,10 @@ class Checkpoints:
         self._saved_label = None
 
     def replaced(self, checkpoint: Snapshot, former: tuple[Snapshot, ...]) -> None:
-        """The checkpoint of another member has replaced all of this node, except these of earlier programs."""
+        """Continue from the checkpoint of another member after a repair, which ends any quarantine or dispute.
+
+        former: the checkpoints of earlier programs that the repair has kept.
+        """
         self.newest, self.former, self._lossy_index = checkpoint, former, 0
         self.quarantine = self.mismatch = None
         self.is_disputed = False

@@ -30,7 +30,8 @@ async def replay(plan: Replay, local: LocalMachine, node: NodeContext, kind: typ
     """Give a state machine that has not started the state of the checkpoint. Raises the errors of `restore()`."""
     opened, ports, log = node.opened, node.ports, node.log
     log("info", "replaying", first_index=plan.base_index + 1, last_index=plan.last_index)
-    temporary = type(local)(local.machine, local.codec, local.signature)  # With its own time and results.
+    # This wraps the same machine, but has its own time and kept results.
+    temporary = type(local)(local.machine, local.codec, local.signature)
     replayed, is_same = None, False
     with suppress(Exception):  # The checkpoint replaces whatever a failed attempt has left.
         if plan.read_base is not None:
@@ -55,13 +56,19 @@ def _are_same(local: LocalMachine, replayed: Iterator[bytes], plan: Replay) -> b
     try:
         return local.state.are_same(replayed, saved)
     finally:
-        deque(replayed, maxlen=0)  # The rest would keep this state in memory during a restore.
+        deque(
+            replayed, maxlen=0
+        )  # Exhaust the iterator, which would keep this state in memory during a restore.
 
 
 async def _restore(
     plan: Replay, local: LocalMachine, replayed: bytes | None, ports: Ports, log: Callable[..., None]
 ) -> None:
-    """Restore the checkpoint. A failure is only logged if it has left the state with this digest intact."""
+    """Restore the checkpoint, because the replay has not reached its state.
+
+    replayed: the digest of the state after the replay. If a failed restore leaves that state intact, the node continues
+        with it, and only logs the error.
+    """
     try:
         await on_worker(ports.keeper, partial(local.state.restore, plan.read_checkpoint()))
     except Exception as error:
@@ -90,7 +97,7 @@ async def _execute(plan: Replay, local: LocalMachine, node: NodeContext, kind: t
         if index >= plan.last_index and applier.is_between_batches:
             done.set_result(None)
 
-    # The events were logged at the first execution.
+    # The replay logs no events, because the first execution has logged them.
     reader = LogReader(RaftLog(opened.recovered), opened.store, ports.reader, ports.clock, fail, ignore)
     version = opened.recovered.summary.machine_version
     around = Surroundings(reader, ports.clock, guard, on_applied=on_applied, latest_version=lambda: version)
