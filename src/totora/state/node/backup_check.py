@@ -22,11 +22,17 @@ if TYPE_CHECKING:
     from ..replica.replica import Replica
 
 PAUSES_NS: Final = (1_000_000_000, 2_000_000_000, 4_000_000_000, 8_000_000_000)
-"""The wait for the members after each point. A busy one skips a point, and a slow one loses it to the next."""
+"""How long a backup waits for the members after each of its comparison points.
+
+It tries several, because a busy member skips a point. The waits grow, because a slow one loses a point to the next.
+"""
 
 
 class BackupCheck:
-    """The comparison for one backup. agreement: None: it has not ended."""
+    """Compares this node's data with that of the members for one backup.
+
+    agreement: the outcome, or None while the comparison is running.
+    """
 
     def __init__(self, replica: Replica, on_progress: Callable[[], None]) -> None:
         self._replica, self._context, self._auditor = replica, replica.context, replica.auditor
@@ -72,7 +78,7 @@ class BackupCheck:
         return f"no second member could compare its data with node {id}. {NOT_COMPARED}"
 
     def run(self, done: Callable[[], None]) -> None:
-        """Call this once the commit index is confirmed."""
+        """Begin the comparison, and call `done` at its end. Call this once the commit index is confirmed."""
         self._first_index = self._context.raft.commit_index
         self._restored_index = self._context.progress.restored_index
         self._old_reports = self._auditor.reports.latest
@@ -116,7 +122,7 @@ class BackupCheck:
         return Agreement.HALTED if self.is_halted else Agreement.UNCOMPARED
 
     def _compare(self, own: StateReport, peer: NodeId) -> Agreement | None:
-        """What this member shows. None: nothing yet."""
+        """Return how the data of `peer` compares with this node's, or None if no new report shows that yet."""
         reports = self._auditor.reports
         report = reports.latest.get(peer)
         if report is None or report is self._old_reports.get(peer):

@@ -25,9 +25,12 @@ CONNECT_TIMEOUTS: Final = 2
 
 @dataclass(slots=True)
 class _Request:
-    """index: the end of the log when it arrived. absent_ns: the end of the wait for members to connect.
+    """An operator's request for a comparison, while it is running.
 
-    verdict_ns: when a difference that was found is reported. has_checked: all members have checked their files.
+    index: the end of the log when it arrived.
+    absent_ns: the end of the wait for members to connect.
+    verdict_ns: when a difference that was found is reported.
+    has_checked: all members have checked their files.
     """
 
     comparison: FullComparison
@@ -41,14 +44,20 @@ class _Request:
 
 
 class Comparisons:
-    """One at a time. A stop of the node needs no answer, because it closes the connection of the client."""
+    """Runs the comparisons that operators request, one at a time.
+
+    A stop of the node needs no answer, because it closes the connection of the client.
+    """
 
     def __init__(self, replica: Replica) -> None:
         self._replica, self._context, self._raft = replica, replica.context, replica.context.raft
         self._is_busy = False
 
     def request(self, deadline_ns: int, resolve: Callable[[str | RaftError | None], None]) -> None:
-        """resolve: gets a sentence about a difference; None: all members agree. Raises ConfigurationError, Unavailable."""
+        """Begin a comparison of all members. Raises ConfigurationError, Unavailable.
+
+        resolve: gets None if all members agree, and otherwise a sentence about the difference, or an error.
+        """
         context, raft = self._context, self._raft
         local = context.local
         if not (local.takes_snapshots and (local.is_in_memory or local.state.is_canonical)):
@@ -100,7 +109,10 @@ class Comparisons:
             auditor.file_check = replace(auditor.file_check, wanted=number)
 
     def _review_checks(self, request: _Request) -> str | None:
-        """Equal rows say nothing about indexes, so each member first checks its own file. Returns a sentence about a failure."""
+        """Collect the members' checks of their own files, and return a sentence about a failed one, or None.
+
+        The checks come first, because equal rows say nothing about the indexes of a database.
+        """
         auditor = self._stored_auditor
         if request.has_checked or auditor is None or not auditor.file_check.wanted:
             request.has_checked = True
@@ -109,7 +121,7 @@ class Comparisons:
         missing = []
         for id in request.comparison.missing:
             report = reports.get(id)
-            check = report and report.data and report.data.check  # Earlier releases report none.
+            check = report and report.data and report.data.check  # Earlier releases report no check.
             if report is None or (check and check.done != auditor.file_check.wanted):
                 missing.append(id)
             elif check and check.failure:
@@ -121,7 +133,11 @@ class Comparisons:
         return None
 
     def _is_decided(self, request: _Request) -> bool:
-        """Two members may differ before the third has reported. A moment later it is known which of them is wrong."""
+        """Whether the operator can get the answer now.
+
+        A difference is held back for an election timeout. Two members may differ before the third has reported, and
+        only that report shows which of them is wrong.
+        """
         if request.comparison.difference is None:
             return request.comparison.is_confirmed
         now = self._context.clock.now_ns()
@@ -144,14 +160,18 @@ class Comparisons:
         return self._failure(request)
 
     def _failure(self, request: _Request) -> RaftError | None:
-        """For an upgrade, equal results suffice if no member can read its state. Here they do not."""
+        """Return an error if this node could not read its state at a comparison point of this request.
+
+        `FullComparison` accepts equal results if no member can read its state. That suffices for an upgrade, but the
+        operator has asked to compare the states.
+        """
         if self._replica.auditor.comparer.failed_point_index > request.index:
             return ConfigurationError(f"node {self._raft.id} cannot read its state: see its log")
         return None
 
 
 def _snapshot_difference(views: Mapping[NodeId, StateView]) -> str | RaftError | None:
-    """A sentence if machines in memory have different snapshots. That proves no fault, so no node acts on it."""
+    """Return a sentence if machines in memory have different snapshots. That proves no fault, so no node acts on it."""
     groups: dict[int, list[NodeId]] = {}
     for id, view in views.items():
         if not view.snapshot_checksum:

@@ -22,23 +22,26 @@ class NodeSide(Protocol):
     def check(self, machine: object, objects: object | None, settings: Settings) -> None:
         """Refuse a program before anything is opened. Raises ConfigurationError.
 
-        objects: those that the node will bind; None: it binds none.
+        objects: those that the node will bind, or None if it binds none.
         """
         ...
 
     @property
     def local_kind(self) -> type[LocalMachine]:
-        """Calls, saves and restores the state machine. It is created with the `Node`."""
+        """The class that calls, saves and restores the state machine. Its instance is created with the `Node`."""
         ...
 
     @property
     def runtime_kind(self) -> type[MachineRuntime]:
-        """Has the applier and the `optional_parts`. It is created at the start, and gets an object of `local_kind`."""
+        """The class that has the applier and the `optional_parts`.
+
+        A start creates it with an object of `local_kind`.
+        """
         ...
 
 
 def node_side(signature: Signature) -> NodeSide:
-    """Load that of a state machine. A client never needs it, nor does a node with a plain log."""
+    """Load the `NodeSide` for a state machine. A client never needs it, nor does a node with a plain log."""
     if signature.plugin is not None:
         name = signature.plugin.node
     else:

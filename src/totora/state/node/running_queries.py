@@ -28,11 +28,17 @@ if TYPE_CHECKING:
 
 EARLIER_ATTEMPT_NS: Final = 1_000_000_000
 EARLIER_TIMEOUT_NS: Final = 30_000_000_000
-"""A client of an earlier release sends its timeout only if that is less than the first time. Otherwise the second is assumed."""
+"""The timeout that is assumed for the query of a client of an earlier release.
+
+Such a client sends its real timeout only if that is less than `EARLIER_ATTEMPT_NS`.
+"""
 
 LOST_TURNS_MAX: Final = 2
-"""Another query may take the free thread while one waits for its report. After so many such turns in a row, the report stays
-valid, so that the query needs no new one. Once is usual, and clients do not repeat a reported query after the loss of a node."""
+"""How often in a row a query may lose the free thread to another one while its start is being reported.
+
+After that it stays reported as running, so that it needs no new report and cannot starve. That is not done at the first
+time, which is usual, because clients do not repeat a reported query after the loss of a node.
+"""
 
 _State: TypeAlias = Literal["waiting", "queued", "running"]
 
@@ -57,7 +63,7 @@ class RunningQueries:
         return ClientQuery(self, client, message, query, scheduler)
 
     def report(self, client: Client) -> None:
-        """A client asks for the status, because it misses an answer."""
+        """Tell a client which of its queries are running. It has asked for the status, because an answer is overdue."""
         for query in self.running:
             if query.client is client:
                 query.explain()
@@ -94,7 +100,10 @@ class EarlierQuery(NamedTuple):
 
 
 class ClientQuery:
-    """The `parked.Caller` of one query. It does not keep the encoding of the query in memory."""
+    """Reports to a client whether one of its queries is queued, running or waiting (`parked.Caller`).
+
+    It does not keep the encoding of the query in memory.
+    """
 
     __slots__ = (
         "_all",
@@ -129,11 +138,11 @@ class ClientQuery:
         self._scheduler = scheduler
         self._is_safe, is_short = scheduler.judge(query)
         self._is_quiet = self.awaits_statement and not message.is_repeated
-        # Even short code may ask for more memory than there is.
+        # A repeated query is reported even if its code is short, because it may ask for more memory than there is.
         self._needs_report = not (self._is_safe or self._is_quiet) and (message.is_repeated or not is_short)
         self._reported: _State = "waiting"
         self._report_sent: asyncio.Future[None] | None = None
-        """From a report that the query waits for, until the query gets its turn."""
+        """Completes when the report of the query's start has left this process. None unless the query waits for one."""
         self._lost_turns = 0
         self._in_group = False
 
@@ -163,7 +172,8 @@ class ClientQuery:
         return self._report_sent is not None
 
     def queued(self) -> None:
-        self._is_quiet = False  # Its client no longer misses the answer, so it would not ask.
+        # A client that knows that its query is queued no longer asks for it, so the start must be reported.
+        self._is_quiet = False
         if self._report_sent is not None:
             self._lost_turns += 1
         if self._lost_turns < LOST_TURNS_MAX:
@@ -207,7 +217,7 @@ class ClientQuery:
         if self in self._all.running:
             del self._all.running[self]
             if isinstance(answer, Unavailable):
-                # Otherwise the client would conclude that this node cannot begin queries.
+                # Report that the query has run, or the client would conclude that this node cannot begin queries.
                 self._report("running")
         elif isinstance(answer, Unavailable) and self._scheduler.do_commands_wait:
             # A client must not leave because of its own query. One report tells it that.
