@@ -31,4 +31,7 @@ Words:
 * The applier *passes* an entry that has no command. It *enters* a batch by giving the state machine its rules, version
   and time.
 * Calls are *held* at the gate while the node verifies its state. That is not the *hold* of a release.
+
+A snapshot consists of *parts*, which are written in chunks, called *pieces*. The *rules* of a batch are its feature
+level.
 """

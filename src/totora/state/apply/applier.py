@@ -52,12 +52,14 @@ __totora_calls_user__ = True  # `place_in` looks for the user's line only inside
 
 SLICE_STEPS_MAX: Final = 1_024
 SLICE_NS: Final = 5_000_000
-"""A slice ends after this many entries or this time, whichever comes first. Then the event loop runs its other callbacks."""
+"""A slice of the applier ends after `SLICE_STEPS_MAX` entries or this time, so that other callbacks can run."""
 
 PORTION: Final = 2_048
 PORTION_NS: Final = 20_000_000
-"""If no caller waits for them, entries are applied in groups of this size, or after this time, because that costs less for each
-entry."""
+"""If no caller waits for them, entries are applied in groups of `PORTION`, or after this time.
+
+That costs less for each entry.
+"""
 
 CHUNK_BYTES: Final = 256 << 10
 """Batches are taken from memory in pieces of this size."""
@@ -73,19 +75,19 @@ class ApplyObserver(Protocol):
         ...
 
     def replaying(self) -> None:
-        """This batch has commands or a migration, and is older than this start of the node."""
+        """Called for each batch that has commands or a migration, and is older than this start of the node."""
         ...
 
     def cannot_execute(self, batch: Batch, error: ConfigurationError) -> None:
-        """The version of this batch needs deleted code, or its migration has failed. May raise the error."""
+        """Called if the version of this batch needs deleted code, or its migration has failed. May raise the error."""
         ...
 
     def restored(self) -> None:
-        """The state comes from a snapshot or a checkpoint."""
+        """Called when the state has been restored from a snapshot or a checkpoint."""
         ...
 
     def passed(self, batch: Batch) -> None:
-        """The state includes this entry of a leader, which may contain checksums."""
+        """Called when the state includes an internal entry of a leader, which may contain checksums."""
         ...
 
 
@@ -98,7 +100,7 @@ class _Due(NamedTuple):
 
 
 class Applier:
-    """The state machine of one node. It starts empty or with a snapshot, and executes the log from there on.
+    """Executes the log on the state machine of one node, which starts empty or with a snapshot.
 
     The state always is the result of a prefix of the committed log: no entry is left out, repeated, or executed before
     it is committed. This is all that makes replicas equal. So an error that other nodes may not get, such as a lack of
@@ -127,16 +129,16 @@ class Applier:
         self._slice_steps = settings.threshold(SLICE_STEPS_MAX)
         self._portion_count = settings.threshold(PORTION)
         self._logged = defaultdict[str, RateLimiter](lambda: RateLimiter(WARN_EVERY_NS))
-        """By event, so that one with many causes suppresses no other."""
+        """A rate limit for each kind of logged event, so that one with many causes suppresses no other."""
         self._observer: ApplyObserver | None = None
         self._is_replaying = True
         """Whether all batches of commands so far were older than this start."""
 
-        # When it works.
+        # The scheduling of slices.
         self._turn = partial(around.guard, self._slice)
         self._scheduled = False
         self._portion: Timer | None = None
-        """Wakes it for committed entries that no caller waits for."""
+        """The timer that wakes the applier for committed entries that no caller waits for."""
         self._pauses = 0
         self._due: list[_Due] = []
 
@@ -182,7 +184,7 @@ class Applier:
         return CallGate(self.local, self.progress, self.calls, self.queries, self.wake, self.expedite)
 
     def start(self, applied_index: LogIndex, observer: ApplyObserver | None = None) -> None:
-        """The state contains the entries up to `applied_index`. Execute the later ones when they are committed."""
+        """Begin with a state that includes the entries up to `applied_index`, and execute later ones once committed."""
         self._observer = observer
         self._time.start(self._clock, self._around.log, self._run)
         self.migrator.begin()
@@ -220,7 +222,9 @@ class Applier:
         self.wake()
 
     def lend(self, on_replaced: Callable[[], None]) -> None:
-        """Execute and answer nothing until `take_back`. Call this between two batches.
+        """Lend the state to another thread, and execute and answer nothing until `take_back`.
+
+        Call this between two batches.
 
         on_replaced: called if a snapshot replaces the state meanwhile. The caller must not use it or return it then.
         """
@@ -228,7 +232,7 @@ class Applier:
         self.progress.stage = Lent(on_replaced)
 
     def take_back(self) -> None:
-        """The state is as it was, or has the migrations of `Migrator.tried`."""
+        """Continue after `lend`. The state must be as it was, or have the migrations of `Migrator.tried`."""
         assert isinstance(self.progress.stage, Lent), "only a lent state is taken back"
         self.progress.stage = BETWEEN_BATCHES
         self._around.on_changed()
@@ -257,7 +261,7 @@ class Applier:
         self.long_calls.command = None
 
     def restored(self, index: LogIndex) -> None:
-        """The state contains the entries up to `index`."""
+        """Continue after `suspend`, with a restored state that includes the entries up to `index`."""
         stage = self.progress.stage
         assert isinstance(stage, Restoring), "each restore has suspended the applier"
         stage.count -= 1
@@ -276,7 +280,10 @@ class Applier:
     # -- the log
 
     def committed(self, commit_index: LogIndex, *, is_urgent: bool = True) -> None:
-        """is_urgent: callers on this node wait for these entries."""
+        """Schedule the execution of the entries up to `commit_index`.
+
+        is_urgent: callers on this node wait for these entries, so they are not collected with later ones.
+        """
         self.source.commit_index = commit_index
         is_full_portion = commit_index >= self.progress.first_index + self._portion_count
         if is_urgent or self.calls.count or is_full_portion:
@@ -294,7 +301,7 @@ class Applier:
             self._clock.call_soon(self._turn)
 
     def expedite(self, index: LogIndex) -> None:
-        """A caller waits for this entry, so do not wait for more entries to execute together."""
+        """Apply this entry without waiting for more entries to collect, because a caller needs it."""
         if self._portion is not None and index <= self.source.commit_index:
             self.wake()
 
@@ -307,7 +314,7 @@ class Applier:
         if isinstance(progress.stage, SUSPENDED):
             self._scheduled = False
             return
-        # It has timed out, or calls are held.
+        # Drop an unfinished query that is no longer ready: it has timed out, or calls are held.
         if queries.runner.unfinished is not None and not queries.has_ready:
             queries.runner.drop()
         self.long_calls.turns += 1
@@ -321,7 +328,8 @@ class Applier:
                 self.review_release()
             if self.calls.ready and queries.has_ready:
                 queries.answer()
-        # After an exception it stays scheduled forever, so a started entry is neither skipped nor executed twice.
+        # An exception leaves this flag set, so no further slice runs. A started entry is then neither skipped nor
+        # executed twice.
         self._scheduled = False
         queries.asked_ns = 0
         if not is_idle or (self.calls.ready and self._has_queries):
@@ -356,7 +364,7 @@ class Applier:
         return True
 
     def _step(self, steps: int) -> int:
-        """Do the next work of the current stage. Returns the number of steps; 0: nothing can be done now."""
+        """Do the next work of the current stage. Returns the number of steps, or 0 if nothing can be done now."""
         if self.queries.runner.unfinished is not None:  # The rest of the slice belongs to that query.
             return steps
         stage = self.progress.stage
@@ -382,7 +390,7 @@ class Applier:
         return next((due for due in self._due if due.last_index <= self.progress.applied_index), None)
 
     def _advance(self, stage: InSteps) -> None:
-        """Run up to the next `yield`."""
+        """Run the steps of this stage up to their next `yield`, and enter the following stage when they end."""
         self.progress.stage = stage
         if next(stage.steps, None) is None:
             self.progress.stage = stage.then
@@ -411,13 +419,16 @@ class Applier:
         return any(self.progress.applied_index < due.last_index < batch.first_index for due in self._due)
 
     def _postpone_due(self, batch: Batch) -> None:
-        """This batch follows pieces, so the calls of `at` for earlier entries must wait for it."""
+        """Make the calls of `at` for earlier entries wait for this batch too, because it follows chunks of effects."""
         for due in self._due:
             if due.last_index < batch.first_index:
                 due.on_later(batch)
 
     def _pass_piece(self, batch: Batch) -> None:
-        """The leader has given this batch the version and the rules of the previous one."""
+        """Count a chunk of effects as applied.
+
+        It needs no `_enter`, because the leader has given it the version and the feature level of the previous batch.
+        """
         self.progress.first_index += 1
         if self.calls.count:
             self.calls.reached(batch.last_index)
@@ -427,7 +438,7 @@ class Applier:
         has_other_rules = batch.rules != self._run.rules
         self._run.rules = batch.rules
         if batch.first_index == 1:
-            if has_other_rules:  # The initial state may depend on them.
+            if has_other_rules:  # The initial state may depend on the feature level.
                 self._time.use_version(self._time.version)
             self.local.begin_log(batch.rules)
         if self._is_upgrade(batch):
@@ -441,7 +452,7 @@ class Applier:
                 self.calls.parked.changed()
 
     def _upgrade(self, batch: Batch) -> Steps[None]:
-        """From this batch on, every node uses another version of the state machine."""
+        """Switch to the version and the feature level of this batch, as every node does at the same entry."""
         try:
             if (yield from self.migrator.upgrade(batch, may_migrate=not self.progress.is_unusable)):
                 self.progress.changed_index = batch.last_index
@@ -452,7 +463,7 @@ class Applier:
             self.progress.is_unusable = True
 
     def _pass_internal(self, batch: Batch) -> Steps[None]:
-        """Pass a batch of a leader. It has no commands, but something may expire, and a query may wait for it."""
+        """Apply an internal batch of a leader. It has no commands, but something may expire, or a query wait for it."""
         progress = self.progress
         deadline_ns = self._time.next_deadline()
         yield from self._enter(batch)
@@ -472,13 +483,13 @@ class Applier:
     # -- commands
 
     def _begin_commands(self, batch: Batch, batches: Batches, steps: int) -> int:
-        """Returns the number of steps."""
+        """Begin a batch of commands, after preparing the state machine if necessary. Returns the number of steps."""
         stage = InBatch(batches)
         must_enter = not self._time.is_at(batch) or batch.rules != self._run.rules or self._is_upgrade(batch)
         if must_enter or (batches is self._executed and self.local.must_prepare(batch)):
             self._advance(InSteps(self._prepare_commands(batch, batches, must_enter=must_enter), stage))
             return 1
-        # The leader has appended it together with the previous one, so there is nothing to prepare.
+        # The batch has the time and the version of the previous one, so there is nothing to prepare.
         batches.begin(batch)
         self.progress.stage = stage
         return self._continue_batch(stage, steps)
@@ -513,7 +524,10 @@ class Applier:
         return done
 
     def _end_batch(self, stage: InBatch) -> None:
-        """Return the results to their callers, who may use the applier at once. So it leaves the batch first."""
+        """End the batch, and return its results to their callers.
+
+        The stage is updated first, because the callers may use the applier at once.
+        """
         progress = self.progress
         first_index = progress.first_index
         outcomes = progress.outcomes
@@ -532,7 +546,7 @@ class Applier:
     # -- reports, and the end
 
     def _report_replay(self, batch: Batch) -> None:
-        """The code of the user runs for this batch, which may be older than this start."""
+        """Tell the observer of a replay, if this batch, for which code of the user runs, is older than this start."""
         if self._is_replaying and self._observer is not None:
             self._is_replaying = self._observer.is_old(batch)
             if self._is_replaying:
@@ -548,12 +562,15 @@ class Applier:
     def warn(
         self, event: str, level: str = "warning", details: dict[str, object] | None = None, /, **fields: str
     ) -> None:
-        """Log an event, unless it was just logged with these fields. details: further fields."""
+        """Log an event, unless it was just logged with these fields.
+
+        details: further fields.
+        """
         if self._logged[event].allows(tuple(fields.values()), self._clock.now_ns()):
             self._around.log(level, event, **fields, **details or {}, index=self.progress.applied_index + 1)
 
     def stop(self, cause: BaseException | None) -> None:
-        """The node stops. End all calls."""
+        """End all waiting calls, because the node stops."""
         if self._portion is not None:
             self._portion.cancel()
         self.calls.stop(cause)

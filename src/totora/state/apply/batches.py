@@ -50,7 +50,10 @@ class Target(NamedTuple):
 
 
 class ExecutedBatches:
-    """Batches without effects, whose commands every node executes. on_end: gets a command of many steps, and when it began."""
+    """Applies batches whose commands every node executes, because the log has no effects for them.
+
+    on_end: gets the name of a command that has taken several steps, and when it began.
+    """
 
     def __init__(
         self,
@@ -83,7 +86,10 @@ class ExecutedBatches:
         self._on_begin(batch)
 
     def apply(self, payloads: Iterable[Payload]) -> Steps[None] | None:
-        """The work for each entry. Everything that can be done once for a batch is done elsewhere."""
+        """Execute entries until the slice is over. Returns the remaining steps of an unfinished command, or None.
+
+        This loop runs for each entry, so everything that can be done once for a batch is done elsewhere.
+        """
         progress = self._progress
         local = self._local
         run = self._run
@@ -102,7 +108,7 @@ class ExecutedBatches:
         try:
             for payload in payloads:
                 try:
-                    # Before it is decoded, which may fail on some versions of Python only.
+                    # Check the depth before decoding, which would fail on some versions of Python only.
                     if len(payload) > shallow_bytes and is_too_deep(payload, CALL_DEPTH_MAX):
                         refusal = local.depth_refusal()
                         done(CommandFailed(progress.applied_index + 1, refusal))
@@ -168,7 +174,10 @@ class ExecutedBatches:
         self._calls.applied(first_index, outcomes)
 
     def _end_renewals(self) -> None:
-        """A batch of renewals counts as a change only if something may have expired before it."""
+        """End a batch that has only renewed leases.
+
+        It counts as a change only if something may have expired before it.
+        """
         progress = self._progress
         if self._time.age_ns >= progress.quiet_until_ns:
             progress.changed_index = progress.command_index
@@ -177,7 +186,7 @@ class ExecutedBatches:
 
 
 def encode_outcomes(outcomes: Sequence[object], rules: int) -> tuple[Results, bytes]:
-    """The results of a batch and their digests, as these rules define them."""
+    """Encode the results of a batch, and compute their digests as the feature level `rules` defines them."""
     return encode_with_digests(
         outcomes,
         has_arguments=rules < Rule.COMPARE_ERROR_TYPES,
@@ -187,7 +196,10 @@ def encode_outcomes(outcomes: Sequence[object], rules: int) -> tuple[Results, by
 
 
 def _leave_out(command: object) -> None:
-    """No caller gets this result: calls wait until the state is replaced, or the node stops."""
+    """Skip a command, because the state is unusable.
+
+    No caller gets this result: calls wait until the state is replaced, or the node stops.
+    """
 
 
 def payloads_of(batch: Batch) -> Iterator[Payload]:
@@ -197,6 +209,6 @@ def payloads_of(batch: Batch) -> Iterator[Payload]:
     if batch.count == 1:
         return iter((batch.only_payload(),))
     offset, lengths = batch.payload_layout()
-    stream = BytesIO(batch.data)  # It shares the bytes.
+    stream = BytesIO(batch.data)  # `BytesIO` shares the bytes instead of copying them.
     stream.seek(offset)
     return map(stream.read, lengths)

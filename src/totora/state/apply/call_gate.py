@@ -22,8 +22,9 @@ PENDING_CALLS_MAX: Final = 65_536
 class CallGate:
     """The side of a state machine that callers see.
 
-    wake: runs a slice soon. expedite: gets an entry that a caller waits for.
-    refusal: why calls are refused; None: they are not.
+    wake: runs a slice soon.
+    expedite: gets an entry that a caller waits for.
+    refusal: why calls are refused, or None if they are not.
     refused_calls: counts the calls for which `admit` has raised Overloaded.
     """
 
@@ -60,7 +61,10 @@ class CallGate:
         return self._is_held
 
     def review(self) -> bool:
-        """The state has changed. Call this before any query reads it. Returns whether it has become unusable."""
+        """Check whether this release can use the state, and return whether it has just become unusable.
+
+        Call this after a change of the state, before any query reads it.
+        """
         before = self.unusable
         self.unusable = self._local.review_usability()
         if before != self.unusable:
@@ -90,7 +94,7 @@ class CallGate:
         self._wake()
 
     def admit(self) -> None:
-        """Called before each command or query. Raises Overloaded, Unavailable."""
+        """Check that the node can take another command or query. Raises Overloaded, Unavailable."""
         if self.refusal is not None:
             raise Unavailable(self.refusal)
         if self.calls.count >= PENDING_CALLS_MAX:
@@ -98,9 +102,9 @@ class CallGate:
             raise Overloaded(PENDING_CALLS_MAX, "commands and queries")
 
     def await_results(self, index: LogIndex, count: int, deadline_ns: int, deliver: Deliver) -> None:
-        """The results of `count` committed commands from `index` on; 0: of the whole batch that begins there.
+        """Pass the results of `count` committed commands from `index` on to `deliver`, once, and possibly at once.
 
-        They belong to one batch. `deliver` is called once, possibly at once.
+        The commands must belong to one batch. A count of 0 stands for the whole batch that begins at `index`.
         """
         if self.refusal is not None:
             deliver(OutcomeUnknown(f"committed at {index}; {self.refusal}"))
@@ -127,6 +131,7 @@ class CallGate:
     ) -> None:
         """Answer a query once the entries up to `index` are executed. `respond` gets the answer or a RaftError once."""
         progress = self._progress
+        # A repair may restore an older state. Without this, a caller could read that after it has seen a newer one.
         index = max(index, progress.former_index)
         must_wait = self._is_held or isinstance(progress.stage, SUSPENDED)
         if self.refusal is not None:

@@ -27,7 +27,10 @@ RESULTS_BYTES_MAX: Final = 16 << 20
 """The number and size of the latest results that are kept. The oldest batch may exceed the limit."""
 
 OLD_RESULTS_BYTES_MAX: Final = 1 << 20
-"""Without this limit, a node with little work would write all results again with each checkpoint."""
+"""A checkpoint leaves out old results as long as all its results take more than this size.
+
+Without this limit, a node with little work would write all results again with each checkpoint.
+"""
 
 PART_BATCHES: Final = 256
 """The results of this many batches are one part of a snapshot."""
@@ -39,9 +42,10 @@ C = TypeVar("C", Query, "_Range")
 
 
 class _Range(msgspec.Struct, order=True):
-    """A caller that waits for the results of `count` commands of one batch, the first at `index`; 0: of the whole batch.
+    """A caller that waits for the results of `count` commands of one batch, the first at `index`.
 
-    number: unique, so no later field is compared.
+    count: 0 stands for the whole batch.
+    number: a unique number, so that sorting compares no later field.
     """
 
     index: LogIndex
@@ -77,7 +81,7 @@ class KeptResults:
 
     @property
     def limit_index(self) -> LogIndex:
-        """The limits allow no results before this index to be kept."""
+        """The index before which the limits allow no results to be kept."""
         if not self._batches:
             return 0
         if self._size_bytes >= RESULTS_BYTES_MAX:
@@ -86,9 +90,10 @@ class KeptResults:
         return max(0, newest_index - RESULTS_MAX)
 
     def find(self, index: LogIndex, count: int, packages: frozenset[str] | None) -> Sequence[object] | None:
-        """The results of `count` commands from `index` on; 0: of the batch that begins there. None: they are no longer kept.
+        """Return the results of `count` commands from `index` on, or None if they are no longer kept.
 
-        packages: see `decode_exception`; None: errors stay encoded.
+        count: 0 stands for the whole batch that begins at `index`.
+        packages: the packages whose errors may be created again (`decode_exception`). With None, errors stay encoded.
         """
         for first_index, results in reversed(self._batches):
             if first_index <= index:
@@ -103,9 +108,9 @@ class KeptResults:
         return None
 
     def parts(self, after: LogIndex = 0) -> Iterator[bytes]:
-        """The results at this call, in parts that are encoded when they are needed.
+        """Return the results that are kept now as parts of a snapshot, which are encoded when they are needed.
 
-        after: those up to this entry are left out as far as the total exceeds `OLD_RESULTS_BYTES_MAX`.
+        after: results up to this entry are left out, as far as the total exceeds `OLD_RESULTS_BYTES_MAX`.
         """
         batches, start, size_bytes = list(self._batches), 0, self._size_bytes
         while size_bytes > OLD_RESULTS_BYTES_MAX and batches[start][0] <= after:
@@ -131,8 +136,11 @@ _DECODER: Final = msgspec.msgpack.Decoder(list[tuple[LogIndex, Results]])
 class Calls:
     """The pending commands and queries of one state machine.
 
-    wake_missed: called with the name of an object that did not wake a query which has an answer. wake: runs a slice soon.
-    count: their number. parked: queries that later commands may answer. ready: queries for `ask_next`.
+    wake_missed: called with the name of an object that did not wake a query which has an answer.
+    wake: runs a slice soon.
+    count: the number of pending calls.
+    parked: queries that later commands may answer.
+    ready: queries for `ask_next`.
     deferred: ready queries that wait for a thread.
     is_held: no call gets an answer until `release`.
     """
@@ -148,7 +156,7 @@ class Calls:
         self._unreported: dict[Caller, Query] = {}
         self._number = 0
         self._earliest_ns = FAR_NS
-        """Of the calls that are not parked."""
+        """The time at which `expire` must next look at the calls that are not parked."""
         self.is_held = False
 
     @property
@@ -171,7 +179,7 @@ class Calls:
         self.count += count or 1
 
     def applied(self, first_index: LogIndex, outcomes: Sequence[object]) -> None:
-        """A batch was executed. Return its results to the callers."""
+        """Return the results of an executed batch to their callers, or keep them while calls are held."""
         ranges = self._ranges
         end = first_index + len(outcomes)
         if self.is_held:
@@ -236,7 +244,7 @@ class Calls:
         heappush(self._queries, query)
 
     def undefer(self) -> None:
-        """A thread may be free."""
+        """Make the deferred queries ready again, because a thread may be free."""
         self.ready += self.deferred
         self.deferred.clear()
 
@@ -268,12 +276,12 @@ class Calls:
         respond: Callable[[Any], None],
         caller: Caller | None = None,
     ) -> None:
-        """Ask once the entries up to `index` are executed."""
+        """Queue a query until the entries up to `index` are executed."""
         heappush(self._queries, Query(index, self._next(deadline_ns), deadline_ns, ask, respond, caller))
         self.count += 1
 
     def reached(self, index: LogIndex) -> None:
-        """The entries up to `index` are executed. The queries that waited for that become ready."""
+        """Make the queries ready that have waited for the entries up to `index`."""
         queries = self._queries
         while queries and queries[0].index <= index and not self.is_held:
             self.ready.append(heappop(queries))
@@ -314,11 +322,18 @@ class Calls:
         self._earliest_ns = next_scan_ns([call.deadline_ns for call in waiting], now)
 
     def stop(self, cause: BaseException | None) -> None:
-        """The node stops. Committed commands take effect on the other nodes, and here after a restart."""
+        """End all calls, because the node stops.
+
+        Committed commands still take effect on the other nodes, and here after a restart.
+        """
         self.refuse("the node stopped before its result was known", lambda: NodeStopped(cause))
 
     def refuse(self, why: str, error: Callable[[], RaftError]) -> None:
-        """End all calls. why: commands have no result. error: makes the outcome of a query."""
+        """End all calls with an error.
+
+        why: explains to the callers of commands why they get no result.
+        error: makes the outcome of a query.
+        """
         self.parked.wake_all()
         for call in self._take_out(lambda deadline_ns: True):
             if isinstance(call, _Range):
@@ -330,7 +345,7 @@ class Calls:
         self.is_held = True
 
     def state_replaced(self, former_index: LogIndex) -> None:
-        """The results that are held do not count any more, and any query may have an answer.
+        """Discard the held results and prepare all queries for another attempt, because the state is being replaced.
 
         The new state may be older. So all queries wait until it has reached `former_index`, the index of the old one.
         """
@@ -346,7 +361,10 @@ class Calls:
             call.held = None
 
     def release(self, index: LogIndex, kept: Callable[[LogIndex, int], Sequence[object] | RaftError]) -> None:
-        """Answer the calls that wait for the state after entry `index`. kept: the results of earlier commands."""
+        """Answer the calls that wait for the state after entry `index`.
+
+        kept: the results of earlier commands.
+        """
         self.is_held = False
         ranges, self._ranges = self._ranges, []
         for call in ranges:

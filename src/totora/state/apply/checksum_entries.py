@@ -33,13 +33,14 @@ _PAIR: Final = struct.Struct("<II")
 class ChecksumEntry(msgspec.Struct, frozen=True, array_like=True):
     """An entry with checksums. Earlier releases write and read the first three fields.
 
-    digests: of the results from `first_index` on.
+    digests: the digests of the results from `first_index` on.
     states: checksums of snapshot files. Only earlier releases compare them.
-    program: the fingerprint of the leader's program. 0: an earlier release is a member, and differences are only reported.
+    program: the fingerprint of the leader's program. It is 0 if an earlier release is a member, and differences are
+        only reported.
     is_replayed: the leader has executed old commands again, and nothing has confirmed its state since.
     result_types: see `Signature` and `pack`.
-    checksums: of the state at `point_index`, see `pack`.
-    has_loss: that state allows no checkpoints. None: the checksum entry does not say, as those of release 0.3.0.
+    checksums: the checksums of the state at `point_index`, see `pack`.
+    has_loss: that state allows no checkpoints. It is None if the entry does not say, as in release 0.3.0.
     failed_migration: the leader has tried to raise the version, with this error. Such an entry has no checksums.
     """
 
@@ -56,7 +57,9 @@ class ChecksumEntry(msgspec.Struct, frozen=True, array_like=True):
     failed_migration: str | None = None
 
     def encode(self, max_bytes: int) -> bytes:
-        """The entry with as many of its digests or checksums as fit into `max_bytes`. Empty: none fits."""
+        """Encode the entry with as many of its digests or checksums as fit into `max_bytes`, or return b"" if none
+        fits.
+        """
         replace = msgspec.structs.replace
         # A length takes up to 3 more bytes.
         room = max_bytes - len(_ENCODE(replace(self, digests=b"", checksums=b""))) - 3
@@ -72,7 +75,7 @@ _DECODE: Final = msgspec.msgpack.Decoder(ChecksumEntry).decode
 
 
 def checksum_entry_in(batch: Batch) -> ChecksumEntry | None:
-    """The checksum entry in a batch. None: it has none that this release understands."""
+    """The checksum entry in a batch, or None if it has none that this release understands."""
     if batch.kind != Kind.NOOP or batch.count != 1:
         return None
     try:
@@ -97,7 +100,7 @@ def has_name(packed: bytes, name: str) -> bool:
 
 
 def checksum_named(packed: bytes, name: str) -> int | None:
-    """None: there is no checksum with this name."""
+    """Return the checksum with this name in the result of `pack`, or None if there is none."""
     return _unpack(packed).get(_key(name))
 
 
@@ -110,14 +113,18 @@ def _key(name: str) -> int:
 
 
 class Comparison(NamedTuple):
-    """wrong_index: the first entry with another result; 0: there is none. digests: those of this node that were compared."""
+    """The outcome of comparing this node's digests of results with those in a checksum entry.
+
+    wrong_index: the first entry with another result, or 0 if there is none.
+    digests: the digests of this node that were compared.
+    """
 
     wrong_index: LogIndex
     digests: bytes
 
 
 class Digests:
-    """The digests of this node that were not compared yet, from `first_index` on."""
+    """The one-byte digests of this node's results that were not compared yet, from `first_index` on."""
 
     def __init__(self) -> None:
         self._full_count = KEPT_MAX
@@ -137,7 +144,7 @@ class Digests:
         self._on_full = on_full
 
     def applied(self, first_index: LogIndex, digests: bytes) -> None:
-        """A batch was executed. Between two batches there may be entries of the cluster, which have no results."""
+        """Add the digests of an executed batch. Internal entries before it have no results, and get zeros."""
         gap = first_index - self.first_index - len(self._digests)
         if not self._digests or gap < 0:
             self.first_index, self._digests = first_index, bytearray()
@@ -150,7 +157,7 @@ class Digests:
             self.forget(self.first_index + len(self._digests) - UNWRITTEN_MAX)
 
     def restart(self) -> None:
-        """The state was replaced. Digests of earlier entries are not known."""
+        """Discard all digests, because the results so far can no longer be compared, for example after a restore."""
         self._digests = bytearray()
 
     def forget(self, until: LogIndex) -> None:

@@ -15,10 +15,13 @@ from .stages import SUSPENDED
 
 
 class CommittedBatches:
-    """chunk_bytes: so much is taken from memory at once. on_loaded: called when storage has been read.
+    """Loads the committed batches that an applier executes next.
 
+    chunk_bytes: how much is taken from memory at once.
+    on_loaded: called when storage has been read.
     commit_index: the last entry that may be applied.
-    chunk: the batches that were loaded last. upcoming: those of them that are committed, and not begun.
+    chunk: the batches that were loaded last.
+    upcoming: the batches of `chunk` that are committed, and not begun.
     """
 
     def __init__(
@@ -61,5 +64,5 @@ class CommittedBatches:
             return
         if batches and batches[0].first_index == progress.first_index:
             self.chunk = batches
-            # Later entries may still be replaced.
+            # Uncommitted entries are left out, because a new leader may still replace them.
             self.upcoming.extend([batch for batch in batches if batch.last_index <= self.commit_index])

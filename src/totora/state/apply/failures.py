@@ -13,7 +13,10 @@ from .progress import Surroundings
 
 
 class Failures:
-    """An error is an outcome only if every node gets it. warn: logs an event."""
+    """Handles the errors of commands. An error becomes the outcome of its command only if every node gets it.
+
+    warn: logs an event.
+    """
 
     def __init__(self, local: LocalMachine, around: Surroundings, warn: Callable[[str], None]) -> None:
         self._local = local
@@ -24,13 +27,13 @@ class Failures:
         """Stop the node, because other nodes may not get this error."""
         remedy = remedy_for(error)
         advice, place = f"{remedy.text}, and start it again", f"in entry {index} ({name})"
-        # A node with methods refuses that setting, because later records rely on each entry.
+        # A `SqliteMachine` with methods refuses `skip_entries`, because later records rely on each entry.
         if remedy.may_be_of_command and not self._local.signature.has_methods:
             advice += f". If this command stops every node, start all with Settings(skip_entries=({index},))"
             place += "; if it stops every node, see Settings.skip_entries"
         cause = type(error).__name__
         self._around.log("error", "local_failure", index=index, command=name, cause=cause, remedy=advice)
-        # The event loop would ignore other errors.
+        # The event loop would ignore any other kind of error, so it is wrapped.
         if not isinstance(error, Exception | SystemExit | KeyboardInterrupt):
             raise LocalFailure(f"{type(error).__name__} {place}") from error
         error.add_note(place)
@@ -39,7 +42,10 @@ class Failures:
     def outcome(
         self, index: LogIndex, payload: bytes | memoryview, error: BaseException, outer: BaseException | None
     ) -> RaftError:
-        """The outcome of a command that has raised an error. outer: see `is_local`."""
+        """Return the outcome of a command that has raised an error, or stop the node if others may not get that error.
+
+        outer: the exception that was being handled before the command began (`is_local`).
+        """
         if not isinstance(error, Exception) or is_local(error, self._local.rules, outer):
             self.fail_locally(index, self._local.name_of(payload), error)
         try:

@@ -37,23 +37,31 @@ RecordedMigrations: TypeAlias = Callable[[], Steps[None]]
 
 
 class LocalMachine:
-    """A custom state machine with its types, its time and its snapshots. A start restores it before an `Applier` exists.
+    """A custom state machine with its types, its time and its snapshots. A start restores it before an `Applier`
+    exists.
 
     is_dry_run: it only tests a program on a copy of the data. It checks all stored values, and it leaves timers
         pending, because its state would otherwise depend on the time and the duration of the test.
-    program: the fingerprint of its program. state: saves and restores it.
+    program: the fingerprint of its program.
+    state: saves and restores it.
     replicas, declarations: its replicated objects and their declarations.
-    running: has the execution of the current call. depth_max: the limit for the nesting of a command.
-    query_source: None: no query runs beside commands. new_scope: see `Supervisor`.
-    rules: of the batch that was begun last. commands: the codec of the commands that the version in force knows.
+    running: has the execution of the current call.
+    depth_max: the limit for the nesting of a command.
+    query_source: lets queries run beside commands, or is None.
+    new_scope: see `Supervisor`.
+    rules: the feature level of the batch that was begun last.
+    commands: the codec of the commands that the version in force knows.
     """
 
     is_in_memory = True
-    """Whether its state ends with the process. Otherwise it may be large, so it is seldom read as a whole."""
+    """Whether the machine's state ends with the process. Otherwise it may be large, so it is seldom read as a whole."""
     migrates_with_code = True
-    """Whether its migrations can call the program. Otherwise they are scripts, which `declarations` covers."""
+    """Whether the machine's migrations can call the program.
+
+    Otherwise they are scripts, which `declarations` covers.
+    """
     halt_reason: str | None = None
-    """A sentence about the record of a leader at which this node has stopped applying. None: it goes on."""
+    """A sentence about the record of a leader at which this node has stopped applying, or None if it goes on."""
 
     def __init__(
         self, machine: Any, codec: EntryCodec[Any], signature: Signature, *, is_dry_run: bool = False
@@ -70,7 +78,7 @@ class LocalMachine:
         self.query_source: QuerySource | None = None
         self.new_scope: Callable[[], CallScope] = PlainScope
         self.first_rules = 0
-        """Those of the first entry of the log, if this process has applied it."""
+        """The feature level of the first entry of the log, if this process has applied that entry."""
         self.time, self.state = self._set_up()
 
     def _set_up(self) -> tuple[MachineTime, MachineState]:
@@ -96,11 +104,15 @@ class LocalMachine:
     def new_run(
         self, warn: Callable[..., None] = ignore, latest_version: Callable[[], int] | None = None
     ) -> Run:
-        """The run for the commands or queries of this thread. warn: logs an event. latest_version: see `Surroundings`."""
+        """Create the context for the commands or queries of this thread.
+
+        warn: logs an event.
+        latest_version: returns the version at the end of the log.
+        """
         return Run()
 
     def new_migration_run(self) -> Run:
-        """The run for the migrations to one version."""
+        """Create the context for the migrations to one version."""
         return Run()
 
     def must_prepare(self, batch: Batch) -> bool:
@@ -111,7 +123,7 @@ class LocalMachine:
         yield from ()
 
     def begin_log(self, rules: int) -> None:
-        """The first entry of the log has these rules."""
+        """Note the feature level of the first entry of the log."""
         self.first_rules = rules
 
     def name_of_command(self, command: object) -> str:
@@ -123,7 +135,7 @@ class LocalMachine:
         return ValueError(f"the command has more than {self.depth_max} levels of nesting")
 
     def reader(self) -> EntryReader[Any]:
-        """Decodes the commands that this node executes now."""
+        """Return the decoder for the commands that this node executes now."""
         return self.commands
 
     def name_of(self, payload: bytes | memoryview) -> str:
@@ -141,7 +153,7 @@ class LocalMachine:
         return False
 
     def require_finished(self, command: object, result: object) -> None:
-        """Raises ConfigurationError if this result of a command shows that its body has not run."""
+        """Check that the body of a command has run. Raises ConfigurationError for a result such as a coroutine."""
         if self.rules >= Rule.FINISHED_CALLS and not is_generator_expression(result):
             require_finished(self._method_of(command), result)
 
@@ -149,10 +161,10 @@ class LocalMachine:
         return f"{type(self.machine).__name__}.apply"
 
     def skip(self, command: object) -> None:
-        """This command is not executed, because it is in `Settings.skip_entries`."""
+        """Called in place of executing a command whose entry is in `Settings.skip_entries`."""
 
     def refusal_in(self, payload: bytes | memoryview) -> str | None:
-        """The reason, if this entry stands for a call that a node has refused."""
+        """Return the reason for the refusal if this entry stands for a call that a node has refused, or None."""
         return None
 
     def migrate(
@@ -170,20 +182,25 @@ class LocalMachine:
         return None
 
     def failed_migration(self) -> str | None:
-        """The last attempt, if it has failed and this program has a version that is not in force."""
+        """Return why the last attempt to migrate has failed, or None.
+
+        A failure counts only while this program has a version that is not in force.
+        """
         return None
 
     def record_migration(self, failure: str | None) -> None:
-        """The log has this outcome of an attempt."""
+        """Note the outcome of an attempt to migrate that the log records. `failure` is None after a success."""
 
     def way_back(
         self, summary: LogSummary, in_force: int, *, runs_once: bool
     ) -> tuple[str | None, str | None]:
-        """`why_not_back` and `back_unless` of the status."""
+        """Return what stands against going back to the previous release: `why_not_back` and `back_unless` of the
+        status.
+        """
         return None, None
 
     def storage_digest(self, settings: Settings) -> int:
-        """See `Release.storage_digest`."""
+        """Return a checksum of the choices about storage that the stored types do not show, or 0 without any."""
         return 0
 
     @property
@@ -194,7 +211,7 @@ class LocalMachine:
     def review_usability(self) -> str | None:
         """Check whether this release can use the applied state, and update `is_known_usable`.
 
-        Returns the reason why it cannot; None: it can.
+        Returns the reason why it cannot, or None if it can.
         """
         return None
 
@@ -207,4 +224,7 @@ class LocalMachine:
         return False
 
     def check_program(self, settings: Settings, fail: Fail, *, has_effects: bool = False) -> None:
-        """Call `fail` if this program must not run on its state. has_effects: the log has effects that are not applied yet."""
+        """Call `fail` if this program must not run on its state.
+
+        has_effects: the log has effects that are not applied yet.
+        """

@@ -12,7 +12,7 @@ from ..supervision.naming import Activity, Naming
 from .local_machine import LocalMachine
 
 DECODING: Final = object()
-"""In place of a command that is being decoded, which may run code of the user too."""
+"""The value of `LongCalls.command` while a command is being decoded, which may run code of the user too."""
 
 CHECKS_MIN: Final = 3
 """The event loop must be in the same call at this many checks, so that a pause of the process does not count."""
@@ -26,7 +26,9 @@ class LongCalls:
     """Watches the event loop from another thread. The loop only assigns these attributes, which costs next to nothing.
 
     turns: counts each time that it turns to the state machine.
-    is_applying: it executes entries. command: the current one; None: it prepares a batch. query: the current one, or None.
+    is_applying: it executes entries.
+    command: the current one, or None if it prepares a batch.
+    query: the current one, or None.
     job: the short commands that the leader executes, or None.
 
     A module that sets `is_applying`, `query` or `job` needs the mark `__totora_calls_user__`, for `place_in`.

@@ -47,13 +47,13 @@ def _digest(part: bytes) -> bytes:
 
 
 class MachineState:
-    """What a snapshot or a checkpoint contains of a custom state machine.
+    """Saves and restores what a snapshot or a checkpoint contains of a custom state machine.
 
     program: the fingerprint of the program.
     kept: the results of the latest commands. A restore replaces this object.
     size_bytes: the size of the state in the last snapshot. During a restore, it grows with each part that is read.
     not_restored: the attributes and fields that differed from their saved values after the last restore.
-    values: those that its objects decode later.
+    values: the stored values that its objects decode later.
     """
 
     parts_kind = StateParts
@@ -102,28 +102,31 @@ class MachineState:
         )
 
     def capture_machine(self, *, is_temporary: bool) -> Captured:
-        """Like `capture`, without the time and the results."""
+        """Begin to capture the state machine alone, without the time and the kept results."""
         return CustomCapture(self._machine)
 
     def restore(self, pieces: Iterator[bytes]) -> None:
-        """Replace the state, for a node that continues with it. Not on the event loop."""
+        """Replace the state with a saved one, for a node that continues with it. Do not call this on the event loop."""
         self.restore_to_read(pieces)
 
     def install(self, pieces: Iterator[bytes]) -> None:
-        """Like `restore`, for a node that has no other state to use. It may set `restore_failure` instead of failing."""
+        """Restore a saved state on a node that has no other to use.
+
+        This may set `restore_failure` instead of raising.
+        """
         self.restore(pieces)
 
     @property
     def restore_failure(self) -> str | None:
-        """Why the machine lacks the state that was installed last, so that the node only replicates. None: it has it."""
+        """Why the state that was installed last could not be restored, so that the node only replicates, or None."""
         return None
 
     def restore_to_read(self, pieces: Iterator[bytes]) -> None:
-        """Like `restore`, for a state of which no checkpoint is taken."""
+        """Restore a state that is only read, so that no checkpoint will be taken of it."""
         self.restore_unchecked(pieces)
 
     def restore_unchecked(self, pieces: Iterator[bytes]) -> None:
-        """Like `restore_to_read`, without a comparison with the checksums in the file."""
+        """Restore a state without comparing it with the checksums in its file."""
         if not isinstance(machine := self._machine, SnapshotMachine):
             raise ConfigurationError(
                 "there is a snapshot, and this machine has no restore(): start the node with the one that wrote it"
@@ -137,7 +140,7 @@ class MachineState:
             require_finished(f"{type(machine).__name__}.restore", restore(self._measured(parts)))
 
     def begin_replay(self) -> None:
-        """The log is about to be executed on the restored state."""
+        """Called before the log is executed again on the restored state."""
 
     def restore_warnings(self) -> list[str]:
         """What the user should know about the last restore."""
@@ -176,7 +179,7 @@ class MachineState:
         return parts_of(pieces)
 
     def present_parts(self) -> Iterator[bytes]:
-        """What stands for the parts of the state machine at this call, for the worker.
+        """Return the present state of the machine in the form that `are_same` compares on the worker.
 
         A custom `snapshot()` always runs on the event loop. So its parts are read now, and only their digests are kept.
         """
@@ -187,18 +190,18 @@ class MachineState:
         return all(starmap(eq, zip_longest(present, map(_digest, saved))))
 
     def _measured(self, parts: Iterator[bytes]) -> Iterator[bytes]:
-        """The same parts. Their size is counted."""
+        """Yield the parts, and add up their sizes in `size_bytes`."""
         self.size_bytes = 0
         for part in parts:
             self.size_bytes += len(part)
             yield part
 
     def restore_metadata(self, pieces: Iterator[bytes]) -> None:
-        """Take all that a restore would, apart from the state of the state machine."""
+        """Restore the time, the kept results and the size from a saved state, but leave the state machine as it is."""
         deque(self._measured(self.restore_head(pieces)), maxlen=0)
 
     def continue_from(self, pieces: Iterator[bytes]) -> None:
-        """Like `restore`, if the state machine has the state in this checkpoint of its own program already."""
+        """Continue from a checkpoint of this program whose state the machine has already reached by a replay."""
         self.restore_metadata(pieces)
 
     def compare_with_file(self) -> None:

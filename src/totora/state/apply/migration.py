@@ -14,7 +14,7 @@ from .local_machine import LocalMachine, RecordedMigrations
 from .progress import Progress
 
 MIGRATION_DRAWS: Final = 1 << 64
-"""Migrations get other random numbers than the commands of the same batch."""
+"""The count of random numbers at which migrations begin, so that they get others than the commands of their batch."""
 
 
 class Migrator:
@@ -38,7 +38,7 @@ class Migrator:
         self.recorded: RecordedMigrations | None = None
 
     def begin(self) -> None:
-        """The state machine is new, or has the state of a snapshot."""
+        """Start over with a state machine that is new, or has the state of a snapshot."""
         self._progress.migrated_index, self.tried, self.recorded = 0, None, None
         self._know_version()
 
@@ -96,13 +96,17 @@ class Migrator:
         yield from self._migrations(batch, self._time.version, run, None, is_tentative=True)
 
     def passed(self, batch: Batch) -> None:
-        """The state includes this entry of a leader, which may record a failed attempt."""
+        """Note and log a failed attempt to migrate, if this internal entry of a leader records one."""
         if (entry := checksum_entry_in(batch)) is not None and entry.failed_migration is not None:
             self._local.record_migration(entry.failed_migration)
             self._log("error", "migration_failed", index=batch.first_index, cause=entry.failed_migration)
 
     def _know_version(self) -> None:
-        """Commands of later versions are not valid yet, as on members that do not know them. Callers here get an error."""
+        """Restrict the codecs to the version in force.
+
+        Commands of later versions are then invalid here, as on members that do not know them. Callers in this process
+        get an error for them.
+        """
         version = joined(self._time.version, library_version(self._local.rules))
         self._local.commands = self._codec.of_version(version)
         self._codec.in_force(version)

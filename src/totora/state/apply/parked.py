@@ -15,23 +15,26 @@ from ..machine.waiters import Topic
 
 
 class Caller(Protocol):
-    """A client that must know whether its query is running. ends_ns: its timeout."""
+    """A client that must know whether its query is running.
+
+    ends_ns: its timeout.
+    """
 
     @property
     def ends_ns(self) -> int: ...
 
     @property
     def awaits_statement(self) -> bool:
-        """Whether its query is the statement of a connection, and it waits for as long as that runs."""
+        """Whether the client's query is the SQL statement of a connection, for which it waits as long as that runs."""
         ...
 
     @property
     def is_gone(self) -> bool:
-        """Whether its connection has ended, so that no answer can reach it."""
+        """Whether the client's connection has ended, so that no answer can reach it."""
         ...
 
     def started(self, *, in_group: bool = False) -> None:
-        """Call it on the event loop before the state machine is asked. It may be called again.
+        """Report that the query begins. Call this on the event loop before the machine is asked, once or more often.
 
         in_group: nothing about this attempt is sent at once until `flush`, so that several queries share one write.
         """
@@ -44,22 +47,23 @@ class Caller(Protocol):
     def flush(self) -> None: ...
 
     def queued(self) -> None:
-        """The query has not begun, and waits for a thread."""
+        """Report that the query has not begun, and waits for a thread."""
         ...
 
     def parked(self) -> None:
-        """The state machine has no answer yet."""
+        """Report that the state machine has no answer yet, so the query waits for a change."""
         ...
 
 
 @dataclass(slots=True, order=True)
 class Query:
-    """A query that needs the entries up to `index`. ask: calls the state machine, and raises its errors.
+    """A query that needs the entries up to `index`.
 
+    ask: calls the state machine, and raises its errors.
     deadline_ns: until then it may wait for its entries, its turn or a change.
     refusal: its error at the deadline: that of a state machine which had no answer yet, or that of a slow statement.
     is_late: its timeout has passed, and it is repeated a last time.
-    waits_until_ns: its former `deadline_ns` during an attempt in a thread; None: there is no such attempt.
+    waits_until_ns: its former `deadline_ns` during an attempt in a thread, or None if there is no such attempt.
     """
 
     index: LogIndex
@@ -73,13 +77,18 @@ class Query:
     waits_until_ns: int | None = field(default=None, compare=False)
 
     def begin_attempt(self) -> None:
-        """Give it the whole timeout of its caller, because another node would need as long for it."""
+        """Extend the deadline to the whole timeout of the caller, because another node would need as long for the
+        query.
+        """
         if self.waits_until_ns is None and self.caller is not None:
             self.waits_until_ns = self.deadline_ns
             self.deadline_ns = max(self.deadline_ns, self.caller.ends_ns)
 
     def begin_statement(self, began_ns: int, limit_ns: int) -> None:
-        """The read of a connection may run as long as a statement in a transaction. Then no other node is asked."""
+        """Give the SQL read of a connection the time limit of a statement in a transaction.
+
+        If it exceeds that, it gets an error after which the client asks no other node.
+        """
         if self.caller is None or self.caller.awaits_statement:
             self.deadline_ns = max(self.deadline_ns, began_ns + limit_ns)
             error = CommandInterrupted(
@@ -88,15 +97,19 @@ class Query:
             self.refusal = with_reason(error, Reason.STATEMENT_TIMEOUT)
 
     def end_attempt(self) -> None:
-        """If it now waits for a change, its client expects an answer at the former deadline."""
+        """Undo `begin_attempt`. If the query now waits for a change, its client expects an answer at the former
+        deadline.
+        """
         if self.waits_until_ns is not None:
             self.deadline_ns, self.waits_until_ns = self.waits_until_ns, None
 
 
 class Parked:
-    """Queries by topic and by deadline. woken: gets each query that must be repeated.
+    """The queries that wait for a change, by topic and by deadline.
 
-    queries: by their numbers.
+    woken: gets each query that must be repeated.
+
+    queries: the parked queries, by their numbers.
     generation: counts the calls of `wake_all`.
     """
 
@@ -126,7 +139,7 @@ class Parked:
             topic.waiters.add(topic, callback)
 
     def changed(self) -> None:
-        """Commands were executed, or time has passed. Wake the queries without a topic."""
+        """Wake the queries without a topic, because commands were executed or time has passed."""
         numbers, self._without_topic = self._without_topic, {}
         for number in numbers:
             self._wake(number)
@@ -155,7 +168,7 @@ class Parked:
             yield self.queries.pop(number)
 
     def unsubscribe(self, number: int) -> Topic | None:
-        """Remove and return the topic of a query; None: it has none, or was woken."""
+        """Remove and return the topic of a query, or None if it has none, or was woken."""
         if number not in self._subscriptions:
             return None
         topic, callback = self._subscriptions.pop(number)

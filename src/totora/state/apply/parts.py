@@ -24,7 +24,7 @@ BETWEEN: Final = b""
 _CONTINUES: Final = b"\1"
 _ENDS: Final = b"\0"
 _TIME_NUMBERS: Final = 4
-"""See `MachineTime.part`."""
+"""How many numbers `MachineTime.part` encodes. A stored machine appends further ones."""
 
 WHOLE_SNAPSHOT: Final = "its snapshot"
 """The name of the only checksum of a custom state machine."""
@@ -34,13 +34,14 @@ AHEAD_BYTES: Final = 16 << 20
 """The limits for reading the parts of a custom state machine while commands wait."""
 
 _LISTS: Final = (list, tuple, type(iter([b""])), type(iter(())))
-"""The results of `snapshot` whose parts exist already."""
+"""The types of those results of `snapshot` whose parts exist already, and are not computed lazily."""
 
 
 class Piece(NamedTuple):
-    """data: empty for a step of other work. It is not written.
+    """A chunk of a snapshot, as it is written to the file.
 
-    verify: decodes the fragment that begins here as a restore would, and raises its errors; None: nothing to verify.
+    data: the bytes. They are empty, and not written, if the step has only done other work.
+    verify: if given, decodes the fragment that begins here as a restore would, and raises its errors.
     """
 
     data: bytes
@@ -53,7 +54,7 @@ class Captured(Protocol):
     losses: a sentence for each kind of value that a restart would change.
     changes: the same for small changes, which do not prevent checkpoints.
     needs_new_release: earlier releases of totora refuse this state.
-    wide_label: an attribute whose values need the wide encoding; None: there is none.
+    wide_label: an attribute whose values need the wide encoding, or None if there is none.
     compared_checksums: what the members compare, by name.
     """
 
@@ -69,7 +70,7 @@ class Captured(Protocol):
     def compared_checksums(self) -> dict[str, int]: ...
 
     def step(self) -> bool:
-        """Do a short piece of the work during which the state must not change. False: it is done."""
+        """Do a little of the work during which the state must not change. Returns False when that is done."""
         ...
 
     def fragments(self) -> Iterator[Fragment]: ...
@@ -111,7 +112,7 @@ class CustomCapture(PlainCapture):
         self._is_frozen = FROZEN_COUNT.get() != frozen_count
         is_list = type(parts) in _LISTS
         self.may_change = not (is_list or self._is_frozen)
-        # A list may be the state itself.
+        # Copy a list, because it may be the state itself.
         self._unread = checked_parts(machine, list(parts) if is_list else parts)
         self._ahead: deque[bytes] = deque()
         self._ahead_bytes = 0
@@ -119,7 +120,10 @@ class CustomCapture(PlainCapture):
         super().__init__(chain(_drained(self._ahead), self._unread), {WHOLE_SNAPSHOT: 0})
 
     def read_ahead(self, now_ns: Callable[[], int], step_ns: int) -> bool:
-        """Like `step`, for about this long. Only the time of these calls counts, so a busy node reads no less."""
+        """Read parts for about `step_ns` while commands wait, and return whether to call this again.
+
+        Only the time within these calls counts for `AHEAD_NS`, so a busy node reads no less.
+        """
         if self._is_frozen:
             return False
         began_ns = now_ns()
@@ -181,13 +185,15 @@ def with_stored_index(time: bytes, stored_index: LogIndex, replayed_index: LogIn
 
 
 def replayed_index_in(part: bytes) -> LogIndex:
-    """See `with_stored_index`."""
+    """Return the replay flag that `with_stored_index` has put into the first part of a snapshot, or 0."""
     mark = msgspec.msgpack.decode(part, type=list[int])[_TIME_NUMBERS + 1 :]
     return mark[0] if mark else 0
 
 
 def split_time(part: bytes) -> tuple[bytes, LogIndex | None]:
-    """The time in the first part of a snapshot, and the index that its machine had stored. None: it stores none."""
+    """Split the first part of a snapshot into the time and the machine's stored index, which is None for
+    one in memory.
+    """
     numbers = msgspec.msgpack.decode(part, type=list[int])
     stored_index = numbers[_TIME_NUMBERS] if len(numbers) > _TIME_NUMBERS else None
     return msgspec.msgpack.encode(numbers[:_TIME_NUMBERS]), stored_index

@@ -19,9 +19,11 @@ __totora_calls_user__ = True  # `place_in` looks for the user's line only inside
 class Host:
     """What the queries need from their applier.
 
-    readable_index: the entry after which the state is; 0: another thread uses the state machine.
-    wake: runs a slice soon. on_end: gets the name of each slow query, and when it began.
-    read_time: see `Surroundings`. command_timeout_ns: that of the settings; 0: there is no node.
+    readable_index: returns the last applied entry, or 0 while another thread uses the state machine.
+    wake: runs a slice soon.
+    on_end: gets the name of each slow query, and when it began.
+    read_time: see `Surroundings`.
+    command_timeout_ns: the time limit of a command, or 0 without a node.
     """
 
     clock: Clock
@@ -69,7 +71,7 @@ class QueryRunner:
                 self._on_end(type(query).__name__, began_ns)
 
     def drop(self) -> None:
-        """An unfinished query has timed out, or will begin again."""
+        """Discard the unfinished query, because it has timed out or will begin again."""
         if self.unfinished:
             (query, _, began_ns), self.unfinished = self.unfinished, None
             self._on_end(type(query).__name__, began_ns)

@@ -21,7 +21,7 @@ class QueryScheduler:
     """Gives queries as much time between two slices of commands as one such slice has.
 
     slice_steps, slice_ns: the limits of a slice.
-    threaded: runs the queries that may be slow; None: there are no threads, or the state has no `QuerySource`.
+    threaded: runs the queries that may be slow. It is None if there are no threads, or the state has no `QuerySource`.
     """
 
     def __init__(
@@ -74,7 +74,7 @@ class QueryScheduler:
         return bool(self._calls.ready) and not self._calls.is_held
 
     def prepare(self, query: object, caller: Caller | None) -> Callable[[], object]:
-        """The function `Query.ask`, whose type says whether the query runs in a thread."""
+        """Return the function for `Query.ask`. It is a `ThreadedQuery` if the query must run in a thread."""
         if self.threaded is None or not (method := self.threaded.method_of(query)).may_get_thread:
             return partial(self.runner.ask, query)
         if not method.is_short:
@@ -99,7 +99,7 @@ class QueryScheduler:
         calls = self._calls
         ask = self.prepare(query, caller)
         needs_thread = type(ask) is ThreadedQuery
-        # It must not overtake a query that waits for the event loop.
+        # The new query must not overtake one that waits for the event loop.
         is_behind = bool(calls.ready) and type(calls.ready[0].ask) is not ThreadedQuery
         has_time = self.asked_ns < self._slice_ns
         if needs_thread or is_behind or is_busy or not has_time:

@@ -15,8 +15,11 @@ from ..machine.waiters import Waiters
 class Method:
     """What is known about a query method.
 
-    is_own: it is code of totora. is_short: it is proven to be short. may_get_thread: it gets a thread unless it is short.
-    is_pinned: see `View`. running: its slow calls.
+    is_own: it is code of totora.
+    is_short: it is proven to be short.
+    may_get_thread: it gets a thread unless it is short.
+    is_pinned: see `View`.
+    running: its slow calls.
     """
 
     name: str
@@ -31,22 +34,25 @@ class Reading(Protocol):
     """The state as one group of queries sees it. It is created on the event loop, between two commands."""
 
     def new_view(self, method: Method) -> View:
-        """Called on the event loop for each query, before the thread begins."""
+        """Create the `View` of one query. Called on the event loop, before the thread begins."""
         ...
 
     def run(self, job: Callable[[], None]) -> None:
-        """In the thread: call `job`, which executes the queries."""
+        """Call `job`, which executes the queries. This runs in their thread."""
         ...
 
     def ask(self, view: View, decode: Callable[[], object], *, is_for_client: bool) -> object:
-        """Within that job: decode and execute one query. Raises its errors.
+        """Decode and execute one query, within the job of `run`. Raises the errors of the query.
 
         is_for_client: the answer is only sent, so it may stay encoded.
         """
         ...
 
     def keep(self, view: View) -> None:
-        """On the event loop: this query is still running, and must not see the commands that follow."""
+        """Keep the state for a query that is still running, so that it sees no later command.
+
+        Called on the event loop.
+        """
         ...
 
 
@@ -62,7 +68,7 @@ class QuerySource(Protocol):
     survives_restore: bool
 
     def analyze(self, message: type) -> Method:
-        """Called once for each type of query."""
+        """Find out how queries of this type must be run. Called once for each type."""
         ...
 
     def message_to_decode_later(self, query: bytes) -> type | None:
@@ -74,7 +80,10 @@ class QuerySource(Protocol):
         ...
 
     def begin_reading(self, read_time: Callable[[], int] | None) -> Reading:
-        """read_time: see `Surroundings`."""
+        """Return the present state for a group of queries.
+
+        read_time: returns the time for a query, in any thread.
+        """
         ...
 
     def pins_all(self) -> bool:

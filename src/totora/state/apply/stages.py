@@ -25,7 +25,7 @@ class Batches(Protocol):
     """A way to apply a batch of calls, see `batches`.
 
     entries: the rest of the current batch or group.
-    last_index: where it ends. 0: its length is checked when its entries run out.
+    last_index: where it ends, or 0 if its length is checked when its entries run out.
     """
 
     entries: Iterator[Any]
@@ -45,7 +45,7 @@ class BetweenBatches(Struct):
 
 
 class InBatch(Struct):
-    """Between two commands of a batch, or of a group of batches with effects."""
+    """The applier is between two commands of a batch, or of a group of batches with effects."""
 
     batches: Batches
 
@@ -66,13 +66,19 @@ class InSteps(Struct):
 
 
 class Lent(Struct):
-    """The leader tries migrations on the state machine in another thread. on_replaced: see `Applier.lend`."""
+    """The leader tries migrations on the state machine in another thread.
+
+    on_replaced: see `Applier.lend`.
+    """
 
     on_replaced: Callable[[], None]
 
 
 class Restoring(Struct):
-    """Another thread replaces the state. count: the snapshots that it has yet to restore."""
+    """Another thread replaces the state.
+
+    count: the snapshots that it has yet to restore.
+    """
 
     count: int
 

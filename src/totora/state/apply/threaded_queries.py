@@ -46,19 +46,25 @@ from .query_source import Method, QuerySource, Reading
 
 THREADS_MAX: Final = 16
 THREADS_PER_METHOD_MAX: Final = 4
-"""The slow queries that run at a node, by default. Further ones wait. So the calls of one method leave threads for the others.
+"""The default limits for the slow queries that run at a node, in total and for each method.
 
-An abandoned query that does not end counts only for its method."""
+Further ones wait, so the calls of one method leave threads for the others.
+
+An abandoned query that does not end counts only for its method.
+"""
 
 KEPT_SHARE: Final = 4
-"""One in so many threads is kept for SQL that resembles no slow statement."""
+"""The divisor for the share of threads that is reserved for SQL which resembles no running slow statement."""
 
 GROUP_MAX: Final = 256
-"""The queries that a thread gets at once. It begins none after half of the time that the event loop waits."""
+"""The most queries that a thread gets at once. It begins none after half of the time that the event loop waits."""
 
 
 class EncodedQuery(NamedTuple):
-    """A query whose arguments may run code of the user, so its thread decodes them. decode: raises InvalidRequest."""
+    """A query whose arguments may run code of the user, so its thread decodes them.
+
+    decode: raises InvalidRequest.
+    """
 
     message: type
     decode: Callable[[], object]
@@ -115,7 +121,7 @@ class _Group:
                 return
             try:
                 query = self.rest.popleft()
-            except IndexError:  # The event loop was faster.
+            except IndexError:  # The event loop has taken the last query back meanwhile.
                 return
 
     def _execute(self, query: Query) -> None:
@@ -130,7 +136,10 @@ class _Group:
             threaded.error.__cause__ = None if is_ours else error
 
     def _answer_of(self, threaded: ThreadedQuery, *, is_for_client: bool) -> object:
-        """Describing or encoding an outcome may run code of the user too. So the event loop gets one that needs neither."""
+        """Execute a query, and encode its outcome if it is for a client.
+
+        Describing or encoding an outcome may run code of the user too, so the event loop must not have to do it.
+        """
         try:
             answer = self.reading.ask(threaded.view, threaded.decoded, is_for_client=is_for_client)
         except QueryFailed as error:
@@ -146,8 +155,9 @@ class _Group:
 
 @dataclass(slots=True, eq=False)
 class _Slow:
-    """A query that has kept its thread. index: the last entry that it sees.
+    """A query that has kept its thread.
 
+    index: the last entry that it sees.
     wakes, generation: what has been woken since it began, and `Parked.generation` at that time.
     """
 
@@ -168,7 +178,9 @@ class _Slow:
 
 
 class ThreadedQueries:
-    """Each query gets exactly one outcome: from its thread, at its timeout, or when its caller or the node gives up.
+    """Runs queries in threads, and supervises those that turn out to be slow.
+
+    Each query gets exactly one outcome: from its thread, at its timeout, or when its caller or the node gives up.
 
     A query begins again only if it was not executed on one state: its state was replaced because it was in doubt, or it
     became pinned only after the state had changed (`View`). A restore also repeats those that cannot survive it.
@@ -197,7 +209,7 @@ class ThreadedQueries:
             return method
 
     def took_long(self, name: str) -> None:
-        """A call was slow. If it is a query that looked short, the next ones no longer count as short."""
+        """Stop treating the query with this name as short, because a call of it was slow."""
         for method in self._methods.values():
             if method.name == name:
                 method.is_short = False
@@ -220,7 +232,8 @@ class ThreadedQueries:
         with suppress(IndexError):
             while group.rest:
                 self._calls.ask_first(group.rest.pop(), after=passed)
-                # Unless they were behind a slow one, they begin within a slice. Two more reports would only delay them.
+                # Returned queries are reported as queued only behind a slow one. Otherwise they begin within a slice,
+                # and two more reports would only delay them.
                 if (unserved := queries.pop().caller) is not None and not has_ended:
                     unserved.queued()
         if not has_ended:
@@ -258,12 +271,19 @@ class ThreadedQueries:
         return queries, passed
 
     def _drop(self, query: Query) -> None:
-        """If the connection was only reset, the client sends the query again, and that is a new one here."""
+        """End a query whose client is no longer connected.
+
+        If the connection was only reset, the client sends the query again, and that is a new one here.
+        """
         self._calls.parked.unsubscribe(query.number)
         query.respond(Unavailable("the connection of the caller has ended"))
 
     def _has_room(self, threaded: ThreadedQuery) -> bool:
-        """Pinned queries that overlap must not keep commands waiting for ever."""
+        """Whether this query may get a thread now.
+
+        A query for which commands must wait gets none while they are waiting already. Otherwise overlapping ones could
+        keep them waiting for ever.
+        """
         method = threaded.method
         return not self.slow or (
             sum(not slow.call.is_abandoned for slow in self.slow) < self.source.threads_max
@@ -272,12 +292,16 @@ class ThreadedQueries:
         )
 
     def _is_within_share(self, threaded: ThreadedQuery) -> bool:
-        """All reads of connections are one method, so each text counts like a method."""
+        """Whether the query's method has threads left.
+
+        All SQL reads of connections are one method, so each text of a statement counts like a method of its own.
+        """
         source = self.source
         if (statement := text_of(threaded.message)) is None:
             return threaded.method.running < source.threads_per_method_max
         others = [slow.statement for slow in self.slow if slow.statement is not None]
-        # Texts are countless, so abandoned ones count for the total too, and so do those with other values.
+        # There is no limit to the number of texts, so abandoned statements count for the total too. A statement that
+        # differs from a slow one only in its values gets none of the reserved threads.
         kept = (
             source.threads_max // KEPT_SHARE if any(each.shape == statement.shape for each in others) else 0
         )
@@ -337,7 +361,7 @@ class ThreadedQueries:
     def _timed_out(self, slow: _Slow, place: str) -> None:
         query, name, now_ns = slow.query, slow.activity().name, self._clock.now_ns()
         self._abandon(slow)
-        # The last attempt of a waiting query has only a moment.
+        # The last attempt of a waiting query has only a moment, so its timeout is not logged.
         if not query.is_late and self._logged.allows((name, place), now_ns):
             duration_s = (now_ns - slow.began_ns) / 1e9
             self._host.log("warning", "query_interrupted", call=name, duration_s=duration_s, place=place)
@@ -379,7 +403,10 @@ class ThreadedQueries:
             raise self._damage
 
     def _wait_for_change(self, slow: _Slow, refusal: NotYet) -> None:
-        """A command may have woken the key of the query while it ran. Then it must not be parked."""
+        """Park a slow query that has raised `NotYet`, or repeat it if a command has woken its key while it ran.
+
+        If it were parked then, it would miss that change.
+        """
         query = slow.query
         # The thread of a stored machine may have been applying commands when the query began.
         has_changed = slow.view.is_outdated or slow.index != self._host.readable_index()
@@ -397,11 +424,14 @@ class ThreadedQueries:
         self._repeat(query)
 
     def _repeat(self, query: Query) -> None:
-        """The former thread may still write to the old `ThreadedQuery`, so this makes a new query."""
+        """Queue a query for another attempt, as a new `ThreadedQuery`, because the former thread may write to the old
+        one.
+        """
         old = _threaded(query)
         new = ThreadedQuery(old.message, old.method)
         index = max(query.index, self._former_index)
-        refusal = None if is_statement(old.message) else query.refusal  # It has not been too slow.
+        # The refusal of a statement says that it was too slow, which this one was not.
+        refusal = None if is_statement(old.message) else query.refusal
         self._calls.ask_again(replace(query, ask=new, index=index, refusal=refusal))
         self._calls.reached(self._host.readable_index())
         self._host.wake()
@@ -417,7 +447,10 @@ class ThreadedQueries:
         return not self.do_commands_wait
 
     def state_replaced(self, former_index: LogIndex) -> None:
-        """Another thread is about to restore the state. A version of rows may stay valid, unless it was in doubt."""
+        """Repeat the slow queries that cannot go on while another thread restores the state.
+
+        A query on a version of rows may continue, unless that state was in doubt.
+        """
         self._former_index = former_index
         ends_all = self._calls.is_held or not self.source.survives_restore
         for slow in self.slow:
@@ -434,5 +467,5 @@ class ThreadedQueries:
                 slow.query.respond(error())
 
     def stop(self, cause: BaseException | None) -> None:
-        """The node stops, and closes the threads."""
+        """End all slow queries, because the node stops."""
         self.refuse(lambda: NodeStopped(cause))

@@ -32,11 +32,17 @@ INTERVAL_MIN_NS: Final = 10_000_000
 
 STEP_NS: Final = 1_000_000_000
 STEPS: Final = 16
-"""While something is to end, the log is made older each second, or if that is later with each sixteenth of what remains.
-So when a leader is lost, no more than this is lost of the time."""
+"""The pace of empty entries while a deadline is pending.
+
+The leader appends one after `STEP_NS`, or after this fraction of the remaining time if that is longer. So the loss of a
+leader costs the log's clock at most one such step.
+"""
 
 FIRST_STEP_NS: Final = 100_000_000
-"""After an election, the steps begin with this time and double. Otherwise no time would pass in short terms."""
+"""The first interval between empty entries after an election, which then doubles.
+
+Without it, no time would pass in short terms.
+"""
 
 
 WARN_EVERY_NS: Final = 60_000_000_000
@@ -52,7 +58,9 @@ def wait_ns(remaining_ns: int) -> int:
 class MachineTime:
     """The time and the version of a custom state machine. Both are part of its snapshots.
 
-    version: the current one. passes: whether the state machine has methods for time.
+    version: the current one.
+    passes: whether the state machine has methods for time.
+
     Errors of the state machine are logged, and the node continues. They happen on every node, so all would stop.
     """
 
@@ -65,7 +73,7 @@ class MachineTime:
         self._begin_term: Callable[[], None] | None = None
         self._in_steps: Callable[[int], Steps[None]] | None = None
         self._election_ns: int | None = None
-        """The age of the log at the last change of the term; None: none was applied."""
+        """The age of the log at the last change of the term, or None if none was applied."""
         self.version = 1
         self._rules = 0
         self._log_clock = LogClock()
@@ -76,23 +84,28 @@ class MachineTime:
         self._log: Callable[..., None]
 
     def start(self, clock: Clock, log: Callable[..., None], run: Run | None = None) -> None:
-        """Use this clock and log. run: marks the calls of replicated objects in this state machine."""
+        """Use this clock and log.
+
+        run: marks the calls of replicated objects in this state machine.
+        """
         self._clock, self._log = clock, log
         self.begin()
 
     def begin(self) -> None:
-        """The state machine is new, or has the state of a snapshot."""
+        """Pass the version and the time to a state machine that is new, or has the state of a snapshot."""
         self.use_version(self.version)
         self.report_age()
 
     def use_version(self, version: int) -> None:
-        """The next command is the first one of this version."""
+        """Tell the state machine that this version is in force from the next command on."""
         self.version = version
         if self._versioned is not None:
             self._call("use_version", self._versioned.use_version, self._reported(version))
 
     def skip_numbers(self, next_number: int) -> None:
-        """The cluster was restored from a backup, and the log continues at this index."""
+        """Tell the state machine that the log continues at this index, because the cluster was restored
+        from a backup.
+        """
         if self._numbering is not None:
             self._call("skip_numbers", self._numbering.skip_numbers, next_number)
 
@@ -118,11 +131,11 @@ class MachineTime:
         )
 
     def follow(self, batch: Batch) -> bool:
-        """The state machine has reached this batch. Returns whether time has passed since the last one."""
+        """Advance the time of the state machine to this batch. Returns whether time has passed for it."""
         return finish(self.follow_in_steps(batch))
 
     def follow_in_steps(self, batch: Batch) -> Steps[bool]:
-        """The steps of `follow`."""
+        """Advance the time of the state machine to this batch, as `follow` does, but in steps."""
         before_ns, self._rules = self._log_clock.age_ns, batch.rules
         if batch.term != self._log_clock.term and self._log_clock.term:
             self._election_ns = before_ns
@@ -147,7 +160,11 @@ class MachineTime:
 
     @property
     def may_have_deadlines(self) -> bool:
-        """False: `next_deadline` returns None, whichever commands follow, until the function of `watch` is called."""
+        """Whether anything in the state may expire.
+
+        False promises that `next_deadline` returns None, whichever commands follow, until the function of `watch` is
+        called.
+        """
         return self.passes
 
     def watch(self, on_deadlines: Callable[[], None]) -> None:
@@ -193,7 +210,7 @@ class MachineTime:
         return msgspec.msgpack.encode((clock.term, clock.time_ns, clock.age_ns, self.version))
 
     def restore(self, part: bytes) -> None:
-        """The state machine has the state that this part belongs to, or will get it. `begin` follows."""
+        """Restore the time and the version from the result of `part`. Call `begin` once the machine has its state."""
         *clock, self.version = msgspec.msgpack.decode(part, type=tuple[int, int, int, int])
         self._log_clock = LogClock(*clock)
 
@@ -216,7 +233,7 @@ class Timekeeper(Observer):
         return isinstance(self._engine.raft.role, Leader) and self._time.may_have_deadlines
 
     def applied(self, applied_index: LogIndex) -> None:
-        """More entries are executed, so the next deadline may have changed.
+        """Check the next deadline, which the applied entries may have changed.
 
         A new leader does this as soon as its first entry is committed.
         """
@@ -253,7 +270,7 @@ class Timekeeper(Observer):
         self._guard(self._check_deadline)
 
     def stop(self) -> None:
-        """The node stops. Its objects may outlive it."""
+        """Cancel the timer, and detach from the objects, which may outlive the node."""
         self._time.watch(lambda: None)
         self._cancel_timer()
 
