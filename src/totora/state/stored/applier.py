@@ -39,7 +39,7 @@ RUN_BYTES: Final = 1 << 20
 
 
 class StoredApplier(Applier):
-    """Begins batches in its own way, and leaves the rest to `Applier`. A run is a sequence of batches in one transaction.
+    """The `Applier` of a stored machine, whose thread executes a run of batches in one transaction.
 
     on_passed: gets each entry of a leader.
     admit: gets each batch of commands before the machine does, and returns whether that may happen now.
@@ -62,7 +62,7 @@ class StoredApplier(Applier):
         super().__init__(local, around, settings, RUN_BYTES)
         self._skipped = frozenset(settings.skip_entries)
         self._decoded: deque[Commands] = deque()
-        """Those of the first upcoming batches."""
+        """The decoded commands of the first upcoming batches."""
         self._cluster_commit_index: LogIndex = 0
         self._last_index_at_start = around.reader.log.last_index
 
@@ -92,15 +92,16 @@ class StoredApplier(Applier):
         super().committed(self._usable_index(commit_index), is_urgent=is_urgent)
 
     def _usable_index(self, commit_index: LogIndex) -> LogIndex:
-        """The other members can commit an entry that this node has not written yet. Then it waits for its own disk.
+        """Return the last entry that the machine may get: it is committed, and on this node's disk.
 
-        After a crash the data would otherwise be ahead of the log, which looks like the data of another node.
+        The other members can commit an entry that this node has not written yet. If it were applied, the data after a
+        crash would be ahead of the log, which looks like the data of another node.
         """
         durable_index = self._node.reader.log.durable_index
         return min(commit_index, durable_index)
 
     def written(self) -> None:
-        """More of the log is on the disk."""
+        """Apply the committed entries that have waited for this node's disk, which has written more of the log."""
         if self.source.commit_index < self._cluster_commit_index:
             self.committed(self._cluster_commit_index)
 
@@ -124,11 +125,16 @@ class StoredApplier(Applier):
     def _pass_internal(self, batch: Batch) -> Steps[None]:
         yield from super()._pass_internal(batch)
         if batch.first_index <= self._last_index_at_start:
-            self.local.record_migration(None)  # This start may have corrected the script.
+            # Forget a failed migration from before this start, which may have corrected the script.
+            self.local.record_migration(None)
         self._on_passed(batch)
 
     def _upgrade(self, batch: Batch) -> Steps[None]:
-        """An error stops the node. It cannot leave out commands until it gets another state, because its data would last."""
+        """Switch to the version of this batch, and stop the node if that fails.
+
+        A machine in memory leaves out commands until it gets another state. This one cannot, because its data would
+        last.
+        """
         yield from self.migrator.upgrade(batch, may_migrate=True)
 
     # -- runs
@@ -153,7 +159,10 @@ class StoredApplier(Applier):
         return 1
 
     def _begin_upgrade(self, batch: Batch) -> None:
-        """The machine may change its tables for the version of this entry, which counts as applied only after that."""
+        """Have the machine's thread switch to the version of this entry.
+
+        The entry counts as applied only afterwards, because the machine may change its tables for it.
+        """
         finish(self._enter(batch))
         self.progress.stage = stage = InThread()
         self._jobs.submit(ignore, partial(self._end_upgrade, stage))
@@ -176,13 +185,18 @@ class StoredApplier(Applier):
         )
 
     def _may_join(self, batch: Batch) -> bool:
-        """A run has only commands of one version, and ends where a snapshot is due."""
+        """Whether a batch may join the run, which has only commands of one version, and ends where a
+        snapshot is due.
+        """
         return (
             batch.kind == Kind.ENTRIES and not self._is_upgrade(batch) and not self._is_awaited_before(batch)
         )
 
     def _decode(self, batch: Batch) -> Commands:
-        """Without a transaction for each run, the data may have some commands of a batch and lack the others."""
+        """Decode the commands of a batch that the data does not include yet.
+
+        Without a transaction for each run, the data may have some commands of a batch and lack the others.
+        """
         first_index = max(batch.first_index, self._data.passed_index + 1)
         payloads = islice(payloads_of(batch), first_index - batch.first_index, None)
         read = self.local.reader().read
@@ -199,7 +213,9 @@ class StoredApplier(Applier):
         return CommandFailed(index, RuntimeError(SKIPPED))
 
     def _halt(self, stage: InThread, index: LogIndex, error: UnrepeatableRecord) -> None:
-        """The node keeps running, because it may belong to a majority that has the same engine.
+        """Stop applying the log at a record that this node cannot repeat.
+
+        The node keeps running, because it may belong to a majority that has the same engine.
 
         Nothing is stored about this. A restart reaches the entry again, and may have another engine.
         """
@@ -241,13 +257,15 @@ class StoredApplier(Applier):
         self.calls.reached(batch.last_index)
 
     def _end_old_batch(self) -> None:
-        """Commands of this batch were executed before this start. So this node has no results to compare or to return."""
+        """Pass a batch of which the data had commands before this start, so there are no results to
+        compare or return.
+        """
         self._pass_commands()
         self.progress.digests.restart()
         self.gate.release()
 
     def _pass_commands(self) -> Batch:
-        """The data includes the first of the upcoming batches."""
+        """Count the first upcoming batch as applied, because the data includes it, and return it."""
         batch = self.source.upcoming.popleft()
         progress = self.progress
         self._node.settle((batch,))

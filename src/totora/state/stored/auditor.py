@@ -34,7 +34,10 @@ from .history import History
 from .local import LocalStored
 
 RESULTS_NS: Final = 3 * QUIET_NS
-"""The longest wait for the results of a leader. One of release 0.7.0 neither logs them on request, nor says that it has none."""
+"""The longest wait for a leader to log the digests of its results.
+
+A limit is needed, because a leader of release 0.7.0 neither logs them on request, nor says that it has none.
+"""
 
 NO_VOTE: Final = "this node has no vote in comparisons"
 
@@ -46,7 +49,7 @@ ABSENT_TIMEOUTS: Final = 2
 
 
 class _Open:
-    """Nothing is decided or awaited."""
+    """The initial stage, in which the auditor awaits neither the members' reports nor the leader's results."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -57,7 +60,7 @@ class _Blocked:
 
 
 class _MustReplay:
-    """No member could spare an empty node its replay."""
+    """An empty node must execute the old commands itself, because no member could supply their original effect."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -69,13 +72,13 @@ class _Requested:
 
 @dataclass(frozen=True, slots=True)
 class _Logged:
-    """The leader has logged them before this entry."""
+    """The leader has logged its results of the replayed commands before the entry `index`."""
 
     index: LogIndex
 
 
 class StoredAuditor(Auditor):
-    """The judgement of one node about the data of its stored machine."""
+    """The `Auditor` for data on disk, where the effect of a replay outlasts a restart."""
 
     _remedy = (
         ". Start a member that has the original data. Without one, remove the data of this state machine "
@@ -146,7 +149,7 @@ class StoredAuditor(Auditor):
         return isinstance(self._admission, _Blocked)
 
     def _or_blocked(self, index: LogIndex) -> LogIndex:
-        """This index of the history. If it has none, the command before which an empty node waits."""
+        """Return `index`, or if that is 0, the command before which an empty node waits for the members."""
         return self._admission.index if isinstance(self._admission, _Blocked) and not index else index
 
     @property
@@ -171,7 +174,11 @@ class StoredAuditor(Auditor):
         return "it is compared with a member that has the original data"
 
     def prepare_backup(self) -> bool:
-        """A restore would make a replay the original. But a member that is absent must not prevent all backups."""
+        """Return whether a backup may copy the data now, and request a comparison if one is needed first.
+
+        Restoring the backup would turn an unconfirmed replay into the original. So it waits while a connected member
+        has better data. An absent member does not count, or it would prevent all backups.
+        """
         if self._history.has_vote or self.majority.is_outvoted or self._checkpoints.is_disputed:
             return True
         if not self._local.takes_snapshots:  # The backup has only the log.
@@ -181,7 +188,7 @@ class StoredAuditor(Auditor):
         return self._knows_members and not self._better_members()
 
     def _update(self) -> None:
-        """The history may have changed."""
+        """Write the history to the audit file if it has changed, and hold or release calls accordingly."""
         if self.audit.history != (record := self._history.record):
             self.audit.history = record
             self.audit.write()
@@ -190,12 +197,12 @@ class StoredAuditor(Auditor):
 
     def _audit_written(self) -> None:
         super()._audit_written()
-        self._context.applier.wake()  # It may wait for the audit file.
+        self._context.applier.wake()  # The applier may be waiting for this write (`admit`).
 
     # -- the applier
 
     def reached(self, batch: Batch) -> None:
-        """The applier has come to this batch."""
+        """Note where the entries begin that are younger than this start, when the applier has come to this batch."""
         if self._has_new_entry or self._context.engine.is_old(batch):
             return
         self._new_index = batch.first_index
@@ -227,6 +234,7 @@ class StoredAuditor(Auditor):
             return False
         if batch.last_index > self._progress.replayed_index:
             self._begin_replay(range(first_index, batch.last_index + 1))
+        # The replay flag must be on disk before the data changes, or a crash would leave a replay that looks original.
         return is_own or self.audit.has_history
 
     def _begin_replay(self, commands: range) -> None:
@@ -239,7 +247,7 @@ class StoredAuditor(Auditor):
         self._update()
 
     def lost_data(self) -> None:
-        """The node builds its data again, so old commands are judged as after a start without any."""
+        """Judge old commands as after a start without data, because the node builds its data again."""
         self._history.is_empty = True
         self._admission = _Open()
 
@@ -247,7 +255,7 @@ class StoredAuditor(Auditor):
         history, progress = self._history, self._progress
         if progress.restore_count or history.is_empty:  # The file is a new one.
             self.audit.failed_check = None
-        if not progress.restore_count:  # It is the start.
+        if not progress.restore_count:  # This is the start of the node, and no later restore.
             return
         if self.awaits_members:
             self._admission = _Open()
@@ -274,12 +282,15 @@ class StoredAuditor(Auditor):
             derived_difference=self._comparer.derived_difference,
             check=self.file_check,
         )
-        # A comparison must be able to confirm unconfirmed data, so only `original_index` shows that.
+        # Unconfirmed data shows only in `original_index`, because a comparison must still be able to confirm it.
         return replace(report, data=data)
 
     @property
     def is_changed(self) -> bool:
-        """A copy has the replay flag of its source, and the change that caused it."""
+        """Whether a change of the program may explain a difference of this data.
+
+        A copy has the replay flag of its source, and the change that caused it.
+        """
         return (self._history.is_inherited and not self.audit.is_unexplained) or super().is_changed
 
     @property
@@ -289,17 +300,23 @@ class StoredAuditor(Auditor):
 
     @property
     def _last_foreign_index(self) -> LogIndex:
-        """The end of the commands from before this program. A setting that is left from an earlier edit is lower."""
+        """The last command that may be from before this program, which `--accept-replay` must reach to confirm the
+        data.
+
+        A setting that is left from an earlier edit is lower.
+        """
         last_index, own_index = self._context.raft.log.summary.last_user_index, self._history.own_index
         return max(self._first_index, last_index if own_index is None else min(own_index, last_index))
 
     def _better_members(self) -> dict[NodeId, StateReport]:
-        """The connected members that have the original effect of that command, and whose own replay is not contradicted."""
+        """The connected members that have the original effect of `_first_index`, and whose replay is not
+        contradicted.
+        """
         return better_members(self.reports.in_service, self._first_index)
 
     @property
     def _sees_original(self) -> bool:
-        """Whether one of these members has no replay in its data, so that a comparison with it decides."""
+        """Whether one of the `_better_members` has no replay in its data, so that a comparison with it decides."""
         return not all(map(is_flagged, self._better_members().values()))
 
     def _is_own_at_member(self, index: LogIndex) -> bool:
@@ -331,7 +348,7 @@ class StoredAuditor(Auditor):
 
     @property
     def _may_skip_state(self) -> bool:
-        """Whether the operator lets the node serve without it. The flag stays."""
+        """Whether `--accept-replay` lets the node serve without the state of a member. Its replay flag stays."""
         return self._first_index <= self._accepted_index
 
     @property
@@ -382,7 +399,8 @@ class StoredAuditor(Auditor):
         if progress.applied_index < progress.replayed_index or not is_caught_up or self._awaits_results():
             return
         history.hold_unchecked(progress.replayed_index)
-        if history.held_index:  # As a leader, this node must not log them as the acknowledged results.
+        # As a leader, this node must not log the results of its replay as the acknowledged ones.
+        if history.held_index:
             progress.digests.forget(progress.replayed_index + 1)
 
     def _awaits_results(self) -> bool:
@@ -414,7 +432,10 @@ class StoredAuditor(Auditor):
         return not history.is_inherited and self._is_own_at_member(self._or_blocked(history.held_index))
 
     def _review_held(self) -> None:
-        """Decide about the commands for which calls are held, or about those that an empty node has before it."""
+        """Decide how a wait for the original data ends: the node serves, goes on waiting, or stops.
+
+        The wait concerns replayed commands for which calls are held, or old commands that an empty node has not begun.
+        """
         history = self._history
         index = self._or_blocked(history.held_index)
         if self._is_held_in_vain:
@@ -454,12 +475,13 @@ class StoredAuditor(Auditor):
             "and no member could confirm their effect: check the data that they have written"
         )
         self._context.log("warning", "replay_unverified", index=index, why=self._unconfirmed_warning)
-        # Otherwise these are the last commands before a stop, which have seldom been acknowledged.
+        # Only a node that began without data needs an operator's attention. Any other has replayed just the last
+        # commands before a stop, which have seldom been acknowledged.
         if self._history.is_empty and self._comparer.is_changed and index > self._accepted_index:
             self.audit.remember(Found(self._unconfirmed_warning))
 
     def _review_unconfirmed(self) -> None:
-        """The node serves without a vote."""
+        """Look for evidence that confirms the data, while the node serves without a vote in comparisons."""
         history = self._history
         if not self._knows_members:
             return
@@ -477,16 +499,20 @@ class StoredAuditor(Auditor):
 
     @property
     def _can_compare(self) -> bool:
-        """False if a comparison of the replay says nothing here, or at all members that could confirm it."""
+        """Whether a comparison could confirm the replay: it must work here, and at one member with better data."""
         comparer, better = self._comparer, self._better_members()
         if not comparer.can_compare or comparer.can_confirm(comparer.failed_point_index):
             return False
-        leader_id = self._context.raft.leader_id  # This node judges its checksums, so its view is not needed.
+        # This node checks the leader's checksums itself, so it needs no view of the leader.
+        leader_id = self._context.raft.leader_id
         usable = (each for id, each in better.items() if id == leader_id or self._has_valid_views(each))
         return not better or any(not comparer.can_confirm(each.failed_mark_index) for each in usable)
 
     def _has_valid_views(self, report: StateReport) -> bool:
-        """Release 0.7.0 also reports a view if its `content` is another one, or missing."""
+        """Whether the views in a member's report come from a real comparison of the data.
+
+        Release 0.7.0 also reports a view if its `content` is another one, or missing.
+        """
         return report.data is not None or self._comparer.has_same_method(report.program, None)
 
     def _seek_evidence(self) -> None:
@@ -499,7 +525,9 @@ class StoredAuditor(Auditor):
             self._ask_for_comparison()
 
     def _ask_for_comparison(self) -> None:
-        """A member that is busy skips a comparison, so it is repeated after a pause."""
+        """Request a comparison point, unless one was requested lately. It may take several, because a busy member skips
+        one.
+        """
         context, now = self._context, self._context.clock.now_ns()
         pause_ns = max(INTERVAL_NS, PAUSE_FACTOR * self._comparer.duration_ns)
         if not context.saver.is_busy and now >= self._asked_ns + pause_ns:
@@ -523,18 +551,18 @@ class StoredAuditor(Auditor):
 
     def _found(self, finding: Finding) -> None:
         if finding.entry.is_replayed and finding.view.is_replayed:
-            # One replay cannot contradict another. The view is kept, so that a member with original data can decide.
+            # A replay cannot contradict another one. The view is kept, so that a member with original data can decide.
             finding = finding._replace(difference=None)
         super()._found(finding)
         self._update()
 
     def _agreed(self, finding: Finding) -> None:
-        """The comparer has noted that in the history."""
+        """Do nothing, because the comparer has already noted the agreement in the history."""
 
     def contradicted(
         self, index: LogIndex, difference: str, *, is_fatal: bool, cause: MismatchCause = "replay"
     ) -> None:
-        """Only a changed program that has not served yet is refused."""
+        """Handle a replay that differs. That is fatal only for a changed program that has not served this data yet."""
         history = self._history
         # The results of accepted commands may have been logged after the refusal that named the index.
         is_accepted = 0 < self._progress.replayed_index <= self._accepted_index

@@ -25,7 +25,10 @@ PAUSE_FACTOR: Final = 50
 
 
 class StoredComparer(Comparer):
-    """derived_difference: the derived values that differed from the leader's at the last comparison. Empty: none did."""
+    """The `Comparer` for data on disk, which also updates the replay flags in its `History`.
+
+    derived_difference: names derived values that differed from the leader's at the last comparison, or is empty.
+    """
 
     def __init__(
         self,
@@ -42,7 +45,7 @@ class StoredComparer(Comparer):
         self._has_content: Final = data.is_comparable and self._local.takes_snapshots
         self.can_compare_beside_commands = self._has_content and not data.reads_lazily("content")
         self.derived_difference = ""
-        # The interval depends on the size, and a start reads no data.
+        # Take the size from the snapshot, because the interval of comparisons depends on it, and a start reads no data.
         if (saved := context.raft.snapshot) is not None:
             self._local.state.size_bytes = max(self._local.state.size_bytes, saved.size_bytes)
 
@@ -103,7 +106,10 @@ class StoredComparer(Comparer):
         self._judge_results(index, entry, wrong, mine)
 
     def _replayed_foreign(self, index: LogIndex) -> None:
-        """Equal results of two programs do not show that their data is equal."""
+        """Flag the data from `index` on as unconfirmed, because another program has logged these commands' results.
+
+        Equal results of two programs do not show that their data is equal.
+        """
         self.is_changed = True
         if self._history.is_empty:
             self._history.hold(index)
@@ -114,7 +120,7 @@ class StoredComparer(Comparer):
         kept = self._local.state.kept.find(index, 1, None)
         if kept is None:
             return True
-        if not isinstance(result := kept[0], msgspec.Raw):  # It is an error.
+        if not isinstance(result := kept[0], msgspec.Raw):  # The outcome is an error.
             return False
         try:
             msgspec.msgpack.decode(result, type=float | str | bool | None)
@@ -137,16 +143,23 @@ class StoredComparer(Comparer):
             super()._reach_point(index)
 
     def has_same_method(self, program: int, content_code: int | None) -> bool:
-        """Whether a member is known to have the `content` of this node. content_code: None: it runs release 0.7.0."""
+        """Whether a member is known to have the same method `content` as this node.
+
+        content_code: the fingerprint of its method, or None if it runs release 0.7.0.
+        """
         if content_code is None:
             return program == self._context.program or self._content_code == LIBRARY_ONLY
         # The code of one program differs between versions of Python.
         return content_code == self._content_code or (content_code != 0 and program == self._context.program)
 
     def _is_evidence(self, entry: ChecksumEntry, *, is_equal: bool) -> bool:
-        """Another `content` may explain any difference, and may omit everything. So only equal data counts then."""
+        """Whether the leader's checksums in this entry say anything about this node's data.
+
+        Another method `content` may explain any difference, and may omit everything. With one, only checksums that are
+        equal and cover some data count.
+        """
         content_code = checksum_named(entry.checksums, CONTENT_CODE)
-        if not self._has_content:  # Machines without it agree, so that their version can rise.
+        if not self._has_content:  # Machines without `content` agree, so that their version can rise.
             return is_equal and not content_code
         has_data = self.checksums.keys() != {NAMES}
         return self.has_same_method(entry.program, content_code) or (is_equal and has_data)

@@ -35,7 +35,9 @@ RUN_NS: Final = 50_000_000
 """A transaction ends with the batch that reaches this time, because callers and queries wait for it."""
 
 STORED_BYTES_MAX: Final = 4 * KEPT_BYTES_MAX
-"""The maximum for `keep_results`, because a database limits its values. Only very many small results exceed it."""
+"""The most bytes that are passed to `keep_results`, because a database limits its values. Only very many small results
+exceed it.
+"""
 
 ENGINE_CHARACTERS_MAX: Final = 200
 
@@ -43,7 +45,7 @@ ENGINE_CHARACTERS_MAX: Final = 200
 class Commands(NamedTuple):
     """The commands of one batch that the data lacks. A RaftError is the outcome of an entry that is not executed.
 
-    is_whole: False: the data has the first commands of the batch, because a crash has interrupted it.
+    is_whole: False if the data has the first commands of the batch, because a crash has interrupted it.
     """
 
     first_index: LogIndex
@@ -65,7 +67,7 @@ class Run(NamedTuple):
 
 
 class Answer(NamedTuple):
-    """The outcome of a query. error: None: it has returned `value`."""
+    """The outcome of a query, which has raised `error`, or else returned `value`."""
 
     value: object
     error: Exception | None = None
@@ -86,14 +88,15 @@ class StoredData:
     was_restored: a saved state has replaced the data since this start.
     is_outdated: the node has passed a saved state that the engine has refused. The data must stay as it is.
     is_stopping: the node has stopped, so an open transaction is given up. The event loop sets this.
-    running: the current command, query, tried version or name of a method, in a new tuple for each call. Any thread may read it.
+    running: the current command, query, tried version or name of a method, in a new tuple for each call. Any thread may
+        read it.
     thread_id: the thread that makes the calls.
-    engine: see `stored.DescribesEngine`; empty: the machine does not say.
-    problem: what a `SqliteMachine` has found in the check of its file; None: nothing.
+    engine: see `stored.DescribesEngine`. It is empty if the machine does not say.
+    problem: what a `SqliteMachine` has found in the check of its file, or None.
     has_own_file: it is a `SqliteMachine`, whose file the node checks and rebuilds.
     scripts: the checksums of the scripts with which a `SqliteMachine` builds its tables, by version.
-    query_threads: they call `run_query` and `stops_query`; None: queries take turns with the commands.
-    scripts_file: records those that have run; None: there are no scripts, or there is no data directory.
+    query_threads: they call `run_query` and `stops_query`. Without them, queries take turns with the commands.
+    scripts_file: records the scripts that have run. It is None if there are no scripts, or there is no data directory.
     """
 
     command_kind: Kind = "stored command"
@@ -173,7 +176,7 @@ class StoredData:
                 self._call("close")
 
     def applied_index(self) -> LogIndex:
-        """Raises ConfigurationError if the machine returns something else."""
+        """Return the index that the machine has stored. Raises ConfigurationError if that is no valid index."""
         index = self._call("applied_index")
         if type(index) is not int or index < 0:
             raise ConfigurationError(
@@ -182,7 +185,7 @@ class StoredData:
         return index
 
     def applied_version(self) -> int:
-        """0: the machine stores none."""
+        """Return the version that the machine has stored, or 0 if it stores none."""
         return self._call("applied_version") if self._stores_version else 0
 
     def use_rules(self, rules: int) -> None:
@@ -199,10 +202,12 @@ class StoredData:
             self.running = None
 
     def require_usable_scripts(self, logged_version: int) -> None:
-        """At a start: raises ConfigurationError for a wrong script that `open` has not refused."""
+        """Check the migration scripts at a start. Raises ConfigurationError for a wrong one that `open` has not
+        refused.
+        """
 
     def has_version(self, version: int) -> bool:
-        """Whether `use_version` has ended for it. Any thread may ask."""
+        """Whether `use_version` has finished for this version. Any thread may ask."""
         return version == self._version
 
     def use_version(self, version: int) -> None:
@@ -290,7 +295,10 @@ class StoredData:
         return any(isinstance(each, MemoryError) or _stops_node(each, judge) for each in _causes(error))
 
     def ask(self, query: object, is_abandoned: Callable[[], bool] = lambda: False) -> Answer:
-        """After an error, the node must stop. is_abandoned: tells a `SqliteMachine` that nobody waits for the answer."""
+        """Run a query, and return its value or error. If this raises instead, the node must stop.
+
+        is_abandoned: tells a `SqliteMachine` that nobody waits for the answer.
+        """
         self._hooks.watch_query(is_abandoned)
         self.running = "stored query", query
         try:
@@ -307,7 +315,10 @@ class StoredData:
         return evaluated("query", answer) if type(answer) in DEFERRED else answer
 
     def stops_query(self, error: Exception) -> bool:
-        """Only damage stops the node. A client would repeat a query that needs too much at one node after another."""
+        """Whether an error of a query stops the node, which only damage does.
+
+        A shortage does not, because a client would repeat a query that needs too much at one node after another.
+        """
         if self._hooks.reports_damage:
             return any(isinstance(each, LocalFailure) for each in _causes(error))
         judge = self._judge or is_of_the_disk
@@ -322,7 +333,7 @@ class StoredData:
         return any(_stops_node(each, judge) for each in _causes(error))
 
     def recall(self, first_index: LogIndex, count: int) -> Sequence[object] | None:
-        """The outcomes of a batch that the data includes. None: the machine has not kept all of them.
+        """The outcomes of a batch that the data includes, or None if the machine has not kept all of them.
 
         Raises the errors of the machine.
         """
@@ -370,7 +381,10 @@ class StoredData:
         self._replace(self._hooks.reopen)
 
     def restore(self, parts: Iterator[bytes], saved_index: LogIndex) -> None:
-        """saved_index: `applied_index` when the parts were made. Raises the errors of the machine, and ConfigurationError."""
+        """Replace the data with the parts of a snapshot. Raises the errors of the machine, and ConfigurationError.
+
+        saved_index: the machine's `applied_index` when the parts were made.
+        """
         self._replace(partial(self._call, "restore", parts))
         if self.opened_index != saved_index:
             raise ConfigurationError(
@@ -391,7 +405,10 @@ class StoredData:
 
 
 def _outcomes_in(results: Results, first_index: LogIndex) -> list[object]:
-    """Errors stay encoded, so that a client gets the same one as without the restart."""
+    """Decode the results of a batch that the machine has kept.
+
+    Errors stay encoded, so that a client gets the same one as without the restart.
+    """
     outcomes: list[object] = list(decode_results(results, first_index, frozenset()))
     for raised in results.raised:
         outcomes[raised.position] = RecordedFailure(raised)
@@ -399,7 +416,10 @@ def _outcomes_in(results: Results, first_index: LogIndex) -> list[object]:
 
 
 def _stops_node(error: Exception, judge: Callable[[Exception], bool]) -> bool:
-    """A machine's judge knows the errors of its database. It is not asked about those whose meaning is certain."""
+    """Whether an error means that the storage has failed, so that the node must stop.
+
+    judge: knows the errors of the machine's database. It is not asked about those whose meaning is certain.
+    """
     if isinstance(error, LocalFailure | _HookNotRun) or (
         isinstance(error, OSError) and is_of_the_disk(error)
     ):

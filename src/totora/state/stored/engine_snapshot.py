@@ -17,7 +17,10 @@ RETRY_NS: Final = 3_600_000_000_000
 
 
 class EngineSnapshot:
-    """It keeps `Audit.snapshot_engine`. The node serves meanwhile, so a failure prevents nothing."""
+    """Takes a snapshot after a change of SQLite, and records that in `Audit.snapshot_engine`.
+
+    The node serves meanwhile, so a failure prevents nothing.
+    """
 
     def __init__(self, context: Context, data: StoredData, auditor: StoredAuditor) -> None:
         self._context, self._auditor, self._audit = context, auditor, auditor.audit
@@ -27,7 +30,8 @@ class EngineSnapshot:
         self._next_ns = 0
         if data.was_restored or not data.opened_index:  # This SQLite builds the file.
             self._audit.snapshot_engine = self._engine
-        elif self._audit.snapshot_engine != self._engine:  # A return to the former one needs a snapshot too.
+        # Clear the record, because a return to the former SQLite needs a snapshot too.
+        elif self._audit.snapshot_engine != self._engine:
             self._audit.snapshot_engine = ""
 
     def tick(self) -> None:

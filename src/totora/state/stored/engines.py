@@ -27,7 +27,11 @@ _DECODE: Final = msgspec.msgpack.Decoder(_Announcement).decode
 
 
 class EngineCheck:
-    """engine: empty: the machine describes none. scripts: see `StoredData`."""
+    """Announces this node's engine while it leads, and compares it with the leader's while it follows.
+
+    engine: the machine's description of its engine, which is empty if it has none.
+    scripts: the checksums of its migration scripts, by version.
+    """
 
     def __init__(self, node: NodeContext, engine: str, scripts: dict[int, str]) -> None:
         self._scripts = scripts
@@ -41,7 +45,10 @@ class EngineCheck:
 
     @property
     def difference(self) -> str | None:
-        """A sentence. None: none is known. It ends with its term, because a snapshot may skip the next announcement."""
+        """A sentence about how the engine or the scripts differ from the leader's, or None.
+
+        A difference ends with its term, because a snapshot may skip the next announcement.
+        """
         return self._difference if self._difference_term == self._raft.current_term else None
 
     def tick(self) -> None:
@@ -55,12 +62,17 @@ class EngineCheck:
             last_index = raft.log.last_index
             own = _Announcement(raft.id, self._engine, self._scripts)
             self._node.engine.keep_time(msgspec.msgpack.encode(own))
-            if raft.log.last_index == last_index:  # It cannot append now, so the next tick tries again.
+            if (
+                raft.log.last_index == last_index
+            ):  # The leader cannot append now, so the next tick tries again.
                 return
         self._announced = raft.current_term, linked
 
     def passed(self, batch: Batch) -> None:
-        """The applier has reached this entry of a leader. One of an earlier term may be outdated."""
+        """Compare this node with the announcement in an internal entry, if it has one.
+
+        One of an earlier term causes no warning, because it may be outdated.
+        """
         if batch.kind != Kind.NOOP or batch.count != 1:
             return
         try:

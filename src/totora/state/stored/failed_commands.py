@@ -18,7 +18,7 @@ class FailureRecorder:
         self._keeper = node.ports.keeper
         self._state = state
         self._seen: FailedCommands | None = None
-        """Those of the last tick."""
+        """The failed commands that the last tick has seen."""
         self._is_writing = False
 
     def tick(self) -> None:

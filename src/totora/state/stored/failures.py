@@ -14,10 +14,12 @@ _OF_THE_DATA: Final = frozenset(("IntegrityError", "DataError"))
 
 @encoded_as("totora.raft.state.stored.failures:UnrepeatableRecord")
 class UnrepeatableRecord(LocalFailure):
-    """A statement that a leader has recorded has another outcome here. Its transaction is undone, and the data is intact.
+    """A statement that a leader has recorded has another outcome here. Its transaction is undone, and the data is
+    intact.
 
     is_older: the engine of this node is known to be older than that of the leader.
-    outcome: what this node gets instead. Empty: it could not continue with that, even if an operator chose its data.
+    outcome: what this node gets instead. It is empty if the node could not continue with that, even if an operator
+        chose its data.
     """
 
     def __init__(self, why: str, *, is_older: bool = False, outcome: str = "") -> None:
@@ -26,7 +28,7 @@ class UnrepeatableRecord(LocalFailure):
 
     @property
     def remedy(self) -> str:
-        """A later version need not have a feature that depends on the build."""
+        """The advice for the operator. An upgrade does not always help, because features may depend on the build."""
         if self.is_older:
             return "Upgrade its engine and restart it"
         return "Restart it with a build of its engine that has all features of the leader's"
@@ -38,7 +40,10 @@ class FileChanged(LocalFailure):
 
 
 def may_be_of_storage(error: Exception) -> bool:
-    """In doubt the node stops, because that can be corrected, whereas a wrong result may go unnoticed."""
+    """Whether an error of a command may come from the storage, so that the node must stop.
+
+    In doubt the node stops, because that can be corrected, whereas a wrong result may go unnoticed.
+    """
     names = {kind.__name__ for kind in type(error).__mro__}
     is_of_driver = not names.isdisjoint(_OF_DRIVERS) and names.isdisjoint(_OF_THE_DATA)
     return is_of_driver or isinstance(error, OSError)

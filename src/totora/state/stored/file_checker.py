@@ -24,7 +24,7 @@ _Resolve: TypeAlias = Callable[[str | Overloaded | None], None]
 
 
 class FileChecker:
-    """One check runs at a time. It has a thread of its own, so it delays neither commands nor snapshots."""
+    """Runs one check of the file at a time, in its own thread, so that it delays neither commands nor snapshots."""
 
     def __init__(
         self, context: Context, local: LocalStored, auditor: StoredAuditor, calls: CallThreads | None
@@ -39,15 +39,18 @@ class FileChecker:
 
     @property
     def failure(self) -> str | None:
-        """Why the present file has failed its last check or that at its opening. None: it has not."""
-        # The problem comes first, because a rebuild needs a usable snapshot.
+        """Why the present file has failed its last check or that at its opening, or None if it has not."""
+        # The problem at the opening is named first, because a rebuild needs a usable snapshot.
         problem, failed_check = self._data.problem, self._auditor.audit.failed_check
         if problem and failed_check:
             return f"{problem}. Do that first. Also, {failed_check}"
         return problem or failed_check
 
     def request(self, resolve: _Resolve) -> None:
-        """resolve: gets the failure of the next check that begins; None: it has passed."""
+        """Request a check of the file.
+
+        `resolve` gets the failure of the next check that begins, or None if it passes.
+        """
         if len(self._waiting) + len(self._served) >= WAITING_MAX:
             resolve(Overloaded(WAITING_MAX, "checks of the file"))
         else:
@@ -67,7 +70,7 @@ class FileChecker:
             self._jobs.submit(self._data.new_damage_check, check, uses_version=False)
 
     def _check(self, restore_count: int, number: int, find: Callable[[], str | None] | None) -> None:
-        """find: None: the file is being replaced."""
+        """Run the check `find` in a thread, and record its outcome. `find` is None if the file is being replaced."""
         context, audit = self._context, self._auditor.audit
         failure: str | None = None
         unfinished: str | None = None
@@ -88,7 +91,8 @@ class FileChecker:
             ):
                 self._is_checking = False  # The new file is checked instead.
                 return
-            if unfinished is not None:  # That says nothing about the file, so only the callers learn of it.
+            # An unfinished check says nothing about the file, so only the callers learn of it.
+            if unfinished is not None:
                 self._answer(number, unfinished)
                 return
             if failure is not None:
@@ -101,7 +105,11 @@ class FileChecker:
             end()
 
     def _answer(self, number: int, unfinished: str | None = None) -> None:
-        """Answer the callers of a check. number: see `FileCheck`. unfinished: why the check has no result."""
+        """Answer the callers of a check.
+
+        number: see `FileCheck`.
+        unfinished: why the check has no result.
+        """
         auditor, failure = self._auditor, self.failure
         words = failure and f"has data that failed its check: {failure}"
         if unfinished is not None:

@@ -1,16 +1,19 @@
 """`History`: how far the data of a stored machine is known to be what was acknowledged. It knows no node and no file.
 
-The invariant: data that may have the effect of a replay has a replay flag, in every copy, until evidence removes that flag.
+The invariant: data that may have the effect of a replay has a replay flag, in every copy, until evidence removes that
+flag.
 
-- The flag is never younger than the data. `record` is durable before a replay, and each saved state contains its own flag.
-- The flag decides what a node may do (`may_serve`, `has_vote`). The optional methods of its machine only decide how it gets
-  evidence, so a missing method or a failure never counts as evidence.
+- The flag is never younger than the data. `record` is durable before a replay, and each saved state contains its own
+  flag.
+- The flag decides what a node may do (`may_serve`, `has_vote`). The optional methods of its machine only decide how it
+  gets evidence, so a missing method or a failure never counts as evidence.
 
-    a replayed command is unchecked -> this program has logged the same result: it is original
-                                    -> another program has logged the same result: it is unconfirmed
-                                    -> the result is missing, or differs for any reason: it is unconfirmed, and calls are held
+a replayed command is unchecked -> this program has logged the same result: it is original -> another program has logged
+the same result: it is unconfirmed -> the result is missing, or differs for any reason: it is unconfirmed, and calls are
+held
 
-Each index is that of the first command of its kind, because all later data depends on that command. 0: there is none.
+Each index is that of the first command of its kind, because all later data depends on that command. It is 0 if there is
+none.
 """
 
 from __future__ import annotations
@@ -22,7 +25,10 @@ from ...raft.storage.audit import Contradiction, HistoryRecord
 from ...types import LogIndex
 
 RANGES_MAX: Final = 1_024
-"""Further ranges of unchecked commands are joined. At worst, calls are then held for the entries between them."""
+"""The most ranges of unchecked commands that are tracked separately.
+
+Further ones are joined. At worst, calls are then held for the entries between them.
+"""
 
 
 def _earliest(*indexes: LogIndex) -> LogIndex:
@@ -30,9 +36,11 @@ def _earliest(*indexes: LogIndex) -> LogIndex:
 
 
 class History:
-    """record: of the last start. passed_index: the last command in the data.
+    """Tracks which commands in the data of one node are unchecked or unconfirmed, and for which calls are held.
 
-    own_index: see `HistoryRecord`.
+    record: what the previous start has recorded.
+    passed_index: the last command in the data.
+    own_index: this program gives the commands after this entry their original effect. None if no such entry is known.
     is_inherited: the data has a replay of an earlier start or of another node, which may have had another program.
     is_empty: the node has started without usable data, or has lost it since.
     """
@@ -67,7 +75,10 @@ class History:
 
     @property
     def has_vote(self) -> bool:
-        """Unchecked commands do not count, because the comparison of their results flags them before it becomes a vote."""
+        """Whether the data has no replay flag, and so counts in comparisons.
+
+        Unchecked commands do not count, because the comparison of their results flags them before it becomes a vote.
+        """
         return not self._flagged_index
 
     def is_own(self, index: LogIndex) -> bool:
@@ -117,7 +128,9 @@ class History:
         return first_index if first_index <= last_index else 0
 
     def hold_unchecked(self, last_index: LogIndex) -> None:
-        """The log has no results for the unchecked commands up to this one, so calls go on waiting for them."""
+        """Hold calls for the unchecked commands up to `last_index`, because the log has no results to compare them
+        with.
+        """
         if first_index := self.end_unchecked(last_index):
             self.hold(first_index)
 
@@ -125,22 +138,30 @@ class History:
         self.unconfirmed_index = _earliest(self.unconfirmed_index, index)
 
     def hold(self, index: LogIndex) -> None:
-        """This does not apply to an unchanged program, which must always restart."""
+        """Hold calls because of the replayed command at `index`.
+
+        This does not apply to an unchanged program, which must always be able to restart.
+        """
         if not self.is_own(index):
             self.held_index = _earliest(self.held_index, index)
 
     def inherit(self, replayed_index: LogIndex, last_index: LogIndex) -> None:
-        """The data includes a saved state with this flag, which ends at `last_index`."""
+        """Take over the replay flag of a saved state that ends at `last_index`, unless that data was
+        confirmed since.
+        """
         if replayed_index and last_index > self._confirmed_index:
             self.mark_unconfirmed(replayed_index)
             self.is_inherited = True
 
     def forget(self) -> None:
-        """The data was replaced, so neither its flags nor their confirmation apply. `inherit` must follow."""
+        """Drop the flags and their confirmation, because the data was replaced. `inherit` must follow."""
         self.confirm(0)
 
     def confirm(self, last_index: LogIndex) -> None:
-        """There is evidence that all data is original. last_index: the entry that the node has reached."""
+        """Remove all flags, because there is evidence that all data is original.
+
+        last_index: the entry that the node has reached.
+        """
         self._confirmed_index = last_index
         self._unchecked.clear()
         self.unconfirmed_index = self.held_index = 0

@@ -43,7 +43,7 @@ _NEEDS: Final = (
     ("snapshot", "restore"),
     ("restore", "snapshot"),
 )
-"""The node would never call the first method of a machine that lacks the second."""
+"""Pairs of methods: the node would never call the first one of a machine that lacks the second."""
 
 _WITHOUT_INDEX: Final = {
     "pass_time": "let a command remove what has expired",
@@ -53,7 +53,7 @@ _WITHOUT_INDEX: Final = {
 
 
 def require_usable(machine: object) -> None:
-    """Raises ConfigurationError."""
+    """Check that the methods of a stored machine fit together and can be called, or raise ConfigurationError."""
     kind = type(machine).__name__
     for name, remedy in _WITHOUT_INDEX.items():
         if hasattr(machine, name):
@@ -82,6 +82,6 @@ def _accepts(method: object, parameters: tuple[str, ...]) -> bool:
         signature(method).bind(*parameters)
     except TypeError:
         return False
-    except ValueError:  # It is not written in Python, so only a call can tell.
+    except ValueError:  # The method is not written in Python, so only a call can tell.
         return True
     return True

@@ -14,12 +14,15 @@ T = TypeVar("T")
 
 
 def stop_node(error: BaseException) -> None:
-    # The event loop would ignore other errors.
+    # The event loop would ignore an error that is no `Exception`.
     raise error if isinstance(error, Exception) else LocalFailure(f"the state machine raised {error!r}")
 
 
 class Jobs:
-    """guard: see `Surroundings`."""
+    """Runs functions in the thread of a stored machine, and passes their outcomes back to the event loop.
+
+    guard: calls a function, unless the node has stopped.
+    """
 
     def __init__(self, local: LocalStored, guard: Callable[..., None]) -> None:
         self._local, self._guard = local, guard

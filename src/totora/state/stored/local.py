@@ -17,8 +17,10 @@ from .state import StoredState
 
 
 class LocalStored(LocalMachine):
-    """data: calls the machine. stored_state: the same object as `state`. Raises ConfigurationError.
+    """The `LocalMachine` of a stored machine. Creating it raises ConfigurationError if its methods are unusable.
 
+    data: calls the machine.
+    stored_state: the same object as `state`.
     on_file_changed: suspends the applier, and replaces the data.
     """
 
@@ -33,7 +35,8 @@ class LocalStored(LocalMachine):
         scripts = self.data.scripts
         if scripts:  # A version does not come into force while the members declare it differently.
             self.declarations = Declarations.of(Fact(version, (each,)) for version, each in scripts.items())
-        # This runs on the event loop, so it must not call the machine. Each job for the thread has the version instead.
+        # `MachineTime` runs on the event loop, so it must not call the machine. Each job for the thread carries the
+        # version instead.
         time = MachineTime(None)
         self.stored_state = StoredState(
             self.machine, self.data, self.codec, self.signature, time, self.program
@@ -45,7 +48,7 @@ class LocalStored(LocalMachine):
 
     @property
     def migration_versions(self) -> tuple[int, ...]:
-        """The script of version 1 creates the first tables."""
+        """The versions that have migrations. Version 1 has none, because its script creates the first tables."""
         return tuple(version for version in self.data.scripts if version > 1)
 
     def review_usability(self) -> str | None:

@@ -16,7 +16,11 @@ from .local import LocalStored
 
 @dataclass(slots=True)
 class _Call:
-    """A value of `StoredData.running`. checks: how many ticks have seen it again. problem: None: it is not long yet."""
+    """A call that was seen in the machine's thread, as a value of `StoredData.running`.
+
+    checks: how many ticks have seen it again.
+    problem: its description for the status, or None if it has not run for long yet.
+    """
 
     running: tuple[Kind, object]
     activity: Activity
@@ -27,7 +31,7 @@ class _Call:
 
 
 class StoredLongCalls:
-    """Watches that thread from the event loop, so that the thread need not read a clock for each command.
+    """Watches the machine's thread from the event loop, so that the thread need not read a clock for each command.
 
     on_slow: see `Surroundings`. The error of a duration is at most the time between two ticks.
     """
@@ -41,7 +45,10 @@ class StoredLongCalls:
         self._call: _Call | None = None
 
     def next_index(self) -> LogIndex:
-        """The commands of a transaction count as applied only at its end, so the running one may be far ahead."""
+        """Return the entry that the machine is executing, or else the first that it has not applied.
+
+        The commands of a transaction count as applied only at its end, so the running one may be far ahead.
+        """
         running = self._data.running
         if running is not None and running[0] == self._data.command_kind:
             return self._data.current_index
@@ -52,7 +59,7 @@ class StoredLongCalls:
         if (call := self._call) is None:
             return None
         do_entries_wait = self._progress.applied_index < self._raft.commit_index
-        # During these, commands wait before they become entries.
+        # During these calls, commands wait before they become entries.
         is_ahead = call.activity.kind in ("stored trial", "command at the leader")
         return call.problem if do_entries_wait or is_ahead else None
 

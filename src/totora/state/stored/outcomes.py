@@ -15,18 +15,20 @@ from ..apply.batches import encode_outcomes
 SMALL_BYTES: Final = 256
 """An outcome up to this size is never replaced, because the error in its place would be as large."""
 KEPT_BYTES_MAX: Final = 16 << 20
-"""The other outcomes of a batch are kept for repeated requests up to this total."""
+"""The total size up to which the outcomes of a batch that exceed `SMALL_BYTES` are kept for repeated requests."""
 RETURNED_BYTES_MAX: Final = 256 << 20
-"""The callers that are waiting get them up to this total."""
+"""The total size up to which the large outcomes of a batch are returned to the callers that are waiting."""
 
 _SMALL_TYPES: Final = frozenset((type(None), bool, int, float))
 
 
 class Executed(NamedTuple):
-    """The outcomes of a batch.
+    """The outcomes of a batch, in the forms that the node needs.
 
-    outcomes: for the callers that are waiting. large_bytes: the encoded size of those that are not small.
-    results: for repeated requests. digests: of the outcomes as the machine has given them.
+    outcomes: the values for the callers that are waiting.
+    results: the encoded outcomes that are kept for repeated requests.
+    digests: the digests of the outcomes as the machine has given them.
+    large_bytes: the encoded size of the outcomes that are not small.
     """
 
     outcomes: list[object]
@@ -36,7 +38,7 @@ class Executed(NamedTuple):
 
 
 class BatchOutcomes:
-    """Replaces each outcome beyond a limit with an error that says so."""
+    """Collects the outcomes of a batch, and replaces each one beyond a size limit with an error that says so."""
 
     def __init__(self, first_index: LogIndex, rules: int) -> None:
         self._first_index = first_index
@@ -79,7 +81,8 @@ class BatchOutcomes:
         for position, replaced in self._replaced.items():
             kept[position] = replaced.error
         results, kept_digests = encode_outcomes(kept, self._rules)
-        # The texts of errors differ between nodes, and so may the outcomes that they replace.
+        # Use the digests of the original outcomes. The texts of errors differ between nodes, and so may the choice of
+        # the outcomes that are replaced.
         digests = bytearray(kept_digests)
         for position, replaced in self._replaced.items():
             digests[position] = replaced.digest
@@ -87,7 +90,7 @@ class BatchOutcomes:
 
 
 class _Replaced(NamedTuple):
-    """digest: of the original outcome."""
+    """The error that stands for an outcome which was too large, and the digest of that original outcome."""
 
     error: CommandFailed
     digest: int

@@ -29,7 +29,10 @@ from .readers import QueryThreads, Readers
 
 
 class ParallelQueries(QueryScheduler):
-    """Queries wait while the machine lacks the version in force. After a start or a restore, only a job tells it that."""
+    """Schedules the queries of a `SqliteMachine` in threads beside its commands.
+
+    Queries wait while the machine lacks the version in force. After a start or a restore, only a job tells it that.
+    """
 
     def __init__(
         self,
@@ -107,7 +110,7 @@ class _Source:
 
 
 class _Reading:
-    """The database itself keeps the state that a group sees."""
+    """The `Reading` of a stored machine, whose database itself keeps the state that a group of queries sees."""
 
     def __init__(self, data: StoredData, readers: Readers) -> None:
         self._data: Final = data

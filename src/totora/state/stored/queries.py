@@ -20,7 +20,7 @@ from .local import LocalStored
 
 GROUP_MAX: Final = 256
 GROUP_NS: Final = 20_000_000
-"""A group ends after this many queries or this time. Then waiting commands have their turn."""
+"""A group of queries ends after `GROUP_MAX` of them or this time, so that waiting commands can run."""
 
 
 class _Question:
@@ -45,7 +45,10 @@ class _Question:
 
 
 class StoredQueries(QueryScheduler):
-    """One group is in the thread at a time. Its queries are `Calls.deferred`, so their timeouts and a stop still end them."""
+    """Sends queries to the machine's thread, one group at a time.
+
+    The queries of that group are in `Calls.deferred`, so that their timeouts and a stop still end them.
+    """
 
     def __init__(
         self, local: LocalStored, calls: Calls, host: Host, long_calls: LongCalls, jobs: Jobs
@@ -98,7 +101,7 @@ class StoredQueries(QueryScheduler):
         self._jobs.submit(partial(self._ask, questions), self._answered, void=set[_Question]())
 
     def _ask(self, questions: Sequence[_Question]) -> set[_Question]:
-        """Runs in the thread. Returns those that have an answer."""
+        """Answer queries in the machine's thread for up to `GROUP_NS`, and return those that have an answer."""
         until_ns = self._clock.awake_ns() + GROUP_NS
         answered: set[_Question] = set()
         for question in questions:
@@ -112,13 +115,16 @@ class StoredQueries(QueryScheduler):
         return answered
 
     def _is_abandoned(self, question: _Question) -> bool:
-        """Runs in the thread. Whether nobody will get the answer."""
+        """Whether nobody will get the answer to this query. This runs in the machine's thread."""
         if question.is_unwanted:
             return True
         return all(query.ask is not question for query in self._calls.deferred.copy())
 
     def _answered(self, answered: set[_Question]) -> None:
-        """Queries have left `deferred` if they have ended, or if the state was replaced."""
+        """Pass the answers of a group to their callers, and make its other queries ready again.
+
+        A query has left `deferred`, and gets no answer here, if it has ended or the state was replaced.
+        """
         calls = self._calls
         self._is_asking = False
         group, calls.deferred = calls.deferred, []
@@ -127,7 +133,7 @@ class StoredQueries(QueryScheduler):
         for query in group:
             if query.ask in answered and not calls.is_held:
                 query.end_attempt()
-                # If it has raised NotYet after its deadline, this was its last attempt.
+                # If the query has raised NotYet after its deadline, this was its last attempt.
                 query.is_late = query.is_late or now_ns >= query.deadline_ns
                 calls.count -= 1
                 calls.ask(query)

@@ -20,7 +20,7 @@ class QueryGroup(Protocol):
 
 
 class Readers(Protocol):
-    """Any thread may use it.
+    """Runs the queries of a stored machine beside its commands. Any thread may use it.
 
     do_commands_wait: the thread of the machine waits for the running queries.
     overdue: the names of those that it has interrupted after that wait. The node removes and logs them.
@@ -32,7 +32,7 @@ class Readers(Protocol):
     def new_group(self, is_abandoned: Callable[[], bool]) -> QueryGroup: ...
 
     def interrupt_abandoned(self) -> None:
-        """See `QuerySource`."""
+        """Interrupt the SQL of abandoned queries, without waiting. It is called repeatedly until they end."""
         ...
 
 

@@ -22,11 +22,11 @@ from .jobs import Jobs
 from .local import LocalStored
 
 CHECK_NS: Final = 500_000_000
-"""A node without writes looks at its file this often, because its queries would fail or be wrong."""
+"""How often a node without writes checks its file for changes by another program, which would break its queries."""
 
 
 class Rebuilder:
-    """Watches the file of one node."""
+    """Watches the file of one node, and builds it again if another program has changed it."""
 
     def __init__(
         self, node: NodeContext, context: Context, local: LocalStored, auditor: StoredAuditor
@@ -53,7 +53,7 @@ class Rebuilder:
         self._checked_ns = self._context.clock.now_ns()
 
     def _changed(self, change: FileChanged) -> None:
-        if change is not self._change:  # Each job that was waiting reports it.
+        if change is not self._change:  # Each job that was waiting reports the same change.
             self._change = change
             self._rebuild(str(change))
 
@@ -67,7 +67,10 @@ class Rebuilder:
         )
 
     def _restore(self, snapshot: Snapshot | None) -> LogIndex:
-        """Runs on the keeper. Returns the last entry in the new data."""
+        """Start a new file from the newest checkpoint or snapshot, and return its last entry.
+
+        This runs on the keeper.
+        """
         state, checkpoints = self._local.stored_state, self._opened.checkpoints
         state.clear()
         checkpoint = next(iter(checkpoints.found()), None)

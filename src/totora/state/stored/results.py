@@ -19,11 +19,14 @@ from .jobs import Jobs
 from .local import LocalStored
 
 RECALLS_MAX: Final = 4_096
-"""The maximum number of callers that wait for such results. Further ones get OutcomeUnknown."""
+"""The maximum number of callers that wait for results from the machine. Further ones get OutcomeUnknown."""
 
 
 class _Recall(NamedTuple):
-    """See `CallGate.await_results`. unknown: the outcome if the machine does not have the results."""
+    """A caller that waits for the machine to read the results of `size` commands from `first_index` on.
+
+    unknown: the outcome if the machine does not have the results.
+    """
 
     first_index: LogIndex
     size: int
@@ -32,7 +35,7 @@ class _Recall(NamedTuple):
 
 
 class StoredGate(CallGate):
-    """Results are recalled only on request, so a start need not read them."""
+    """A `CallGate` that asks the stored machine for results that are not in memory, so a start need not read them."""
 
     def __init__(
         self,
@@ -65,7 +68,7 @@ class StoredGate(CallGate):
         return self._data.recalls_results and is_applied and is_serving and len(self._recalls) < RECALLS_MAX
 
     def _begin(self, recall: _Recall) -> None:
-        """Only the log knows where the batch begins and ends."""
+        """Begin a recall by loading its batch, because only the log knows where that begins and ends."""
         self._recalls[recall] = None
         self._reader.load((recall.first_index, recall.first_index), partial(self._loaded, recall))
 
@@ -84,7 +87,10 @@ class StoredGate(CallGate):
         self._jobs.submit(partial(self._read, recall, batch), recalled, void=void)
 
     def _read(self, recall: _Recall, batch: Batch) -> Sequence[object] | OutcomeUnknown:
-        """Runs in the thread. Like a query, it stops the node only if the storage has failed."""
+        """Read the results of a batch in the machine's thread.
+
+        An error stops the node only if the storage has failed.
+        """
         try:
             return self._data.recall(batch.first_index, batch.count) or recall.unknown
         except Exception as error:
@@ -100,7 +106,7 @@ class StoredGate(CallGate):
             recall.deliver(outcomes)
 
     def stop(self) -> None:
-        """The node stops."""
+        """End all waiting recalls with OutcomeUnknown, because the node stops."""
         self._is_stopped = True
         for recall in list(self._recalls):
             self._end(recall, recall.unknown)

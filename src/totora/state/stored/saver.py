@@ -18,7 +18,9 @@ from .local import LocalStored
 GROUP_BYTES: Final = 1 << 20
 GROUP_NS_MIN: Final = 2_000_000
 GROUP_NS_MAX: Final = 20_000_000
-"""The thread reads pieces up to this size, or for as long as it has spent on other things since the last group.
+"""The limits for one group of pieces that the machine's thread reads.
+
+It reads up to `GROUP_BYTES`, and within these bounds for as long as it has spent on other things since the last group.
 
 A command needs several turns of the thread, and each waits for a group. So groups are long only beside much other work.
 """
@@ -30,7 +32,10 @@ class _Group(NamedTuple):
 
 
 class StoredSaver(StateSaver):
-    """The thread runs jobs in their order. So the first group has the state of the moment at which a job starts."""
+    """The `StateSaver` of a stored machine, which reads the data in the machine's thread.
+
+    That thread runs its work in order, so the first group has the state of the moment at which the save starts.
+    """
 
     def __init__(self, node: NodeContext, applier: Applier, local: LocalStored) -> None:
         super().__init__(node, applier)
@@ -66,7 +71,7 @@ class StoredSaver(StateSaver):
             self._resume(job)
 
     def _read(self, pieces: Iterator[Piece]) -> _Group:
-        """Runs in the thread. Raises LocalFailure if the storage has failed."""
+        """Read the next group of pieces in the machine's thread. Raises LocalFailure if the storage has failed."""
         try:
             return self._next_group(pieces)
         except (SnapshotFailed, LocalFailure):
@@ -100,7 +105,8 @@ class StoredSaver(StateSaver):
         self._reading = None
         self.step_count += 1
         if group is None:
-            if job.is_temporary:  # Only the failure of a file is logged elsewhere.
+            # Log a failed comparison here. Failed snapshots and checkpoints are logged by their owners.
+            if job.is_temporary:
                 self._log("error", "machine_failed", method="content", cause=f"{error!r:.200}")
             self._end(job, error)
             return

@@ -9,21 +9,26 @@ from .readers import QueryThreads
 
 
 class SqliteHooks(NamedTuple):
-    """No field has a default, so a hook cannot be forgotten or misspelt. Only the machine's thread calls the functions.
+    """The functions and settings by which a node controls a `SqliteMachine`.
+
+    No field has a default, so a hook cannot be forgotten or misspelt. Only the machine's thread calls the functions.
 
     scripts: a checksum for each version with a script. The members compare them.
-    query_threads: None: queries take turns with the commands.
-    reports_damage: whether it raises LocalFailure for all damage that a query meets. Other errors are not about its data then.
+    query_threads: the threads for queries, or None if queries take turns with the commands.
+    reports_damage: whether it raises LocalFailure for all damage that a query meets. Other errors are not about its
+        data then.
     watch_stop: interrupt and undo commands and migrations once the given function returns true. Called before `open`.
     watch_query: interrupt the SQL of the next query once the given function returns true.
     use_rules: the next commands and migrations have these rules. After `open` and `restore`, the latest ones apply.
-    try_version: run the migrations up to a version with some rules, and undo them. Returns their error; None: success.
+    try_version: run the migrations up to a version with some rules, and undo them. Returns their error, or None.
         Its last argument tells whether the trial is abandoned.
-    problem: what the check of the open file has found; None: nothing.
-    check_file: raises FileChanged if another program has changed the file. So does each write and each reading of all rows.
+    problem: what the check of the open file has found, or None.
+    check_file: raises FileChanged if another program has changed the file. So does each write and each reading of all
+        rows.
     new_damage_check: returns a function for any thread, which checks the whole file, and describes any damage.
     reopen: after FileChanged, set the file aside, and continue with an empty one.
-    is_wal_large: whether a save must hurry, because SQLite cannot reuse its WAL meanwhile. Any thread may call this one.
+    is_wal_large: whether a save must hurry, because SQLite cannot reuse its WAL meanwhile. Any thread may call this
+        one.
     """
 
     scripts: dict[int, str]
@@ -54,10 +59,10 @@ NO_HOOKS: Final = SqliteHooks(
     reopen=lambda: None,
     is_wal_large=lambda: False,
 )
-"""Those of every other stored machine."""
+"""The hooks of a stored machine that is no `SqliteMachine`, which do nothing."""
 
 
 def hooks_of(machine: object) -> SqliteHooks:
-    """It may be a wrapper of a `SqliteMachine` that passes this method on. Raises ConfigurationError."""
+    """Return the hooks of a `SqliteMachine` or of its wrapper, or else `NO_HOOKS`. Raises ConfigurationError."""
     get_hooks: Callable[[], SqliteHooks] | None = getattr(machine, "__totora_hooks__", None)
     return NO_HOOKS if get_hooks is None else get_hooks()

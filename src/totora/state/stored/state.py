@@ -34,14 +34,23 @@ from .data import StoredData
 from .failures import UnrepeatableRecord
 
 NAMES: Final = "the names in its content"
-"""The checksum that differs if a name is missing. Replicas only compare the names that both have."""
+"""The name of the checksum over all names that `content` yields.
+
+Without it a missing name would go unnoticed, because replicas only compare the names that both have.
+"""
 
 CONTENT_CODE: Final = "the code of its method content"
-"""The checksum that differs after an edit of that method. It says nothing about the data. 0: there is no such method."""
+"""The name of the checksum of the code of the method `content`, which says nothing about the data.
+
+Its value is 0 if there is no such method.
+"""
 
 
 class StoredState(MachineState):
-    """It is also the `restoring.OwnData` of a start. thread: runs the methods of `data`, once that is open."""
+    """Saves and restores a stored machine. At a start, it also matches the data with the log (`restoring.OwnData`).
+
+    thread: runs the methods of `data`, once that is open.
+    """
 
     def __init__(
         self,
@@ -61,9 +70,9 @@ class StoredState(MachineState):
         self._saved_index: LogIndex = 0
         """The index that the machine had stored in the last snapshot that was read."""
         self.saved_replayed_index: LogIndex = 0
-        """The first command in that snapshot that was not known to be original. 0: there was none."""
+        """The first command in the last snapshot read that was not known to be original, or 0 if there was none."""
         self.replayed_index: Callable[[], LogIndex] = lambda: self.saved_replayed_index
-        """Returns the same for the present data. A node's auditor replaces it."""
+        """Returns the first command in the present data that is not known to be original. The auditor replaces it."""
 
     # -- the start
 
@@ -88,10 +97,11 @@ class StoredState(MachineState):
 
     def is_older(self, pieces: Iterator[bytes]) -> bool:
         time = next(parts_of(pieces), None)
-        if time is None:  # It is of a log without a state machine, which the restore reports.
+        if time is None:  # The snapshot belongs to a log without a state machine, which the restore reports.
             return True
         saved_time, saved_index = split_time(time)
-        # Such a migration needs the entry of its version, which the node would not pass again.
+        # The data lacks a migration. With methods, that needs the entry of its version, which the node would not pass
+        # again.
         if self._has_methods and self.thread.call(self._data.applied_version) < _version_in(saved_time):
             return True
         # The index 0 says nothing about the data. A state that was in memory has it too, and so has a part of a restore.
@@ -101,7 +111,11 @@ class StoredState(MachineState):
         self.restore_head(islice(pieces, 1))
 
     def find_start(self, store: LogStore, recovered: Recovered, saved_index: LogIndex) -> LogIndex:
-        """The node begins one batch before the end of the data, which tells it the term and the version in force."""
+        """Return the entry after which the node begins to apply.
+
+        The node begins one batch before the end of the data, which tells it the term and the version in force.
+        Raises ConfigurationError if the data does not fit the log.
+        """
         logged_version = program_of(recovered.summary.machine_version)
         self.thread.call(partial(self._data.require_usable_scripts, logged_version))
         index = self._data.opened_index
@@ -139,7 +153,7 @@ class StoredState(MachineState):
     # -- restores
 
     def clear(self) -> None:
-        """Return to the state before the first entry, after a finding about the file. Not on the event loop."""
+        """Set the file aside, and return to the state before the first entry. Do not call this on the event loop."""
         self._restore_time(MachineTime(None).part())
         self.kept = KeptResults()
         self.thread.call(self._data.reopen)
@@ -166,14 +180,17 @@ class StoredState(MachineState):
 
     def restore_unchecked(self, pieces: Iterator[bytes]) -> None:
         if not isinstance(self._machine, SnapshotMachine):
-            super().restore_unchecked(pieces)  # It raises the error.
+            super().restore_unchecked(pieces)  # This raises the error for a machine without `restore`.
         parts = self._measured(self.restore_head(pieces))
         self.thread.call(partial(self._data.restore, parts, self._saved_index))
 
     # -- snapshots and comparisons
 
     def capture_snapshot(self, index: LogIndex, results_after: LogIndex) -> StateParts:
-        """The state after the entry `index`. The machine is called when its thread reads the first piece."""
+        """Begin a snapshot of the state after the entry `index`.
+
+        The machine is called when its thread reads the first piece.
+        """
         data, time, version = self._data, self._time.part(), program_of(self._time.version)
         replayed_index = self.replayed_index()
         begun: list[Iterator[bytes]] = []
@@ -184,7 +201,7 @@ class StoredState(MachineState):
             yield with_stored_index(time, stored_index, replayed_index)
 
         def parts() -> Iterator[bytes]:
-            # Not `yield from`, with which the garbage collector would close the iterator in another thread.
+            # With `yield from`, the garbage collector would close the iterator in another thread.
             for part in begun.pop():  # noqa: UP028
                 yield part
 
@@ -192,7 +209,10 @@ class StoredState(MachineState):
         return self._with_head(first_part(), results_after, PlainCapture(parts(), {}))
 
     def capture_content(self, index: LogIndex) -> StateParts:
-        """Like `capture_snapshot`, only for its checksums. Without `content`, they are equal on all nodes."""
+        """Begin to compute the checksums of the data after the entry `index`.
+
+        Without a method `content`, they are equal on all nodes.
+        """
         data, version = self._data, program_of(self._time.version)
         checksums: dict[str, int] = {}
 
@@ -201,16 +221,18 @@ class StoredState(MachineState):
             for name, part in data.content() if data.is_comparable else ():
                 checksums[name] = crc32(part, checksums.get(name, 0))
                 yield part
-            names = sorted(
-                name for name in checksums if not name.startswith(DERIVED)
-            )  # Release 0.7.0 has none.
+            # Derived checksums are left out, because nodes of 0.7.0 do not compute them.
+            names = sorted(name for name in checksums if not name.startswith(DERIVED))
             checksums[NAMES] = crc32("\0".join(names).encode())
             checksums[CONTENT_CODE] = data.content_code
 
         return StateParts((), PlainCapture(parts(), checksums), self._program)
 
     def _prepare(self, index: LogIndex, version: int) -> LogIndex:
-        """Returns the stored index. Raises SnapshotFailed while the node passes entries that the data includes."""
+        """Prepare the machine for a reading of all its data at the entry `index`, and return its stored index.
+
+        Raises SnapshotFailed if the data is newer, as it is while the node passes entries that the data includes.
+        """
         if self.restore_failure is not None:
             raise SnapshotFailed(self.restore_failure)
         self._data.use_version(version)

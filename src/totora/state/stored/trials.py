@@ -23,9 +23,10 @@ _Decide = Callable[[MigrationFailed | None, str | None], bool]
 
 
 class Trials:
-    """The `Migrations` of a stored machine. is_stopped: whether the node stops. Any thread may call it.
+    """The `Migrations` of a stored machine, which the leader tries and undoes.
 
-    is_held: whether a trial must wait, because another member may be about to take over.
+    is_stopped: returns whether the node stops. Any thread may call it.
+    is_held: returns whether a trial must wait, because another member may be about to take over.
     """
 
     def __init__(
@@ -48,7 +49,10 @@ class Trials:
 
 
 class Trial:
-    """One attempt, which runs in the thread of the machine. batch: the entry that would raise the version."""
+    """An attempt to run migrations and undo them, in the thread of the machine.
+
+    batch: the entry that would raise the version.
+    """
 
     def __init__(
         self,
@@ -92,7 +96,7 @@ class Trial:
         self._is_void |= is_replaced or self._is_stopped() or not self._is_wanted()
 
     def _is_abandoned(self) -> bool:
-        """Runs in another thread."""
+        """Whether the outcome of this trial is no longer needed. This is called from another thread."""
         return self._is_void or self._is_stopped()
 
     def _ended(self, failure: str | None) -> None:
