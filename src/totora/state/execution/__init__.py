@@ -12,4 +12,11 @@
 - `waiting`: counts the proposals that the leader has not appended yet, and keeps their retries.
 - `wakeups`: calls a function again, in the next iteration of the event loop or after some time.
 - `work`: a proposal that waits at the leader, with the effects of the calls that are executed so far.
+
+Words:
+
+* A *turn* is the time for which the leader executes the calls of one client, before it serves the next.
+* A *group* has the proposals that are chosen to be executed next. A *job* executes calls of a group.
+* A *part* has the finished calls of a proposal, which are appended as one batch. Its *rest* has the other calls.
+* A *piece* is an entry with a chunk of the data that the leader appends before its calls.
 """

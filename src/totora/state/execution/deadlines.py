@@ -30,12 +30,14 @@ _UNMEASURED: Final = _Durations()
 
 
 def late_after_ns(timeout_ns: int) -> int:
-    """A call with this timeout is late once it has waited so long, whatever was measured."""
+    """Return the waiting time after which a call with this timeout is late, however quick its command is."""
     return max(timeout_ns - ANSWER_NS, timeout_ns * 2 // 3 + 2)
 
 
 class Deadlines:
-    """No call is late in the first half of its time, whatever was measured.
+    """Estimates from the last durations of a command whether a call of it can still be answered in time.
+
+    No call is late in the first half of its timeout, whatever was measured.
 
     latest: the session and the number of the call that was queued last. Refusing it on an estimate would help no other one.
     late_calls: counts the calls that must not begin.
@@ -50,11 +52,11 @@ class Deadlines:
         self._durations[name] = _Durations(self.last_ns(name), duration_ns, now)
 
     def last_ns(self, name: str) -> int:
-        """The duration of the last execution of this command; 0: there was none."""
+        """The duration of the last execution of this command, or 0 if there was none."""
         return self._durations.get(name, _UNMEASURED).last_ns
 
     def is_late(self, proposal: Proposed, position: int, name: str, now: int) -> bool:
-        """Whether the call at this position must not begin now."""
+        """Whether the call at this position of the proposal is too close to its timeout to begin."""
         sequence = proposal.sequence + position
         timeout_ns = next(
             (each for stop, each in proposal.timeouts if sequence < stop), proposal.remaining_ns
@@ -63,6 +65,6 @@ class Deadlines:
         needed_ns = min(ANSWER_NS, waited_ns // 2)
         measured = self._durations.get(name, _UNMEASURED)
         if now - measured.ended_ns < VALID_NS and (proposal.session, sequence) != self.latest:
-            # One slow execution says little about the next.
+            # Take the shorter duration, because one slow execution says little about the next.
             needed_ns += min(measured.former_ns, measured.last_ns)
         return timeout_ns - waited_ns <= min(needed_ns, waited_ns)

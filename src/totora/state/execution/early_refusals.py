@@ -19,12 +19,17 @@ from .wakeups import Wakeups
 from .work import Work
 
 _IN_DOUBT: Final = frozenset((f"{KEYS}.once", ""))
-"""A call with an idempotency key may repeat one that has taken effect, or is running. An empty name may hide such a call."""
+"""The names of the calls that are never refused early.
+
+A call with an idempotency key may repeat one that has taken effect, or is running. An empty name may hide such a call.
+"""
 
 
 class EarlyRefusals:
-    """guard: see `NodeContext`. works: returns all that are not appended.
+    """Watches the waiting proposals, and reports the calls that have become too late to begin.
 
+    guard: calls a function, unless the node has stopped.
+    works: returns all proposals that are not appended.
     report: gets a proposal, and the sequence numbers of its refused calls.
     """
 
@@ -41,7 +46,7 @@ class EarlyRefusals:
         self._wakeups: Final = Wakeups(clock, guard, self._scan)
 
     def add(self, work: Work) -> None:
-        """This proposal has begun to wait."""
+        """Watch a proposal that has begun to wait, if its calls may be refused early."""
         if work.proposal.is_divisible and _IN_DOUBT.isdisjoint(work.names):
             work.look_ns = work.safe_ns
             self._wakeups.within(max(0, work.look_ns - self._clock.now_ns()))
@@ -50,7 +55,9 @@ class EarlyRefusals:
         self._wakeups.cancel_timer()
 
     def _scan(self) -> None:
-        now = self._clock.now_ns()  # Before `Work.begun` is read.
+        # Read the clock before `Work.begun`. A job that raises `begun` afterwards then sees a later time, so it cannot
+        # execute a call that is refused here.
+        now = self._clock.now_ns()
         works = list(self._works())
         for work in works:
             if work.look_ns <= now:
@@ -63,7 +70,7 @@ class EarlyRefusals:
         since_ns, work.look_ns = work.look_ns, FAR_NS
         for calls, timeout_ns in work.timeouts(proposal.sequence + work.begun):
             if now >= proposal.arrived_ns + timeout_ns:
-                continue  # Nobody waits for them.
+                continue  # These calls have timed out, so nobody waits for them.
             late_ns = proposal.arrived_ns + late_after_ns(timeout_ns)
             if late_ns > now:
                 work.look_ns = min(work.look_ns, late_ns)

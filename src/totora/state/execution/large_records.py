@@ -15,7 +15,7 @@ from ...types import LogIndex
 from .pieces import OF_RECORD, is_first_piece
 
 RECORD_BYTES_MAX: Final = 128 << 20
-"""Of the steps of a transaction. Each node holds them in memory until their entry is committed."""
+"""The maximum size of the steps of a transaction. Each node holds them in memory until their entry is committed."""
 
 INCOMPLETE: Final = "the pieces with its statements are incomplete"
 
@@ -25,7 +25,7 @@ _DECODE: Final = msgspec.msgpack.Decoder(StepWithResults).decode
 
 
 class EncodedSteps:
-    """data: each step after its length.
+    """The steps of a record in one buffer, `data`, where each encoded step follows its length.
 
     As objects, small steps would need ten times the memory, and decoding all at once would stop the event loop for seconds.
     """
@@ -63,7 +63,7 @@ class AfterPieces(bytes):
 
 
 def decode_with_steps(payload: bytes) -> tuple[Recorded, Iterable[Step]]:
-    """An entry and its steps, wherever these are. Raises ValueError."""
+    """Decode an entry and its steps, which are in the entry itself or in the pieces before it. Raises ValueError."""
     entry = decode_recorded(payload)
     if entry.steps_checksum is None:  # Any pieces before it are those of an interrupted leader.
         return entry, entry.steps
@@ -73,7 +73,7 @@ def decode_with_steps(payload: bytes) -> tuple[Recorded, Iterable[Step]]:
 
 
 def is_piece_of_record(batch: Batch) -> bool:
-    """An empty piece counts too. It only says that the earlier ones are void."""
+    """Whether a batch is a piece of a SQLite record. An empty piece, which cancels the earlier ones, counts too."""
     if batch.kind != Kind.EFFECTS:
         return False
     piece = next(batch.each_payload())
@@ -83,7 +83,7 @@ def is_piece_of_record(batch: Batch) -> bool:
 class RecordPieces:
     """Collects the pieces of a record for a reader of the log. Any other batch ends them.
 
-    first_index: that of the first piece that it holds; 0: it holds none.
+    first_index: the index of the first piece that it holds, or 0 if it holds none.
     """
 
     def __init__(self) -> None:
@@ -95,7 +95,10 @@ class RecordPieces:
         self._is_complete = False
 
     def add(self, batch: Batch, whole: EncodedSteps | None = None) -> None:
-        """whole: all steps of its record, if the caller has them. They then need no second copy."""
+        """Add the piece in this batch to the current record.
+
+        whole: all steps of the record, if the caller has them. They then need no second copy.
+        """
         piece = batch.only_payload()
         if is_first_piece(piece):  # The leader begins again, or has given up.
             self.clear()
@@ -108,5 +111,5 @@ class RecordPieces:
             self._steps.data.extend(memoryview(piece)[1:])
 
     def join(self, payload: bytes) -> bytes:
-        """The next entry, for `decode_with_steps`."""
+        """Attach the collected steps to the entry that follows their pieces, for `decode_with_steps`."""
         return AfterPieces(payload, self._steps) if self.first_index else payload

@@ -37,7 +37,10 @@ TURN_NS: Final = 10_000_000
 """A client begins no further call after it has used this much time, if another one waits."""
 
 SHORT_TURN_NS: Final = 50_000_000
-"""The same for short commands. Their proposals are large, and each turn costs their sender another message."""
+"""The length of a client's turn if its commands are short.
+
+It exceeds `TURN_NS`, because their proposals are large, and each turn costs their sender another message.
+"""
 
 RESEND_CALL_NS: Final = 2_000
 """A turn is this much longer for each call that its end would make the sender propose again."""
@@ -49,7 +52,10 @@ SILENT_NS: Final = 1_000_000_000
 """A client that has used this much time since its last proposal may be gone."""
 
 UNCONFIRMED_PARTS_MAX: Final = 2
-"""A client leaves room in the session table for so many batches of one proposal."""
+"""A client is paused after this many unconfirmed parts of a proposal.
+
+It leaves room in the session table for only so many batches.
+"""
 
 CONFIRMATION_NS: Final = 250_000_000
 """A live client confirms a part within this time, which covers the commit and a round trip to it."""
@@ -59,12 +65,13 @@ PAUSE_NS: Final = 1_000_000_000
 
 
 class _Client:
-    """It exists only while it has proposals, so nothing is remembered about the others.
+    """The queue and the used time of one client. It exists only while the client has proposals.
 
     works: its proposals that are not in the group, in the order of their arrival.
     due_ns: its turn comes when `CallOrder._share_ns` reaches this.
     turn_ns: the time that it has used since it was chosen.
-    heard_ns: when its last proposal arrived. silent_ns: the time that it has used since.
+    heard_ns: when its last proposal arrived.
+    silent_ns: the time that it has used since.
     served_ns: when its last job ended.
     """
 
@@ -81,16 +88,17 @@ class _Client:
 
     @property
     def must_pause(self) -> bool:
-        """Whether the rest of its first proposal must wait until it proposes that again."""
+        """Whether the rest of the client's first proposal must wait until the client proposes that again."""
         first = self.works[0]
         if self.works[-1].rest.session != first.rest.session:
-            return False  # It has given up that session, and will ask for nothing in it.
+            return False  # The client has given up that session, and will ask for nothing in it.
         if self.silent_ns >= SILENT_NS:
-            return first.unconfirmed_parts > 0  # The response to the last part makes a live client do so.
+            # The response to the last part makes a live client propose the rest again.
+            return first.unconfirmed_parts > 0
         return first.unconfirmed_parts >= UNCONFIRMED_PARTS_MAX
 
     def awaits_confirmation(self, work: Work) -> bool:
-        """Whether the end of its turn would pause it, although the confirmation of its last part may be on its way.
+        """Whether ending the client's turn would pause it, while the confirmation of its last part may be on its way.
 
         The leader would then be idle for two round trips as soon as it has served the others.
         """
@@ -99,14 +107,15 @@ class _Client:
 
 
 class CallOrder:
-    """The proposals that no job has.
+    """A fair queue of the proposals that wait for their execution at the leader.
 
-    The order of each client is kept, also across its sessions, because an entry of a later session ends the earlier ones.
-    That would discard a command whose caller has timed out, and whose retry waits for its result.
+    The order of each client is kept, also across its sessions, because an entry of a later session ends the earlier
+    ones. That would discard a command whose caller has timed out, and whose retry waits for its result.
 
     group_max: the largest number of proposals in a group.
-    ends_group: whether a proposal usually runs alone, as a SQL transaction does. A group takes none after it, because each
-        would only be put back. None: there are no such proposals, and `line` has all clients that wait for a turn.
+    ends_group: whether a proposal usually runs alone, as a SQL transaction does. A group takes none after it, because
+        each would only be put back. It is None without such proposals, and `line` then has all clients that wait for a
+        turn.
     line: a heap of the clients that wait for a turn, by `due_ns` and then by the arrival of their first proposals.
         Other modules only ask if it is empty.
     size: the number of proposals.
@@ -161,7 +170,7 @@ class CallOrder:
     def take_group(self) -> deque[Work]:
         """Take the proposals to execute next, client by client. Call `end_group` before the next group.
 
-        Empty: there is no group, because the core would not append the next proposal, or there is none. Call `take_next`.
+        The result is empty if the core would not append the next proposal, or there is none. Call `take_next` then.
         """
         group = deque[Work]()
         self._take_in_turn(group, {})
@@ -188,7 +197,7 @@ class CallOrder:
         while line := self._overdue or self.line:
             client = line[0][-1]
             if group and client.due_ns > self._share_ns + TURN_NS:
-                break  # It has had more than its share, so clients that arrive meanwhile go before it.
+                break  # This client has had more than its share, so clients that arrive meanwhile go before it.
             size_before = len(group)
             self._take_from(client, group, next_sequences)
             if len(group) == size_before:
@@ -206,15 +215,18 @@ class CallOrder:
         while works and len(group) < self._group_max and not self._is_group_ended:
             proposal = works[0].rest
             if group and proposal.condition is not None:
-                return  # Its condition is about the end of the log, which the group will move.
+                return  # The proposal's condition is about the end of the log, which the group will move.
             if not is_new(self._raft, proposal, next_sequences):
-                return  # The core's response to it may depend on the group.
+                return  # The core would not simply append this proposal, and its response may depend on the group.
             group.append(works.popleft())
             self._is_group_ended = self._ends_group is not None and self._ends_group(group[-1])
             next_sequences[proposal.session] = proposal.sequence + proposal.count
 
     def take_next(self) -> Work | None:
-        """Take the proposal before which `take_group` has stopped. None: those of the next client have left early."""
+        """Take the proposal before which `take_group` has stopped.
+
+        Returns None if the next client has no proposals left, for example after `take_early`.
+        """
         line = self._overdue or self.line
         client = line[0][-1]
         if client.works:
@@ -225,23 +237,25 @@ class CallOrder:
         return None
 
     def put_back(self, works: Sequence[Work]) -> None:
-        """These proposals of the group wait for another one. They stay before the later ones of their clients."""
+        """Return these proposals of the group to the queue, before the later ones of their clients."""
         for work in reversed(works):
             work.end_turn()
             self._clients[work.client].works.appendleft(work)
         self.size += len(works)
 
     def end_group(self) -> list[Work]:
-        """All proposals of the group are finished, or put back.
+        """End the turns of the group's clients, once all its proposals are finished or put back.
 
-        Returns those of clients that may be gone. They must be refused, so that a live client proposes them again.
+        Returns the proposals of clients that may be gone. They must be refused, so that a live client proposes them
+        again.
         """
         returned: list[Work] = []
         for client in self._chosen:
             if not client.works:
                 del self._clients[client.id]
             elif any(work.awaits_failure for work in client.works):
-                # Its turn goes on until the error is appended. If the call were proposed again, it would hang again.
+                # The client's turn goes on until the error of its timed-out call is appended. If that call were
+                # proposed again, it would hang again.
                 self._line_up(client)
             elif client.must_pause:
                 self._end_turn(client)
@@ -266,10 +280,10 @@ class CallOrder:
     # -- turns
 
     def charge(self, id: int, duration_ns: int, now: int) -> None:
-        """The leader has spent this time on calls of a client."""
+        """Charge a client for the time that the leader has spent on its calls."""
         client = self._clients.get(id)
         if client is None:
-            return  # Its last call was appended before the event loop learned of the end of the job.
+            return  # The client's last call was appended before the event loop learned of the end of the job.
         client.turn_ns += duration_ns
         client.served_ns = now
         # A proposal that has arrived during a call shows that the client has outlived that part of the call.
@@ -277,7 +291,10 @@ class CallOrder:
         self._share_ns += duration_ns // len(self._clients)
 
     def charge_all(self, id: int, duration_ns: int, now: int) -> None:
-        """The leader has kept a transaction of this client open. That changes nobody's place, so writers keep their order."""
+        """Account for the time for which the leader has kept a transaction of this client open.
+
+        That changes nobody's place in the line, so writers keep their order.
+        """
         self.charge(id, 0, now)
         self._share_ns += duration_ns
 
@@ -299,13 +316,13 @@ class CallOrder:
     def _do_others_wait(self, client: _Client, group: Sequence[Work]) -> bool:
         if self.has_line or group[-1].client != client.id:
             return True
-        # Those whose turn in this group is over get in line only at its end.
+        # Clients whose turn in this group is over get in line only at its end.
         return any(other.works for other in self._chosen if other is not client)
 
     # -- clients that may be gone
 
     def heard(self, id: int, now: int) -> None:
-        """A proposal of this client has arrived, perhaps a retry."""
+        """Note that a client is alive, because a proposal or a retry of it has arrived."""
         client = self._clients.get(id)
         if client is not None:
             client.heard_ns = now
@@ -343,7 +360,7 @@ class CallOrder:
         return taken
 
     def take_all(self) -> list[Work]:
-        """There must be no group."""
+        """Remove and return all proposals. No group may be in progress."""
         works = list(self.queued())
         self._clients.clear()
         self.line.clear()

@@ -25,7 +25,7 @@ from .releases import Releases
 
 INTERFACES_MAX: Final = 64
 MATCHES_MAX: Final = 256
-"""The sizes of the caches."""
+"""How many decoded interfaces of other releases, and how many comparisons of their calls, are cached."""
 
 Route: TypeAlias = Callable[[list[NodeId]], bool]
 """Gets the peers that understand a call, and returns whether one of them will serve it."""
@@ -44,7 +44,10 @@ class CallConverter:
         self.decoded: Final = lru_cache(INTERFACES_MAX)(Interface.decode)
 
     def interface_of(self, described: bytes) -> Interface | None:
-        """That of a client; None: it has this release, perhaps without some objects. Raises ProtocolError."""
+        """Decode the interface that a client has described. Raises ProtocolError.
+
+        Returns None if the client has this release, perhaps without some objects.
+        """
         own = self._releases.own
         theirs = self.decoded(described) if described else own
         self._releases.on_values(theirs.values)
@@ -54,7 +57,10 @@ class CallConverter:
     def understood(
         self, name: str, call: bytes, caller: Interface, route: Route, remaining_ns: int
     ) -> tuple[bytes, CallMatch]:
-        """Raises Unavailable if another node will serve the call, and InvalidRequest if none can."""
+        """Convert a call of another release to the form of this one, and return it with its `CallMatch`.
+
+        Raises Unavailable if another node will serve the call, and InvalidRequest if none can.
+        """
         here = self._read_by(self._releases.own, name, call, caller)
         if not isinstance(here, Mismatch):
             return here
@@ -86,13 +92,18 @@ class CallConverter:
 
 
 class QueryAdmission:
-    """The `Admitting` of a machine whose interface has only queries, because marks cover each edit of its commands."""
+    """The `Admitting` of a machine that converts only queries, because each edit of its commands needs a
+    new version.
+    """
 
     def __init__(self, raft: State, releases: Releases) -> None:
         self._converter: Final = CallConverter(raft, releases, lru_cache(MATCHES_MAX)(CallMatch))
 
     def interface_of(self, hello: Hello, described: bytes) -> Interface | None:
-        """A client of release 0.8.0 describes nothing, so its arguments are read by position."""
+        """Return the interface of a client with another release, or None.
+
+        A client of release 0.8.0 describes nothing, so its arguments are read by position.
+        """
         return self._converter.interface_of(described)
 
     def query(
@@ -129,7 +140,7 @@ def answer_with(name: str, convert: Matching, respond: Callable[[object], None],
 
 
 def name_of(call: bytes) -> str:
-    """Empty: it is no call of a method."""
+    """Return the name of the method in an encoded call, or "" if it is no call of a method."""
     try:
         return name_of_call(call)
     except (ValueError, RecursionError):

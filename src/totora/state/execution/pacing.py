@@ -16,7 +16,7 @@ from .pieces import is_last_piece
 
 PIECE_BYTES: Final = 256 << 10
 STEP_BYTES: Final = 1 << 20
-"""So much is appended in one turn of the event loop."""
+"""The size of the pieces that are appended in one iteration of the event loop."""
 
 UNCOMMITTED_BYTES: Final = 8 << 20
 """Further pieces wait while this much is not committed, so that heartbeats and other writes wait for little."""
@@ -27,9 +27,10 @@ def piece_bytes_for(settings: Settings) -> int:
 
 
 class Pieces:
-    """The pieces of one set of effects, on their way into the log. all_pieces: gives them from the first one.
+    """The pieces of one set of effects, on their way into the log.
 
-    after: the last one in the log, which the caller sets; 0: there is none.
+    all_pieces: returns an iterator that begins with the first piece.
+    after: the index of the last piece in the log, or 0 if there is none. The caller sets it.
     """
 
     def __init__(self, engine: Engine, settings: Settings, all_pieces: Callable[[], Iterator[bytes]]) -> None:
@@ -48,7 +49,10 @@ class Pieces:
         return leader.uncommitted_bytes > self._settings.threshold(UNCOMMITTED_BYTES)
 
     def take(self) -> list[bytes]:
-        """Those for this turn. They begin again if another entry has come in between, such as a change of the members."""
+        """Return the pieces to append in this iteration of the event loop.
+
+        They begin again with the first if another entry has come in between, such as a change of the members.
+        """
         if self._rest is None or not self.after or not can_continue(self._state, self.after):
             self._rest = self._all()
             self.after = 0

@@ -9,14 +9,14 @@ FIRST_PIECE: Final = 1
 LAST_PIECE: Final = 2
 
 OF_RANGES: Final = 4
-"""The pieces hold row ranges of replicated objects, and not the effects of calls."""
+"""The flag of pieces that hold row ranges of replicated objects, and not the effects of calls."""
 
 OF_RECORD: Final = 8
-"""They hold the steps of a SQLite record (`large_records`)."""
+"""The flag of pieces that hold the steps of a SQLite record (`large_records`)."""
 
 
 def split(data: bytes | bytearray, piece_bytes: int, flags: int = 0) -> Iterator[bytes]:
-    """Each piece has at most `piece_bytes`, and these further flags."""
+    """Split data into pieces of at most `piece_bytes`. The first byte of each marks its position, and has `flags`."""
     whole = memoryview(data)
     step = piece_bytes - 1
     for start in range(0, len(whole), step):
@@ -25,7 +25,7 @@ def split(data: bytes | bytearray, piece_bytes: int, flags: int = 0) -> Iterator
 
 
 def is_first_piece(piece: bytes) -> bool:
-    """An empty piece counts too, because nothing before it matters."""
+    """Whether a piece begins new data. An empty piece does too, because nothing before it matters."""
     return not piece or bool(piece[0] & FIRST_PIECE)
 
 

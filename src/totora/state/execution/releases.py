@@ -27,16 +27,20 @@ START_NS: Final = 3 * SECOND_NS
 PAUSE_MIN_NS: Final = 10 * SECOND_NS
 PAUSE_MAX_NS: Final = 300 * SECOND_NS
 ATTEMPTS_FREE: Final = 3
-"""A member that has been made leader, or has failed as one, this often waits for its next turn. The pause doubles each time."""
+"""How often a member may be made leader, or fail as one, before it must pause. The pause then doubles each time."""
 
 RETRY_TIMEOUTS_MAX: Final = 16
-"""A failed transfer stops all writes for an election timeout. So the time between attempts doubles, up to this many of those."""
+"""The longest time between attempts to transfer the leadership, in election timeouts.
+
+The time doubles up to this, because each failed transfer stops all writes for an election timeout.
+"""
 
 
 class Releases:
     """The interfaces of the connected peers. Only those that differ from this one are ever sent.
 
-    digests: from their handshakes; 0: release 0.5.0 or earlier, which cannot check a call.
+    digests: the digests of their interfaces, from the handshakes. It is 0 for release 0.5.0 or earlier, which cannot
+        check a call.
     others: the interfaces that differ from `own`.
     on_values: gets the `Interface.values` of each other release of a peer or client.
     """
@@ -105,7 +109,7 @@ class Releases:
         return self._successor is not None
 
     def hand_over(self, peers: list[NodeId]) -> bool:
-        """Let one of these peers lead in place of this node. False: none of them may lead now."""
+        """Let one of these peers lead in place of this node. Returns False if none of them may lead now."""
         leader, now = self._raft.role, self._clock.now_ns()
         if not isinstance(leader, Leader):
             return True

@@ -12,7 +12,10 @@ from ...types import NodeId, TimeUsed
 from .work import Spent, Work
 
 PERIOD_NS: Final = 30_000_000_000
-"""The present period and the previous one count, so the figures cover between half a minute and a minute."""
+"""The length of a period for which the leader's time is added up.
+
+The present period and the previous one count, so the figures cover between half a minute and a minute.
+"""
 
 CLIENTS_MAX: Final = 4_096
 """When a period has more clients, it forgets the half with the least time."""
@@ -21,7 +24,11 @@ SHOWN_MAX: Final = 5
 
 
 class _Period:
-    """clients, commands: nanoseconds. names: of those clients. The program limits the number of commands."""
+    """The leader's time in one period.
+
+    clients, commands: the nanoseconds that each has used. The program limits the number of commands.
+    names: the names of the clients.
+    """
 
     def __init__(self) -> None:
         self.clients = Counter[int]()
@@ -36,12 +43,15 @@ class _Period:
 
 
 class Usage:
-    """Only the event loop changes it. Any thread may ask it."""
+    """Adds up the leader's time by client and by command.
+
+    Only the event loop changes it, but any thread may read it.
+    """
 
     def __init__(self, node: NodeId) -> None:
         self._node: Final = node
         self._periods: dict[int, _Period] = {}
-        """By their numbers."""
+        """The recent periods, by the time divided by `PERIOD_NS`."""
 
     def add(self, spent: Spent, now: int) -> None:
         number = now // PERIOD_NS

@@ -14,28 +14,42 @@ from .work import Part, Work
 
 WAITING_MAX: Final = 65_536
 WAITING_BYTES_MAX: Final = 64 << 20
-"""Further proposals are refused as overloaded. A client that has none gets twice the room, so that others cannot keep it out."""
+"""The limits for the number and size of waiting proposals, beyond which further ones are refused as overloaded.
+
+They are doubled for a client that has none waiting, so that others cannot keep it out.
+"""
 
 REPORT_NS: Final = 250_000_000
 """At this interval, clients whose calls wait learn that the leader is executing. Otherwise they would leave their node."""
 
 RETRIES_MAX: Final = 4
-"""So many retries of a proposal get a response. Its sender only waits for the latest one."""
+"""How many of the latest retries of a proposal get a response. Its sender only waits for the last one."""
 
 PART_NS: Final = 50_000_000
 PART_CALL_NS: Final = 100_000
-"""Finished calls wait this long for the others of their proposal, plus the second time for each of those. Their sender
-must propose the rest again, which is not worth it for short commands."""
+"""Finished calls wait for the others of their proposal for `PART_NS`, plus this time for each unappended call.
+
+If they are appended alone, their sender must propose the rest again, which is not worth it for short commands.
+"""
 
 PART_NS_MAX: Final = 600_000_000
-"""The sender then proposes the rest before it counts as silent (`order.SILENT_NS`), which would make the leader wait for it."""
+"""The longest time that finished calls wait for the others of their proposal.
+
+The sender then proposes the rest before it counts as silent (`order.SILENT_NS`), which would make the leader
+wait for it.
+"""
 
 ABSENT_NS: Final = 1_000_000_000
-"""They wait this much longer if the sender has not asked for them, because the session table keeps few batches for it."""
+"""How much longer finished calls wait if their sender has not confirmed the previous part of the proposal.
+
+The session table keeps only a few batches for each sender.
+"""
 
 
 class Waiting:
-    """A proposal is in the `CallOrder`, then in a group, and then in `parts`. It counts until `forget`.
+    """Counts the proposals that wait at the leader, and keeps their retries.
+
+    A proposal is in the `CallOrder`, then in a group, and then in `parts`. It counts until `forget`.
 
     A retry is a proposal that its sender has sent again, with the same session and sequence number.
 
@@ -51,7 +65,7 @@ class Waiting:
         self._size_bytes = 0
         self._calls_by_client: Final[dict[int, int]] = {}
         self._retries: Final[dict[tuple[int, int], tuple[Proposed, ...]]] = {}
-        """Of each proposal, by its session and its first sequence number."""
+        """The retries of each waiting proposal, by its session and its first sequence number."""
         self._unasked: Final[dict[tuple[int, int], Work]] = {}
         """The divided proposals whose sender has not proposed the rest again, by the numbers of that rest."""
 
@@ -64,7 +78,7 @@ class Waiting:
         return (proposal.session, proposal.sequence) in self._retries
 
     def unappended(self, group: Iterable[Work]) -> list[Proposed]:
-        """All proposals. Those of each client are in the order in which they will be appended."""
+        """Return all waiting proposals. Those of each client are in the order in which they will be appended."""
         finished = [part.proposal for part in self.parts]
         return finished + [work.rest for work in (*group, *self._order.queued())]
 
@@ -105,7 +119,7 @@ class Waiting:
             self._order.resume(work.client)
 
     def forget(self, proposal: Proposed) -> tuple[Proposed, ...]:
-        """The proposal is appended or refused. Returns its retries, which still need a response."""
+        """Stop counting a proposal that is appended or refused. Returns its retries, which still need a response."""
         key = proposal.session, proposal.sequence
         retries = self._retries.pop(key, ())
         if key in self._unasked:
@@ -125,9 +139,10 @@ class Waiting:
             self.parts.append(Part(work.rest, work.items[work.appended :]))
 
     def divide(self, work: Work, running_ns: int, *, at_once: bool) -> None:
-        """Move the finished calls of a proposal to `parts`, if they have waited long enough. A job may finish more meanwhile.
+        """Move the finished calls of a proposal to `parts`, if they have waited long enough. A job may finish more
+        meanwhile.
 
-        running_ns: the age of that job; 0: none runs.
+        running_ns: the age of that job, or 0 if none runs.
         """
         executed = len(work.items)
         if not work.can_divide(executed):
@@ -146,7 +161,7 @@ class Waiting:
         return now >= work.divide_ns + (ABSENT_NS if work.unconfirmed_parts else 0)
 
     def forget_parts(self) -> list[Proposed]:
-        """The parts are appended or refused. Returns their retries."""
+        """Stop counting `parts`, which are appended or refused. Returns their retries."""
         retries: list[Proposed] = []
         for part in self.parts:
             retries += self.forget(part.proposal)
@@ -162,5 +177,5 @@ class Waiting:
         return self.forget_all(proposals)
 
     def forget_all(self, proposals: Iterable[Proposed]) -> list[Proposed]:
-        """Returns each of them, followed by its retries."""
+        """Stop counting these proposals. Returns each of them, followed by its retries."""
         return [each for proposal in proposals for each in (proposal, *self.forget(proposal))]

@@ -15,9 +15,10 @@ class _Alarm(NamedTuple):
 
 
 class Wakeups:
-    """At most one call of each kind is pending. guard: see `NodeContext`.
+    """Schedules calls of one function. At most one from `soon` and one from `within` are pending.
 
-    is_soon: the function will be called in the next iteration.
+    guard: calls a function, unless the node has stopped.
+    is_soon: the function will be called in the next iteration of the event loop.
     """
 
     def __init__(self, clock: Clock, guard: Callable[..., None], function: Callable[[], None]) -> None:

@@ -17,7 +17,10 @@ from ...types import FAR_NS
 
 
 class Failure(NamedTuple):
-    """The error that a call gets instead of another execution. timer: the one that it has executed; 0: none."""
+    """The error that a call gets instead of another execution.
+
+    timer: the timer that the call has executed, or 0.
+    """
 
     error: Exception
     timer: int = 0
@@ -31,7 +34,10 @@ class Part(Struct):
 
 
 class Spent(Struct):
-    """The time that a job has spent on successive calls of one proposal. command: empty if no code of the user has run."""
+    """The time that a job has spent on successive calls of one proposal.
+
+    command: empty if no code of the user has run.
+    """
 
     work: Work
     command: str
@@ -39,23 +45,26 @@ class Spent(Struct):
 
 
 class Work:
-    """The position of a call is its index in `calls`. The calls before position `len(items)` are executed.
+    """A proposal that waits at the leader, and how far its calls are executed and appended.
+
+    The position of a call is its index in `calls`. The calls before position `len(items)` are executed.
 
     client: identifies the sender across its sessions.
-    names: those of its commands. A damaged call has an empty one.
+    names: the names of its commands. A damaged call has an empty one.
     items: the encoded effects of its first calls. A job appends to this list, perhaps in its thread.
     failures: by position, the calls that have hit the time limit, and must not be executed again.
     appended: the number of calls that have left in a `Part`.
     rest: a proposal of the other calls. It is `proposal` itself unless that was divided.
     unconfirmed_parts: the number of parts that have left since its sender last proposed `rest`.
     divided_ns: when the last part has left. If a job was running, when that began, so a long job extends no turn.
-    turn_start: the position at which its present or next turn begins. began_ns: when the execution of that call began.
+    turn_start: the position at which its present or next turn begins.
+    began_ns: when the execution of that call began.
     must_end: its turn is over, but it cannot be divided. It then fires no further timer.
-    divide_ns: when the finished calls stop waiting for the others; 0: none waits.
+    divide_ns: when the finished calls stop waiting for the others, or 0 if none waits.
     safe_ns: none of its calls is late before this time, see `Deadlines`.
     look_ns: when `EarlyRefusals` looks at it next.
-    begun: only the calls before this position may have run here. A job raises it before it reads the clock to check a deadline.
-        So it finds each call late that `EarlyRefusals` has refused, without a lock.
+    begun: only the calls before this position may have run here. A job raises it before it reads the clock to check a
+        deadline. So it finds each call late that `EarlyRefusals` has refused, without a lock.
     """
 
     __slots__ = (
@@ -112,7 +121,7 @@ class Work:
         return bool(self.failures) and max(self.failures) >= len(self.items)
 
     def timeouts(self, start: int) -> Iterator[tuple[range, int]]:
-        """The sequence numbers from this one on, grouped by their timeouts. These count from the proposal's arrival."""
+        """Yield the sequence numbers from `start` on in ranges, each with its timeout since the proposal's arrival."""
         proposal = self.proposal
         end = proposal.sequence + proposal.count
         for stop, timeout_ns in (*proposal.timeouts, (end, proposal.remaining_ns)):
@@ -125,13 +134,16 @@ class Work:
         return self.proposal.is_divisible and self.appended < stop < len(self.calls)
 
     def end_turn(self) -> None:
-        """The calls that are not appended will be executed in another turn, even if they have effects now."""
+        """Discard the effects of the calls that are not appended, so that they are executed again in another turn."""
         self.items = self.items[: self.appended]  # A new list, which an abandoned job cannot add to.
         self.turn_start = self.appended
         self.must_end = False
 
     def divide(self, stop: int, divided_ns: int) -> Part:
-        """Take the calls before this position. They get the response, so the rest has no sender until it is proposed again."""
+        """Split off the calls before the position `stop` as a `Part`.
+
+        They get the response to the proposal, so the rest has no sender until it is proposed again.
+        """
         start = self.appended
         first = replace(self.rest, count=stop - start, body=join_payloads(self.calls[start:stop]))
         others = self.calls[stop:]
