@@ -14,10 +14,10 @@ from typing import Any, Final, TypeVar, overload
 from zlib import crc32
 
 BUCKETS: Final = 4_096
-"""With ten million keys a bucket is copied in about 50 us."""
+"""The number of buckets of a mapping. With ten million keys, a bucket is copied in about 50 us."""
 
 FROZEN_COUNT: Final = ContextVar("frozen_count", default=0)
-"""Rises with each call of `frozen`. So a node can tell whether a `snapshot` has used it."""
+"""The number of calls of `Buckets.frozen`, by which a node can tell whether a machine's `snapshot` has used it."""
 
 V = TypeVar("V")
 D = TypeVar("D")
@@ -119,6 +119,6 @@ class Buckets(MutableMapping[str, V]):
 
 def _each(buckets: list[dict[str, V]]) -> Iterator[dict[str, V]]:
     while buckets:
-        bucket = buckets.pop()  # Frees the memory of each bucket after its use.
+        bucket = buckets.pop()  # Popping frees the memory of each bucket after its use.
         if bucket:
             yield bucket

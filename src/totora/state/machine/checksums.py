@@ -16,15 +16,18 @@ from ...schema.type_info import RecordInfo, children, class_of, types_in
 OF_ROW: Final = "@row"
 
 OF_ROWS: Final = "@rows"
-"""The names of the checksums of bytes end with this, for an attribute and for a table (`equal_rows`)."""
+"""The suffixes of the names of checksums that cover the bytes of an attribute and of a table (`equal_rows`)."""
 
 _MASK: Final = 0xFFFF_FFFF
 
 STRICT: Final = "~"
-"""The names of strict checksums begin with this. So they come last, and are cut off first."""
+"""The prefix of the names of strict checksums, which may differ even between correct replicas.
+
+It sorts last, so these checksums are cut off first if an entry has no room for all.
+"""
 
 DERIVED: Final = f"{STRICT}\0"
-"""The names of values that a database computes from others begin with this. A restore computes them again."""
+"""The prefix of the checksums of values that a database computes from others. A restore computes them again."""
 
 _ENCODE: Final = msgspec.msgpack.Encoder(enc_hook=as_text).encode
 
@@ -44,7 +47,10 @@ class Checksums(dict[str, int]):
 def differing(
     theirs: Mapping[Any, int], mine: Mapping[str, int], key: Callable[[str], object] = str
 ) -> list[str]:
-    """The names that both have, with different checksums. key: gives the key of a name in `theirs`."""
+    """Return the names for which both sides have a checksum, but not the same one.
+
+    key: converts a name to its key in `theirs`.
+    """
     names = {name for name, checksum in mine.items() if theirs.get(key(name), checksum) != checksum}
     former = mine.former if isinstance(mine, Checksums) else {}
     # A total covers the same values only if neither side has a field that the other lacks.
@@ -59,7 +65,7 @@ def differing(
 
 
 def shown(name: str) -> str:
-    """The name of a checksum in a message."""
+    """Return the name of a checksum as messages show it, without its internal prefix and suffix."""
     return name.removeprefix(STRICT).removesuffix(OF_ROWS).removesuffix(OF_ROW)
 
 
@@ -89,7 +95,10 @@ def hides_fields(result: Any) -> bool:
 
 
 def _types_in_result(hint: Any) -> list[mi.Type]:
-    """A node only encodes results. So their type may be one that cannot be decoded, such as a union of two models."""
+    """Return the types that occur in the annotation of a result.
+
+    A node only encodes results, so this also accepts a type that cannot be decoded, such as a union of two models.
+    """
     return types_in(hint) or [info for inner in get_args(hint) for info in _types_in_result(inner)]
 
 

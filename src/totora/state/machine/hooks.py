@@ -24,7 +24,9 @@ _ITERATED: Final = ("query", "snapshot")
 
 
 def require_runnable_hooks(machine: object) -> None:
-    """Raises ConfigurationError if a node would call a method of this state machine, and its body would certainly not run.
+    """Check that the methods which a node calls on this state machine will run their bodies.
+
+    Raises ConfigurationError for one that certainly would not, such as an `async def`.
 
     It only warns about a method that the program may use in another way. A stored machine has other hooks, which
     `state.stored.hooks` lists.
@@ -39,7 +41,10 @@ def require_runnable_hooks(machine: object) -> None:
 
 
 def require_runnable(machine: object, name: str, *, is_iterated: bool = False) -> None:
-    """The same for one method. is_iterated: it may be a generator."""
+    """Check that a call of the machine's method `name` runs its body, or raise ConfigurationError.
+
+    is_iterated: the node iterates over the result, so the method may be a generator.
+    """
     require = require_synchronous if is_iterated else require_immediate
     require(f"{type(machine).__name__}.{name}", getattr(machine, name))
 
@@ -50,7 +55,10 @@ def _methods_of(protocol: type) -> list[str]:
 
 
 def _warn_if_partial(machine: object, names: list[str]) -> None:
-    """A node calls the methods of a protocol only if all exist. One that is set to None was left out on purpose."""
+    """Warn if the machine has only some methods of a protocol, because a node calls them only if all exist.
+
+    A method that is set to None was left out on purpose.
+    """
     optional = [name for name in names if name not in _methods_of(StateMachine)]
     present = [name for name in optional if callable(getattr(machine, name, None))]
     missing = [name for name in optional if not hasattr(machine, name)]
@@ -73,17 +81,20 @@ def run_query(machine: Any, query: object) -> object:
 
 
 def run_snapshot(machine: Any) -> Any:
-    """Call `snapshot` of a state machine. Raises the same errors."""
+    """Call `snapshot` of a state machine. Raises its errors, and ConfigurationError if it returns a coroutine."""
     return _finished(machine, "snapshot", machine.snapshot())
 
 
 def begin_snapshot(machine: Any) -> Iterator[bytes]:
-    """Like `run_snapshot`, with `checked_parts`."""
+    """Call `snapshot` of a state machine, and return an iterator that checks that each part consists of bytes."""
     return checked_parts(machine, run_snapshot(machine))
 
 
 def checked_parts(machine: object, parts: Any) -> Iterator[bytes]:
-    """The result of `snapshot`. Raises ConfigurationError, now or at a part, unless it consists of bytes."""
+    """Iterate over the parts that the machine's `snapshot` has returned.
+
+    Raises ConfigurationError, at once or during the iteration, unless they are an iterable of bytes.
+    """
     try:
         iterator = iter(parts)
     except TypeError:
@@ -111,17 +122,17 @@ def _no_parts(machine: object, found: str) -> ConfigurationError:
 
 
 def _without_buffer(part: object) -> object:
-    """A command, or the next part, may change a buffer."""
+    """Copy a part that is a mutable buffer, because a command or the next part may change it."""
     return bytes(part) if isinstance(part, bytearray | memoryview) else part
 
 
 def _finished(machine: object, name: str, result: object) -> object:
-    """The result of one of the methods that may be generators."""
+    """Return the result of `query` or `snapshot`, after running the method to its end if it is a generator."""
     if not isinstance(result, GeneratorType):
         require_finished(f"{type(machine).__name__}.{name}", result)
         return result
     items = cast("Iterator[object]", result)
     if may_be_generator(getattr(machine, name)):
-        # Its body has not even begun, so each of its items would belong to a later state.
+        # The body of a generator has not even begun. If its items were read later, they would belong to a later state.
         return iter(list(map(_without_buffer, items) if name == "snapshot" else items))
     return items  # The method has run, and has returned the generator of another function.

@@ -34,7 +34,7 @@ def is_listed(given: object) -> TypeGuard[Listed]:
 
 
 def as_list(objects: Iterable[Listed]) -> list[Listed]:
-    """Raises ConfigurationError for a single object or a custom state machine."""
+    """Return `objects` as a list. Raises ConfigurationError for a single object or a custom state machine."""
     if is_listed(objects):
         raise ConfigurationError(f"{objects!r} is one object: pass a list of objects, objects=[...]")
     _refuse_state_machine(objects)
@@ -42,12 +42,15 @@ def as_list(objects: Iterable[Listed]) -> list[Listed]:
 
 
 def plugin_of(objects: Sequence[Listed]) -> Plugin | None:
-    """None: the list contains no replicated object. Raises the errors of `flattened`."""
+    """Return the plug-in of the replicated objects in a list, or None if there are none.
+
+    Raises the errors of `flattened`.
+    """
     return next((each.__totora_plugin__ for each in flattened(objects) if is_replica(each)), None)
 
 
 def required_plugin(objects: Sequence[Listed]) -> Plugin:
-    """Like `plugin_of`, but raises ConfigurationError if the list contains no replicated object."""
+    """Return the plug-in of the replicated objects in a list. Raises ConfigurationError if there are none."""
     plugin = plugin_of(objects)
     if plugin is None:
         raise ConfigurationError(NOTHING_TO_REPLICATE)

@@ -8,13 +8,16 @@ NO_DEFAULT: Final = object()
 
 
 class StandIn:
-    """A descriptor that totora has put in place of a member. declared: that member, or `NO_DEFAULT`."""
+    """A descriptor that totora has put in place of a member.
+
+    declared: that member, or `NO_DEFAULT`.
+    """
 
     declared: Any
 
 
 def declared_members(kind: type) -> dict[str, Any]:
-    """The members of a class as its author wrote them, whether or not it has got its columns yet."""
+    """Return the members of a class as its author wrote them, even if totora has replaced some by a `StandIn`."""
     members = {
         name: each.declared if issubclass(type(each), StandIn) else each for name, each in vars(kind).items()
     }

@@ -28,18 +28,25 @@ from ...schema.hints import custom_types, refused, unsupported
 from ...schema.schema_reader import schema_of, with_remedy
 
 _AS_MESSAGEPACK: Final[dict[type, Any]] = {str: Annotated[str, "packed"], bytes: Annotated[bytes, "packed"]}
-"""The codec sends only the bare types without MessagePack."""
+"""The annotations that make the codec encode `str` and `bytes` as MessagePack, which it omits for the bare types."""
 
 
 class Annotation(NamedTuple):
-    """hint: Any if there is none, or it cannot be resolved. problem: why it cannot be resolved."""
+    """The resolved annotation of a parameter or a result.
+
+    hint: the type, or Any if the annotation is missing or cannot be resolved.
+    problem: why it cannot be resolved.
+    """
 
     hint: Any = Any
     problem: str | None = None
 
 
 class MachineAnnotations(NamedTuple):
-    """name: that of the class."""
+    """The annotations of the argument and the result of a machine's `apply` and `query`.
+
+    name: the name of the machine's class.
+    """
 
     name: str
     command: Annotation
@@ -49,7 +56,11 @@ class MachineAnnotations(NamedTuple):
 
     @property
     def query_type(self) -> Any:
-        """Up to 0.7.0, an unresolved result made it Any. The nodes and clients of such programs must keep working."""
+        """The type with which queries are encoded and decoded.
+
+        Releases up to 0.7.0 use Any if the result type of `query` cannot be resolved. In that case the type must have
+        the same encoding as Any, so that the nodes and clients of such programs keep working.
+        """
         hint = self.query.hint
         if self.answer.problem is None:
             return hint
@@ -58,7 +69,9 @@ class MachineAnnotations(NamedTuple):
         return hint if _encoding_problem(hint) is None else Any  # A client refuses an unusable type.
 
     def warn_of_unusable(self, *, has_entry_type: bool) -> None:
-        """They are no errors, because a node needs none of these types for its own callers.
+        """Warn about each annotation that cannot be used to encode or decode its values.
+
+        These are no errors, because a node needs none of these types for its own callers.
 
         The type of the commands is required, unless `entry_type` replaces it, so the codec refuses its other problems.
         """
@@ -81,7 +94,7 @@ class MachineAnnotations(NamedTuple):
 
 
 def annotations_of(method: Any) -> dict[str, Annotation]:
-    """Those of the parameters and of "return". One that cannot be resolved does not affect the others."""
+    """Resolve the annotations of a method's parameters and of "return". A failure of one does not affect the others."""
     with suppress(AttributeError, NameError, SyntaxError, TypeError):
         return {name: Annotation(hint) for name, hint in get_type_hints(method, include_extras=True).items()}
     scope = getattr(inspect.unwrap(method), "__globals__", {})
@@ -89,7 +102,8 @@ def annotations_of(method: Any) -> dict[str, Annotation]:
 
 
 def _as_written(method: Any) -> dict[str, Any]:
-    if sys.version_info >= (3, 14) and callable(method):  # Reading the attribute would resolve all of them.
+    # Reading `__annotations__` would resolve all annotations at once, and fail if one of them does.
+    if sys.version_info >= (3, 14) and callable(method):
         import annotationlib
 
         return annotationlib.get_annotations(method, format=annotationlib.Format.FORWARDREF)
@@ -107,7 +121,7 @@ def _resolved(written: Any, scope: dict[str, Any]) -> Annotation:
 
 
 def _query_problem(hint: Any) -> str | None:
-    if hint in (object, Never, NoReturn):  # They name no class that a value could lose.
+    if hint in (object, Never, NoReturn):  # These hints name no class that a value could lose.
         return None
     return _encoding_problem(hint) or _variable_problem(hint)
 
@@ -132,7 +146,10 @@ def _result_problem(hint: Any) -> str | None:
 
 
 def _protocols_with_items(hint: Any) -> list[Any]:
-    """msgspec does not look at the item type of a protocol such as `Iterable`, so only scalars keep theirs."""
+    """Return the protocols in an annotation whose items would lose their type when they are decoded.
+
+    msgspec does not look at the item type of a protocol such as `Iterable`, so only scalars keep theirs.
+    """
     protocols = [get_origin(kind) or kind for kind in custom_types(hint)]
     return [
         part

@@ -10,7 +10,10 @@ from ...errors import ConfigurationError
     "totora.machines.classes.migrations:MigrationFailed", "totora.machines.migrations:MigrationFailed"
 )
 class MigrationFailed(ConfigurationError):
-    """what: names the object, the method and its error."""
+    """A migration has failed, so its version has not come into force.
+
+    what: a text that names the object, the method and its error.
+    """
 
     def __init__(self, what: str) -> None:
         super().__init__(

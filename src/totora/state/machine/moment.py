@@ -13,7 +13,8 @@ class Moment:
     """The batch whose commands are being executed, from which they get their time and random numbers.
 
     age_ns: the age of the log.
-    draws: counts the random numbers so far. renewals: counts the commands that have only renewed leases.
+    draws: counts the random numbers so far.
+    renewals: counts the commands that have only renewed leases.
     own_timers: counts the timers that totora's own objects have set.
     """
 
@@ -33,7 +34,10 @@ class Moment:
 
 
 class Run:
-    """What the applier tells the call that it executes. A custom state machine cannot read it."""
+    """The context that the applier provides to the call that it executes, such as the feature level and the time.
+
+    A custom state machine cannot read it.
+    """
 
     __slots__ = ("has_omitted_result", "moment", "query_ns", "read_time", "rules")
 
@@ -45,5 +49,5 @@ class Run:
         self.query_ns: int | None = None
 
     def marking(self, steps: Steps[T]) -> Steps[T]:
-        """The same steps, as a part of this run."""
+        """Make the steps execute as a part of this run. The base class returns them unchanged."""
         return steps

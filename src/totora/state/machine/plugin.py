@@ -15,17 +15,17 @@ class Plugin:
     """Where each protocol is implemented, as `module:name`. A side is imported when it is used, so a client loads no node."""
 
     service: str
-    """A `facade.service.plugin.ServiceSide`."""
+    """The import path of a `facade.service.plugin.ServiceSide`."""
     testing: str
-    """A `facade.service.plugin.TestingSide`."""
+    """The import path of a `facade.service.plugin.TestingSide`."""
     caller: str
-    """A `facade.plugin.CallerSide`."""
+    """The import path of a `facade.plugin.CallerSide`."""
     checking: str
-    """A `determinism.checking.CheckingSide`."""
+    """The import path of a `determinism.checking.CheckingSide`."""
     offline: str
-    """A `offline.plugin.OfflineSide`."""
+    """The import path of an `offline.plugin.OfflineSide`."""
     node: str
-    """A `state.node.plugin.NodeSide`."""
+    """The import path of a `state.node.plugin.NodeSide`."""
 
 
 RESTORE_MARKS: Final[list[str]] = []

@@ -21,13 +21,13 @@ from .plugin import Plugin
 
 
 class Signature(msgspec.Struct, frozen=True):
-    """The types of a state machine. Any: the type is unknown.
+    """The types of a state machine's commands, queries and results. An unknown type is Any.
 
     command: the type of its commands.
     query: the type of its queries.
     result_of, answer_of: return the result type of a command or query.
     packages: the packages whose errors a process may create again when it receives them from a node.
-    plugin: that of the replicated objects of which it consists; None: it is a custom state machine.
+    plugin: the plug-in of the replicated objects of which it consists, or None for a custom state machine.
     version: the latest version that it knows.
     since: the version that added a command, by type, if it is later than 1.
     sent_since: the version from which callers send a command, by type, if its promises depend on rules of totora.
@@ -44,7 +44,7 @@ class Signature(msgspec.Struct, frozen=True):
     with_key: makes the command for a call with an idempotency key, from the key, the call, and its encoding.
     interface: the calls of the replicated objects, or the queries of a machine with methods.
     is_stored: it keeps its own data on disk (`stored.StoredMachine`).
-    declared: the annotations from which the types were read; None: the machine provides its own signature.
+    declared: the annotations from which the types were read, or None if the machine provides its own signature.
     methods_side: the `NodeSide` of a `SqliteMachine` with methods, as `module:name`.
     """
 
@@ -75,17 +75,20 @@ class Signature(msgspec.Struct, frozen=True):
 
     @property
     def has_methods(self) -> bool:
-        """Whether it is one machine with methods, whose log has records in place of its calls."""
+        """Whether this is a `SqliteMachine` with methods, whose log records what each call has done at the leader."""
         return self.methods_side is not None
 
     @property
     def has_calls(self) -> bool:
-        """Whether its commands and queries are calls of methods, whose errors reach the callers unchanged."""
+        """Whether the machine's commands and queries are calls of methods, whose errors reach the callers unchanged."""
         return self.has_objects or self.has_methods
 
     @property
     def has_objects(self) -> bool:
-        """If so, callers get errors unchanged, not within `CommandFailed` or `QueryFailed`, and states have checksums."""
+        """Whether the state machine consists of replicated objects.
+
+        If so, callers get errors unchanged, not within `CommandFailed` or `QueryFailed`, and states have checksums.
+        """
         return self.plugin is not None
 
 
@@ -130,14 +133,14 @@ def signature_of(machine: object) -> Signature:
 
 
 def index_parameter(machine: Any, *, follow_wrapped: bool = True) -> Parameter | None:
-    """The parameter of `apply` that takes the index of a command, in a state machine or its class. None: there is none.
+    """Return the parameter of `apply` that takes the index of a command, or None. `machine` may be a class.
 
     An optional parameter may serve another purpose, so its name must say that it is an index.
     follow_wrapped: see `inspect.signature`.
     """
     try:
         parameters = signature(machine.apply, follow_wrapped=follow_wrapped).parameters.values()
-    except (AttributeError, TypeError, ValueError):  # It is missing, or it is not written in Python.
+    except (AttributeError, TypeError, ValueError):  # `apply` is missing, or is not written in Python.
         return None
     has_self = isinstance(machine, type) and isfunction(getattr_static(machine, "apply"))
     position = 2 if has_self else 1
@@ -152,7 +155,7 @@ def _declared_version(command: Any) -> int:
     """The latest version that `evolved` names in the type of the commands."""
     try:
         return max(schema_of(command).versions)
-    except ConfigurationError:  # The codec reports it, unless `entry_type` replaces the annotation.
+    except ConfigurationError:  # The codec reports this error, unless `entry_type` replaces the annotation.
         return 1
 
 
@@ -166,7 +169,10 @@ def versions_of(command: Any, name: str) -> dict[type, int]:
 
 
 def _annotated(kind: type, name: str, without: Parameter | None = None) -> tuple[Annotation, Annotation]:
-    """The types of the argument and the result of a method. without: a parameter that is not that argument."""
+    """The types of the argument and the result of a method.
+
+    without: a parameter that is not that argument.
+    """
     method = getattr(kind, name, None)
     if method is None:
         raise ConfigurationError(f"{kind.__name__} is not a state machine: it has no {name}()")

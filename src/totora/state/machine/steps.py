@@ -26,7 +26,11 @@ STEP_ITEMS: Final = 256
 
 @encoded_as("totora.machines.store.steps:Unfinished", "totora.machines.steps:Unfinished")
 class Unfinished(Exception):
-    """Raised in place of a result if the work needs more steps. last: what they have yielded last, such as a `Task`."""
+    """Raised in place of a result if the work needs more steps.
+
+    steps: the rest of the work.
+    last: what the steps have yielded last, such as a `Task`.
+    """
 
     def __init__(self, steps: Steps[Any], last: int = STEP_ITEMS) -> None:
         self.steps: Final = steps
@@ -84,12 +88,12 @@ _GENERATORS: Final[dict[object, Callable[..., Steps[Any]]]] = {}
 
 
 def steps_of(function: object) -> Callable[..., Steps[Any]] | None:
-    """The generator function behind `in_steps`; None: the function is not marked."""
+    """Return the generator function that `in_steps` has wrapped, or None if `function` has no such decorator."""
     return _GENERATORS.get(function)
 
 
 def portions(items: Iterable[T]) -> Iterator[list[T]]:
-    """The items in lists, one for each step."""
+    """Split the items into lists of at most `STEP_ITEMS`, one for each step."""
     rest = iter(items)
     while portion := list(islice(rest, STEP_ITEMS)):
         yield portion
@@ -103,7 +107,10 @@ def drain(items: list[T]) -> Iterator[T]:
 
 
 def collect(items: Iterable[T | None], limit: int = 0) -> Steps[list[T]]:
-    """The items that are not None. limit: their maximum number; 0: all."""
+    """Collect the items that are not None, in steps.
+
+    limit: the maximum number of items, or 0 for all.
+    """
     found: list[T] = []
     rest = iter(items)
     while portion := list(islice(rest, min(STEP_ITEMS, limit - len(found)) if limit else STEP_ITEMS)):
@@ -113,7 +120,7 @@ def collect(items: Iterable[T | None], limit: int = 0) -> Steps[list[T]]:
 
 
 def total(numbers: Iterable[int]) -> Steps[int]:
-    """The same as `sum`."""
+    """Add up the numbers, in steps."""
     result = 0
     for portion in portions(numbers):
         result += sum(portion)
@@ -124,7 +131,10 @@ def total(numbers: Iterable[int]) -> Steps[int]:
 def sort(
     items: Iterable[T], key: Callable[[T], Any] = lambda item: item, *, reverse: bool = False, limit: int = 0
 ) -> Steps[list[T]]:
-    """The same as `sorted`. limit: return only this many; 0: all."""
+    """Sort the items as `sorted` does, in steps.
+
+    limit: the maximum number of items to return, or 0 for all.
+    """
     runs: list[list[T]] = []
     for portion in portions(items):
         runs.append(sorted(portion, key=key, reverse=reverse)[: limit or None])

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 
 class View:
-    """One execution of a query.
+    """The flags that the event loop shares with one execution of a query in a thread.
 
     is_pinned: the query uses a part of the state that has no earlier versions. So commands should wait for it.
     is_outdated: the state may have changed since the query began. The event loop sets this before the change.

@@ -34,11 +34,14 @@ class Topic(NamedTuple):
 
 
 _TOPICS: Final[WeakKeyDictionary[NotYet, Topic]] = WeakKeyDictionary()
-"""Not in the errors themselves, whose types and attributes are sent to clients and compared by replicas."""
+"""The topic that each `NotYet` waits for.
+
+It is not kept in the error, whose type and attributes are sent to clients and compared by replicas.
+"""
 
 
 def topic_of(error: NotYet) -> Topic | None:
-    """What the query that raised this error waits for; None: it did not say."""
+    """Return what the query that raised this error waits for, or None if it has not named a topic."""
     return _TOPICS.get(error) if type(error) is NotYet else None
 
 
@@ -84,10 +87,13 @@ class Waiters:
                 self._pop_prefix(topic.prefix)
 
     def wake(self, key: Hashable = None) -> None:
-        """Call and remove the callbacks of a key; None: all."""
-        hash(key)  # The outcome of a command must not depend on who waits at this replica.
+        """Call and remove the callbacks that wait for this key, or all callbacks if it is None."""
+        # Reject an unhashable key even if nobody waits. The outcome of a command must not depend on who waits at this
+        # replica.
+        hash(key)
         if self.recordings:
-            for keys in list(self.recordings.values()):  # A restore runs in another thread.
+            # Iterate over a copy, because a restore calls this from another thread.
+            for keys in list(self.recordings.values()):
                 keys.add(key if len(keys) < RECORDED_KEYS_MAX else None)
         if self._keys or self._prefixes:
             for callback in self._pop_all() if key is None else self._pop(key):

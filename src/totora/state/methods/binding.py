@@ -36,7 +36,7 @@ NOT_SENT: Final = object()
 class OwnIo(Protocol):
     """Sends a call from the caller's thread, while the client has nothing else pending (`facade.own_io`).
 
-    changes: whether it is a command. options: those of `Wrapper.using`.
+    In its methods, `changes` tells whether the call is a command, and `options` come from `Wrapper.using`.
     """
 
     @property
@@ -45,19 +45,25 @@ class OwnIo(Protocol):
         ...
 
     def wait(self, call: object, changes: bool, options: Mapping[str, Any]) -> Any:
-        """The result; NOT_SENT: the call must go to the event loop of the client."""
+        """Send the call and wait for its result. Return NOT_SENT if the client's event loop must send it instead."""
         ...
 
     def submit(self, call: object, changes: bool, options: Mapping[str, Any]) -> Awaitable[Any] | None:
-        """A future of the running event loop; None: the call must go to the event loop of the client."""
+        """Send the call, and return a future of the running event loop.
+
+        Returns None if the client's event loop must send it instead.
+        """
         ...
 
     def run_statement(self, body: bytes, timeout_s: float) -> object:
-        """Wait for the outcome of `Backend.run_statement`, and return it, also an error. NOT_SENT: as for `wait`."""
+        """Wait for the outcome of `Backend.run_statement`, and return it, also an error.
+
+        Returns NOT_SENT if the client's event loop must send the statement instead.
+        """
         ...
 
     def lend_for_statements(self, is_open: Callable[[], bool]) -> None:
-        """On the event loop of the client: let the caller of an open transaction use `run_statement`.
+        """Let the caller of an open transaction use `run_statement`. Call this on the event loop of the client.
 
         is_open: whether the command of that transaction still has no outcome.
         """
@@ -65,31 +71,39 @@ class OwnIo(Protocol):
 
 
 def own_io_of(caller: Caller | None) -> OwnIo | None:
-    """None: it is a node, or a client without a thread of its own."""
+    """Return the `OwnIo` of a client, or None for a node and for a client without a thread of its own."""
     return getattr(caller, "_own_io", None)
 
 
 class ValueThread(Protocol):
-    """Keeps the decoding of stored values from the event loop of a node."""
+    """Decodes stored values in a thread, so that the decoding does not block the event loop of a node."""
 
     def run(self, owner: str, decode: Callable[[], R], timeout_s: float | None) -> Awaitable[R]:
-        """Call `decode` in a thread. Raises its error, or Unavailable at the timeout. owner: the name of the object."""
+        """Call `decode` in a thread. Raises its error, or Unavailable at the timeout.
+
+        owner: the name of the object.
+        """
         ...
 
     def check_room_for_job(self, owner: str) -> None:
-        """Raises Unavailable if the object has too many abandoned threads. Call it before a job is taken."""
+        """Check that a job of the object `owner` could be decoded, before it is taken from its queue.
+
+        Raises Unavailable if the object has too many abandoned threads.
+        """
         ...
 
     def run_job(self, owner: str, id: int, decode: Callable[[], R], limit_ns: int) -> Awaitable[R]:
-        """Like `run`. A job that is given back may count as delivered, so this waits for no thread of another job.
+        """Decode a job of a queue in a thread, as `run` does for other values.
 
-        limit_ns: counts from the beginning of the decoding.
+        This waits for no thread of another job, because a job that is given back may count as delivered.
+
+        limit_ns: the time limit, from the beginning of the decoding.
         """
         ...
 
 
 def value_thread_of(caller: Caller | None) -> ValueThread | None:
-    """None: it is a client, or a node without threads."""
+    """Return the `ValueThread` of a node, or None for a client and for a node without threads."""
     return getattr(caller, "_value_thread", None)
 
 
@@ -105,11 +119,12 @@ class Relay(Protocol):
 
 
 class Binding:
-    """kinds: the message types of its calls, by method.
+    """The connection between a replicated object and `caller`, the node or client that sends its calls.
 
-    feeds: the subscriptions of `caller` to its events.
-    portal: returns the way to the event loop of `caller`, if that has its own thread. A `Service` connects then.
-    in_use: whether `caller` is running.
+    kinds: the message types of the object's calls, by method.
+    feeds: the subscriptions of `caller` to the object's events.
+    portal: returns the relay to the event loop of `caller`, if that has its own thread. A `Service` connects then.
+    in_use: returns whether `caller` is running.
     """
 
     def __init__(self) -> None:
@@ -125,5 +140,5 @@ class Binding:
         return self.caller is not None and self.in_use()
 
     def relay(self) -> Relay | None:
-        """The way to the event loop of `caller`; None: requests can be sent from here."""
+        """Return the relay to the event loop of `caller`, or None if requests can be sent from this thread."""
         return None if self.portal is None or (portal := self.portal()).is_here else portal

@@ -18,7 +18,10 @@ R = TypeVar("R")
 _NOTHING: Final[Mapping[str, Any]] = {}
 
 BLOCKING: Final[ContextVar[object]] = ContextVar("totora_blocking", default=None)
-"""Calls of this object wait in their thread and return their result as an awaitable, because no event loop awaits them."""
+"""The object whose calls block their thread in this context, because no event loop awaits them.
+
+They return an awaitable that already has the result.
+"""
 
 
 class Calling(Protocol):
@@ -41,7 +44,10 @@ class Calling(Protocol):
         ...
 
     def refuse_nested(self, call: Call[..., Any]) -> None:
-        """Raises ConfigurationError for such a call, unless the rules of the current entry ignore it."""
+        """Refuse a call that a command or query makes, with ConfigurationError.
+
+        This returns instead if the feature level of the current entry ignores such calls.
+        """
 
     def ignore(
         self, call: Call[..., R], args: Sequence[object], kwargs: Mapping[str, object]
@@ -50,7 +56,10 @@ class Calling(Protocol):
         ...
 
     def caller_of(self, owner: MethodOwner) -> Caller:
-        """The node or client. A `Service` connects first. Raises ConfigurationError if there is none."""
+        """Return the node or client that sends the calls of `owner`. A `Service` connects first.
+
+        Raises ConfigurationError if there is none.
+        """
         ...
 
     def prepare_direct(
@@ -61,7 +70,7 @@ class Calling(Protocol):
 
 
 class OwnerData(Protocol):
-    """name: that of the object in the log."""
+    """What totora keeps about an object with methods: its name in the log, and its binding to a node or client."""
 
     name: str
     binding: Binding
@@ -81,7 +90,7 @@ _unguarded: Final = object.__getattribute__
 
 
 class _Returned(Generic[R]):
-    """A result that is awaited without waiting."""
+    """An awaitable that returns a known result at once."""
 
     def __init__(self, result: R) -> None:
         self._result: Final = result
@@ -117,7 +126,7 @@ class Call(Wrapper[P, Awaitable[R]], Generic[P, R]):
             try:
                 message = binding.kinds[method.name](*args, **kwargs)
             except TypeError:
-                pass  # It is explained below.
+                pass  # The code below gets the same error, and explains it.
             else:
                 if BLOCKING.get() is owner:
                     result = own_io.wait(message, method.changes, options)
@@ -128,7 +137,7 @@ class Call(Wrapper[P, Awaitable[R]], Generic[P, R]):
                     if sent is not None:
                         return sent
 
-        # Otherwise the event loop of the node or client does. A relay takes the request there from any other thread.
+        # Otherwise the event loop of the node or client sends it. A relay takes it there from any other thread.
         relay = None if binding.portal is None else binding.relay()
         caller = binding.caller or calling.caller_of(owner)
         try:
@@ -144,7 +153,10 @@ class Call(Wrapper[P, Awaitable[R]], Generic[P, R]):
         return relay.submit(with_copies(partial(request, **options), (message,), _NOTHING))
 
     def wait(self, *args: P.args, **kwargs: P.kwargs) -> R:
-        """Call the method from a thread and return the result. Not for the thread of the event loop."""
+        """Call the method, block until it has finished, and return its result.
+
+        Do not call this in the thread of the event loop.
+        """
         calling: Calling = _unguarded(self._owner, "__totora_calling__")
         if calling.watchers:
             calling.check_arguments(args, kwargs)
@@ -156,7 +168,7 @@ class Call(Wrapper[P, Awaitable[R]], Generic[P, R]):
             try:
                 message = metadata.binding.kinds[method.name](*args, **kwargs)
             except TypeError:
-                pass  # The call below explains it.
+                pass  # The call below gets the same error, and explains it.
             else:
                 result: R = own_io.wait(message, method.changes, self._options)
                 if result is not NOT_SENT:

@@ -25,7 +25,10 @@ FINGERPRINT_BYTES: Final = 16
 
 
 class Digests:
-    """The canonical forms for one type. may_grow: another release may have more or fewer fields with defaults."""
+    """Encodes the values of one type canonically, so that a retry gets the same digest as the first call.
+
+    may_grow: another release may have more or fewer fields with defaults.
+    """
 
     def __init__(self, schema: Schema, *, may_grow: bool = False) -> None:
         self._without_defaults: Final = ToStored(
@@ -34,13 +37,16 @@ class Digests:
         self._forms: Final = [ToStored(schema, each, is_strict=True) for each in sorted(schema.versions)]
 
     def canonical(self, value: Any, assign: SetField = set_any_field) -> tuple[bytes, bytes]:
-        """An encoding that does not depend on the order of any set or dictionary, and the same without defaults."""
+        """Return two encodings of a value that do not depend on the order of any set or dictionary.
+
+        The first is complete. If the type may grow, the second leaves out the fields that have their defaults.
+        """
         whole, shorten = self._encoded(ordered := sorted_copy(value, assign)), self._without_defaults
         return whole, _normalized(shorten(encode(ordered))) if shorten.is_needed else whole
 
     def _encoded(self, value: Any) -> bytes:
         encoded = encode(value)
-        for to_stored in self._forms:  # The earliest version that can express it.
+        for to_stored in self._forms:  # Use the earliest version that can express the value.
             with suppress(VersionTooNew):
                 encoded = to_stored(encoded)
                 break
@@ -48,13 +54,16 @@ class Digests:
 
 
 def _normalized(encoded: bytes) -> bytes:
-    with suppress(TypeError, ValueError):  # For example, records are the keys of a dictionary.
+    with suppress(TypeError, ValueError):  # This fails if records are the keys of a dictionary, for example.
         encoded = encode(_canonical(msgspec.msgpack.decode(encoded)))
     return encoded
 
 
 def _with_marked_defaults(schema: Schema) -> Schema:
-    """This type as if version 2 had added each field that has a default."""
+    """Return the schema as if version 2 had added each field that has a default.
+
+    A conversion to version 1 then leaves out these defaults.
+    """
     records = (
         replace(record, fields=tuple(replace(each, since=2 if each.default else 1) for each in record.fields))
         for record in schema.records

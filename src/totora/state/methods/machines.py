@@ -10,11 +10,14 @@ from ...errors import ConfigurationError
 from .binding import Binding, Caller, Relay
 
 EXECUTING: Final[ContextVar[Any]] = ContextVar("totora_executing", default=None)
-"""The machine whose method runs here. No other node repeats that code."""
+"""The machine whose method is running in this context, or None. No other node repeats that code."""
 
 
 class MachineCalls:
-    """The `__totora__` of such a machine, and its `CallerObjects`. kinds: returns `Binding.kinds`."""
+    """Binds a state machine with methods to its node or client. It is its `__totora__` and its `CallerObjects`.
+
+    kinds: returns the message types of its calls, by method.
+    """
 
     def __init__(self, name: str, kinds: Callable[[], dict[str, Callable[..., Any]]]) -> None:
         self.name = name
@@ -37,19 +40,19 @@ class MachineCalls:
             self.binding.portal = lambda: portal
 
     def begin(self) -> None:
-        """The object has no state to reset."""
+        """Do nothing, because the machine has no state in memory to reset."""
 
     def guard_state(self, report: Callable[[str], None]) -> None:
-        """Its database refuses each use outside of a method."""
+        """Do nothing, because the machine's database itself refuses each use outside of a method."""
 
     def unguard_state(self) -> None:
-        """See `guard_state`."""
+        """Do nothing, because `guard_state` has installed no guard."""
 
     def kept_result(self, command: str, outcome: object) -> NoReturn:
         raise AssertionError("the leader converts a kept result")
 
 
 def calls_of(machine: object) -> MachineCalls | None:
-    """None: it is a class, or has no methods."""
+    """Return the `MachineCalls` of a machine, or None for a class and for a machine without methods."""
     found = getattr(machine, "__totora__", None)
     return found if isinstance(found, MachineCalls) else None

@@ -18,9 +18,11 @@ _MARKS: Final = "__totora_marks__"
 
 
 class Mark:
-    """position: how many names the body had, from its first mark on. is_kept: the marked method is known not to be hidden.
+    """The note that `@command`, `@query` or `@migration` leaves in the body of a class for one method.
 
-    problem: what a start only warns of, because earlier releases have accepted it.
+    position: how many names the body had at that time, counted from its first mark.
+    is_kept: the marked method is known not to be hidden by another decorator.
+    problem: a mistake that a start only warns of, because earlier releases have accepted it.
     """
 
     def __init__(self, marked: object, decorator: str, position: int) -> None:
@@ -32,7 +34,10 @@ class Mark:
 
 
 class _Marks(list[Mark]):
-    """Those of one body. They leave its class at once, because a protocol would take them for a member."""
+    """The marks in the body of one class.
+
+    The list removes itself from the finished class, because a protocol would take it for a member.
+    """
 
     def __set_name__(self, owner: type, name: str) -> None:
         members = vars(owner)
@@ -52,9 +57,13 @@ _UNDECIDED: Final[WeakSet[type]] = WeakSet()
 
 
 def note_mark(marked: object, decorator: str) -> None:
-    """Call this for the result of one of totora's decorators. `functools.wraps` copies the mark to a wrapper."""
+    """Record the result of one of totora's decorators in the body of the class that is being defined.
+
+    `functools.wraps` copies the mark to a wrapper.
+    """
     frame = inspect.currentframe()
-    while frame is not None and frame.f_code.co_flags & inspect.CO_OPTIMIZED:  # That of a function.
+    # Skip the frames of functions, to reach the body of the class.
+    while frame is not None and frame.f_code.co_flags & inspect.CO_OPTIMIZED:
         frame = frame.f_back
     body = frame.f_locals if frame is not None and "__qualname__" in frame.f_locals else {}
     marks = body.setdefault(_MARKS, _Marks())
@@ -63,9 +72,10 @@ def note_mark(marked: object, decorator: str) -> None:
 
 
 def require_visible(kind: type, *, is_complete: bool) -> None:
-    """Raises ConfigurationError if a decorator hides a marked method that this class has or inherits.
+    """Check that no decorator hides a marked method that this class has or inherits, or raise ConfigurationError.
 
-    is_complete: it gets an instance. Before that, a metaclass or a class decorator may still unpack a wrapper that is no method.
+    is_complete: the class is being instantiated. Before that, a metaclass or a class decorator may still unpack a
+        wrapper that is no method.
     """
     if is_complete and kind not in _UNDECIDED:
         return
@@ -86,7 +96,10 @@ def require_visible(kind: type, *, is_complete: bool) -> None:
 
 
 def require_no_replaced_migrations(kind: type) -> None:
-    """Raises ConfigurationError if two methods in the body of this class or a base have the name of one migration."""
+    """Check that no migration of this class or a base is replaced by another method with its name in the same body.
+
+    Raises ConfigurationError.
+    """
     for base in kind.__mro__:
         for mark in _BY_CLASS.get(base, ()):
             if mark.problem is not None:
@@ -98,7 +111,7 @@ def _is_method(member: object) -> bool:
 
 
 def _mark_of(member: object) -> Mark | None:
-    """This runs no code of the member, which may be a lazy proxy."""
+    """Return the mark of a class member, or None. This runs no code of the member, which may be a lazy proxy."""
     mark = inspect.getattr_static(member, _MARK, None) if callable(member) else None
     return mark if isinstance(mark, Mark) else None
 

@@ -41,13 +41,17 @@ def hints_of(kind: type, method: Method[..., Any]) -> dict[str, Any]:
 
 
 def message_of(kind: type, method: Method[..., Any], tag: str, hints: Mapping[str, Any]) -> type:
-    """The struct type for the calls of a method, which is created once. hints: from `hints_of`. Raises ConfigurationError."""
+    """Return the struct type for the calls of a method, which is created once. Raises ConfigurationError.
+
+    hints: the method's annotations, from `hints_of`.
+    """
     # All classes that derive from a generic class share its methods, but have different argument types.
     key = (kind, tag) if arguments(kind, declaring_class(kind, method)) else tag
     if key not in method.messages:
         _, *parameters = inspect.signature(method.function).parameters.values()
         message = _message(tag, parameters, hints)
-        if method.added or method.renamed:  # Each declaration drops the analyses of all types.
+        # Call `evolved` only if necessary, because each call drops the cached analyses of all types.
+        if method.added or method.renamed:
             evolved(added=method.added, renamed=method.renamed)(message)
         method.messages[key] = message
     return method.messages[key]
@@ -74,7 +78,7 @@ def _message(tag: str, parameters: Iterable[Parameter], hints: Mapping[str, Any]
 
 
 def _require_encodable(name: str, hints: Mapping[str, Any]) -> None:
-    """Raises ConfigurationError if a parameter of a command has a type that msgspec cannot encode."""
+    """Check that msgspec can encode all parameters of a command, or raise ConfigurationError."""
     for parameter, hint in hints.items():
         try:
             with_unions(hint)
@@ -87,7 +91,10 @@ def _require_encodable(name: str, hints: Mapping[str, Any]) -> None:
 
 
 def _require_safe(name: str, hints: Mapping[str, Any]) -> None:
-    """A query may have any type, unless msgspec would crash on it. Raises ConfigurationError."""
+    """Check that msgspec would not crash on the types of a query, or raise ConfigurationError.
+
+    Apart from that, a query may have any type.
+    """
     try:
         for hint in hints.values():
             require_safe(hint)

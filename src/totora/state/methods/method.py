@@ -63,15 +63,19 @@ class Method(Generic[P, R]):
         if owner is None:
             return self
         call: Call[P, R] = Call(self, owner)
-        if inspect.getattr_static(kind, self.name) is self:  # Not for a call with `super()`.
-            # Python finds it there without another call of `__get__`.
+        # A method that is reached through `super()` must not be cached under this name.
+        if inspect.getattr_static(kind, self.name) is self:
+            # Cache the call in the object, where Python finds it without another call of `__get__`.
             object.__setattr__(owner, self.name, call)
         return call
 
     if not TYPE_CHECKING:
 
         def __call__(self, *args: object, **kwargs: object) -> None:
-            """Raises the TypeError of objects that cannot be called. `help` shows signatures only of objects with this method."""
+            """Fail with the TypeError of an object that cannot be called.
+
+            This method exists because `help` shows signatures only for callable objects.
+            """
             # Replicas compare this text. A different text needs a new number in `rules.RULES`.
             raise TypeError("'Method' object is not callable")
 

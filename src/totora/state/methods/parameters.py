@@ -25,7 +25,7 @@ else:
 
 
 def require_arguments(name: str, function: Callable[..., Any], *args: Any, **kwargs: Any) -> None:
-    """Raises TypeError, with the name of the method, if an argument is missing or unknown."""
+    """Check that the arguments fit `function`. Raises TypeError, with `name`, if one is missing or unknown."""
     try:
         function_signature(function).bind(*args, **kwargs)
     except TypeError as error:
@@ -33,11 +33,11 @@ def require_arguments(name: str, function: Callable[..., Any], *args: Any, **kwa
 
 
 def _is_cached(function: object) -> bool:
-    return hasattr(function, "cache_clear")  # As those of functools and cachetools.
+    return hasattr(function, "cache_clear")  # The wrappers of functools and cachetools have this attribute.
 
 
 def require_runnable(name: str, function: Any, *, changes: bool, is_own: bool) -> None:
-    """Raises ConfigurationError if a call of this method might not run its body.
+    """Check that each call of this command or query runs its body, or raise ConfigurationError.
 
     The cache of a query only gives a warning, because it is correct if the result does not depend on the state.
     So does an inherited `async def`: each call of it fails with an error, and the rest of the class works.
@@ -58,7 +58,10 @@ def require_runnable(name: str, function: Any, *, changes: bool, is_own: bool) -
 
 
 def require_parameters(name: str, function: Callable[..., Any]) -> None:
-    """Raises ConfigurationError if the calls of this method cannot be encoded."""
+    """Check that each parameter of a method has a name and an annotation, so that its calls can be encoded.
+
+    Raises ConfigurationError.
+    """
     _, *parameters = function_signature(function).parameters.values()
     for parameter in parameters:
         if parameter.kind in (parameter.VAR_POSITIONAL, parameter.VAR_KEYWORD):

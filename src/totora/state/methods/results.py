@@ -19,7 +19,7 @@ from ...schema.type_info import types_in
 KEYS_MAX: Final = 250_000
 RETENTION_NS: Final = 24 * 3_600 * 1_000_000_000
 OUTCOMES_BYTES_MAX: Final = 64 << 20
-"""The limits of idempotency keys. They decide the effect of entries, so other values need new rules."""
+"""The limits of idempotency keys. They decide the effect of entries, so other values need a new feature level."""
 
 EXPIRED_MAX: Final = 8
 """The number of expired keys that a new key removes."""
@@ -43,7 +43,10 @@ def query_schema(message: type) -> Schema:
 
 
 def result_decoder(returns: Any, name: str) -> Callable[[bytes], Any]:
-    """Raises ConfigurationError for an invalid annotation, or one with a model that is not supported."""
+    """Return the function that decodes the results of the method `name`.
+
+    Raises ConfigurationError for an invalid annotation, or one with a model that is not supported.
+    """
     if models := list(filter(is_model, custom_types(returns))):
         raise ConfigurationError(f"the result of {name} {refused(models, 'which cannot be sent')}")
     try:
@@ -53,7 +56,10 @@ def result_decoder(returns: Any, name: str) -> Callable[[bytes], Any]:
 
 
 def result_translation(schema: Schema) -> ToStored:
-    """Gives a result the form that clients of earlier versions read. They ignore added fields, except in closed records."""
+    """Return the conversion that gives a result the form that clients of earlier versions read.
+
+    These clients ignore added fields, except in closed records.
+    """
     return ToStored(schema, 1) if any(record.is_closed for record in schema.records) else ToStored(schema)
 
 
@@ -62,6 +68,8 @@ def read_result(values: bytes, written: bytes, read: bytes) -> bytes:
     if not written or not read or written == read:
         return values
     matching = matching_of(written, read, Purpose.RESULT)
-    if matching.missing and matching.extra:  # It may be a rename, so the default would be a wrong value.
+    if (
+        matching.missing and matching.extra
+    ):  # The field may have been renamed, so its default would be a wrong value.
         raise Mismatch(matching.missing[0])
     return listed([matching(values[1:])])

@@ -26,7 +26,7 @@ class Options(TypedDict, total=False):
 
 
 class KeyedOptions(Options, total=False):
-    """The same for a command with an idempotency key."""
+    """The options of a command that has an idempotency key."""
 
     key: str
 
@@ -37,7 +37,7 @@ KEY_CHARS_MAX: Final = 255
 
 
 def require_key(key: object) -> None:
-    """Raises InvalidRequest unless this can be an idempotency key."""
+    """Check that `key` is a valid idempotency key, or raise InvalidRequest."""
     if (
         not isinstance(key, str)
         or not 0 < len(key) <= KEY_CHARS_MAX
@@ -49,7 +49,10 @@ def require_key(key: object) -> None:
 
 
 def checked_options(*, timeout_s: float | None = None, read: Stale | Leased | None = None) -> Options:
-    """The options that are not None. Raises InvalidRequest now, before a call has had any effect."""
+    """Validate the options of a call, and return those that are not None.
+
+    Raises InvalidRequest now, before the call has had any effect.
+    """
     options: Options = {}
     if timeout_s is not None:
         timeout_ns_of(timeout_s)
@@ -88,17 +91,20 @@ class Wrapper(Generic[P, A_co]):
         raise NotImplementedError
 
     def _caller(self) -> Caller:
-        """The node or client. Raises ConfigurationError if there is none, and within a command or query."""
+        """Return the node or client that sends the calls.
+
+        Raises ConfigurationError if there is none, and within a command or query.
+        """
         raise NotImplementedError
 
     def _prepared(self, args: Sequence[Any], kwargs: Mapping[str, Any]) -> Callable[[], A_co]:
-        """This call, for another thread. Later changes of the arguments do not affect it."""
+        """Return a function that makes this call in another thread. Later changes of the arguments do not affect it."""
         return with_copies(self, args, kwargs)
 
     def using(
         self, *, timeout_s: float | None = None, read: Stale | Leased | None = None, key: str | None = None
     ) -> Self:
-        """The same method with these options. They replace all those of an earlier `using`.
+        """Return this method with options for its calls. They replace all options of an earlier `using`.
 
         timeout_s: the maximum time to wait for a call. Default: that of the node or client.
         read: the consistency of a query, see `Node.query`.
@@ -118,7 +124,10 @@ class Wrapper(Generic[P, A_co]):
         return self if options == self._options else type(self)(self._method, self._owner, options)
 
     def wait(self: Wrapper[P, Awaitable[R]], *args: P.args, **kwargs: P.kwargs) -> R:
-        """Call the method from a thread and return the result. Not for the thread of the event loop."""
+        """Call the method, block until it has finished, and return its result.
+
+        Do not call this in the thread of the event loop.
+        """
         call = self._prepared(args, kwargs)
         return self._caller().wait(call)
 
