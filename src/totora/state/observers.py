@@ -1,9 +1,9 @@
 """`Observers`: the parts of a node that act after entries are applied. Each is called only while it has work.
 
-    something gives a part work -> `register` -> `applied` after each slice -> `has_work` is false -> it is not called any more
+    a part gets work -> `register` -> `applied` after each slice -> `has_work` is false -> no more calls
 
-Registering too often costs a few calls, and changes nothing else. Registering too late is a bug, so the simulator checks
-that every part with work is registered (`sim.checks.waiting`).
+Registering too often costs a few calls, and changes nothing else. Registering too late is a bug, so the simulator
+checks that every part with work is registered (`sim.checks.waiting`).
 """
 
 from __future__ import annotations
@@ -24,21 +24,24 @@ class Observer(ABC):
     is_registered = True
 
     def register(self) -> None:
-        """Have `applied` called after the next slice. Any thread may call this."""
+        """Have `applied` called the next time that the applier has run. Any thread may call this."""
         self.is_registered = True
 
     @property
     @abstractmethod
     def has_work(self) -> bool:
-        """False: `applied` would do nothing, whichever commands follow, until `register` is called."""
+        """Whether the observer must stay registered.
+
+        False promises that `applied` would do nothing, whichever commands follow, until `register` is called.
+        """
 
     @abstractmethod
     def applied(self, index: LogIndex, /) -> None:
-        """The entries up to `index` are applied, and no command is unfinished."""
+        """Called when the entries up to `index` are applied, and no command is unfinished."""
 
     @abstractmethod
     def stop(self) -> None:
-        """The node stops."""
+        """Called when the node stops."""
 
 
 class Observers:
@@ -61,7 +64,8 @@ class Observers:
         for observer in self._all:
             if observer.is_registered:
                 observer.applied(index)
-                # In this order, the registration of another thread is never overwritten.
+                # Clear the flag before reading `has_work`. Assigning the one to the other could overwrite a
+                # registration that another thread makes in between.
                 observer.is_registered = False
                 if observer.has_work:
                     observer.is_registered = True

@@ -7,7 +7,10 @@ from types import FrameType
 from typing import Final
 
 TRANSPARENT: Final = frozenset(("random", "secrets", "uuid", "datetime", "_strptime", "tempfile"))
-"""Modules that return times or random numbers to their callers. One of totora sets `__totora_transparent__`."""
+"""Modules that return times or random numbers to their callers.
+
+Such a module of totora sets `__totora_transparent__`.
+"""
 
 TOOLS: Final = frozenset(
     (
@@ -34,7 +37,7 @@ def package_of(frame: FrameType) -> str:
 
 
 def caller_of(frame: FrameType | None) -> FrameType | None:
-    """The frame that gets the result of a call in `frame`. None: it is an import, or code that is exempt."""
+    """The frame that gets the result of a call in `frame`, or None if it is an import, or code that is exempt."""
     while frame is not None and _passes_on(frame):
         frame = frame.f_back
     if frame is None or frame.f_code.co_name == "<module>" or package_of(frame) in EXEMPT:
@@ -44,6 +47,7 @@ def caller_of(frame: FrameType | None) -> FrameType | None:
 
 def _passes_on(frame: FrameType) -> bool:
     code = frame.f_code
-    is_generated = code.co_name == "__init__" and code.co_filename.startswith("<")  # As for a dataclass.
+    # A dataclass has such an `__init__`, for example.
+    is_generated = code.co_name == "__init__" and code.co_filename.startswith("<")
     names = frame.f_globals
     return is_generated or names.get("__name__") in TRANSPARENT or "__totora_transparent__" in names

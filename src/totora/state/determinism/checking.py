@@ -19,7 +19,7 @@ class InspectedObjects(Protocol):
     by_name: Mapping[str, object]
 
     def require_runnable(self) -> None:
-        """Raises ConfigurationError if a call would not run the body of a method."""
+        """Check that each call of a method would run its body, or raise ConfigurationError."""
 
     def first_loss(self) -> str | None:
         """The first value of the user's objects that a snapshot does not restore."""
@@ -32,7 +32,7 @@ class InspectedObjects(Protocol):
 
 class CheckingSide(Protocol):
     def inspected(self, machine: object) -> InspectedObjects | None:
-        """None: this state machine only wraps one that consists of objects."""
+        """Return the objects of a state machine, or None if it only wraps one that consists of objects."""
         ...
 
     def compared_state(self, replica: object) -> dict[str, object]:
@@ -54,13 +54,13 @@ def checking_side(plugin: Plugin) -> CheckingSide:
 
 
 def side_of(machine: object) -> CheckingSide | None:
-    """None: this state machine has no replicated objects."""
+    """Return the `CheckingSide` of a state machine, or None if it has no replicated objects."""
     signature = getattr(machine, "signature", None)
     plugin = signature.plugin if isinstance(signature, Signature) else None
     return None if plugin is None else checking_side(plugin)
 
 
 def inspected(machine: object) -> InspectedObjects | None:
-    """None: this is a custom state machine, or none at all."""
+    """Return the replicated objects of a state machine, or None if it is a custom one, or no state machine at all."""
     side = side_of(machine)
     return None if side is None else side.inspected(machine)

@@ -42,7 +42,7 @@ CLOCKS_WITHOUT_ARGUMENT: Final = {"localtime": 0, "gmtime": 0, "ctime": 0, "asct
 class Source(NamedTuple):
     """A function whose result is different in each run.
 
-    is_clock: False: it draws random numbers.
+    is_clock: whether it reads a clock. Otherwise it draws random numbers.
     arguments_max: it does so only with at most this number of arguments.
     """
 
@@ -55,13 +55,16 @@ Report: TypeAlias = Callable[[], None]
 
 
 class Replacement(NamedTuple):
-    """The call is allowed. of: gets the real function, and returns the one to call."""
+    """The answer of a listener that allows a call, but has another function called instead.
+
+    of: gets the real function, and returns the one to call.
+    """
 
     of: Callable[[Callable[..., Any]], Callable[..., Any]]
 
 
 Listener: TypeAlias = Callable[[Source, FrameType], Report | Replacement | None]
-"""Gets a function that is called, and the frame of the call. Returns what reports the call; None: it is allowed.
+"""Gets a function that is called, and the frame of the call. Returns what reports the call, or None if it is allowed.
 
 The report runs at once. For a generator without a seed it runs at the first use, unless the generator is seeded before.
 """
@@ -97,7 +100,7 @@ _DATE_SOURCES: Final = {
 
 
 def _ask(source: Source, frame: FrameType, real: Any) -> tuple[list[Report], Any]:
-    """The reports of the listeners, and the function to call."""
+    """Ask the listeners about a call. Returns their reports, and the function to call."""
     reports: list[Report] = []
     function = real
     for listener in dict.fromkeys(_listeners.copy()):
@@ -145,7 +148,10 @@ _KINDS: Final = frozenset(map(id, (BuiltinFunctionType, FunctionType, MethodType
 
 
 def _source_of(value: Any) -> Source | None:
-    """Like all code below, this avoids `isinstance`, which would make a lazy proxy load its target."""
+    """Return the `Source` if a value is a clock or a random function, or else None.
+
+    Like all code below, this avoids `isinstance`, which would make a lazy proxy load its target.
+    """
     kind: type = type(value)
     if kind is _Watched:
         return _source_of(value.real)
@@ -154,7 +160,7 @@ def _source_of(value: Any) -> Source | None:
         return source and source._replace(arguments_max=source.arguments_max - len(value.args))
     if kind is BuiltinFunctionType and _is_class(value.__self__) and issubclass(value.__self__, dt.date):
         return _DATE_SOURCES.get(value.__name__)
-    if kind is MethodType and type(value.__func__) is not FunctionType:  # It may have no hash.
+    if kind is MethodType and type(value.__func__) is not FunctionType:  # Such a method may not be hashable.
         return None
     return _SOURCES.get(value) if id(kind) in _KINDS else None
 
@@ -167,7 +173,7 @@ def _is_class(value: object) -> bool:
 
 
 class _Place(NamedTuple):
-    """A reference that is replaced."""
+    """A reference to a clock or a random function, which can be replaced and restored."""
 
     read: Callable[[], Any]
     write: Callable[[Any], None]
@@ -182,12 +188,15 @@ class _Place(NamedTuple):
         return is_known
 
     def restore(self) -> None:
-        if self.read() is self.watched:  # unless other code has replaced it since
+        if self.read() is self.watched:  # Leave it alone if other code has replaced it since.
             self.write(self.real)
 
 
 def _place(read: Callable[[], Any], write: Callable[[Any], None]) -> Iterator[_Place]:
-    """The place, if it has one of the functions. An import during an earlier block may have stored a replacement."""
+    """Yield a `_Place` for this reference if it holds a clock or a random function.
+
+    It may already hold a replacement, which an import during an earlier block has stored.
+    """
     value = read()
     if type(value) is _Watched:
         yield _Place(read, write, value.real, value)
@@ -202,7 +211,7 @@ def _attribute(owner: object, name: str) -> tuple[Callable[[], Any], Callable[[A
 
 
 def _member(kind: type, name: str) -> tuple[Callable[[], Any], Callable[[Any], None]]:
-    """How to read and write an entry of a class. None: it has none of its own."""
+    """Return functions that read and write a member of a class. None stands for a member that it does not define."""
 
     def write(value: Any) -> None:
         if value is None:
@@ -242,7 +251,10 @@ def _in_class(kind: type) -> Iterator[_Place]:
 
 
 def _in_function(function: FunctionType) -> Iterator[_Place]:
-    """The `__init__` of a dataclass has the default factories in its closure, and that of attrs in its globals."""
+    """Yield the references to clocks and random functions in the defaults and the closure of a function.
+
+    The `__init__` of a dataclass has the default factories in its closure, and that of attrs in its globals.
+    """
     if any(map(_source_of, defaults := function.__defaults__ or ())):
         watched = tuple(_Watched(each, source) if (source := _source_of(each)) else each for each in defaults)
         yield _Place(*_attribute(function, "__defaults__"), defaults, watched)
@@ -261,7 +273,10 @@ def _content(cell: CellType) -> object:
 
 
 def _in_model(kind: Any) -> Iterator[_Place]:
-    """pydantic compiles default factories into its validator. So this asks a new model which ones were called."""
+    """Yield a replacement for `__init__` of a pydantic model whose default factories are clocks or random functions.
+
+    pydantic compiles the factories into its validator, so the replacement asks each new model which ones were called.
+    """
     factories = {name: _source_of(field.default_factory) for name, field in kind.model_fields.items()}
     if sources := {name: source for name, source in factories.items() if source}:
         real = kind.__init__
@@ -278,7 +293,9 @@ def _in_model(kind: Any) -> Iterator[_Place]:
 
 
 def _in_dates() -> Iterator[_Place]:
-    """Class methods of types that are written in C. Their attributes cannot be set, so this changes their dictionaries.
+    """Yield the places of `now`, `utcnow` and `today` in `datetime` and `date`.
+
+    The attributes of types that are written in C cannot be set, so this changes their dictionaries.
 
     A replacement of the class would break code that compares types, such as msgspec. The places must never be freed, because the
     attribute cache of a type holds no references to its values.
@@ -316,7 +333,7 @@ def _dictionary_of(kind: type) -> dict[str, object]:
 
 
 def _in_generators() -> Iterator[_Place]:
-    """A random generator without a seed takes it from the operating system."""
+    """Yield a replacement for `Random.seed`, to notice generators that take their seed from the operating system."""
     real = random.Random.seed
 
     def seed(self: random.Random, a: Any = None, version: int = 2) -> None:
@@ -389,7 +406,10 @@ def _in_all_modules() -> list[_Place]:
 _listeners: Final[list[Listener]] = []
 _undo: Final = ExitStack()
 _lock: Final = threading.Lock()
-"""Blocks may run in several threads at once: the first one replaces the functions, and the last one restores them."""
+"""Guards the replacements, because `intercepted` blocks may run in several threads at once.
+
+The first block replaces the functions, and the last one restores them.
+"""
 
 
 @contextmanager

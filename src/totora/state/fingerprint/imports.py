@@ -42,7 +42,11 @@ def lazily_bound(source: bytes, *, postpones: bool) -> frozenset[str]:
 
 
 def _lazy_statements_in(source: bytes) -> list[ast.Import | ast.ImportFrom]:
-    """A pattern alone would also match a sentence, and so change the fingerprint of a released program."""
+    """Return the `lazy` import statements of a module.
+
+    They are parsed, because a pattern alone would also match prose, and so change the fingerprint of a released
+    program.
+    """
     statements = _statements_in(source) if _MAY_BE_LAZY.search(source) else []
     return [each for each in statements if getattr(each, "is_lazy", False)]
 

@@ -26,7 +26,7 @@ from .imports import imports_in, lazily_bound
 from .references import each_once, loaded_by, module_of, names_in, variables_of, wrapped_by
 
 LIBRARY_ONLY: Final = 1
-"""The fingerprint of a state machine without code of the user. The rules of totora keep its behaviour."""
+"""The fingerprint of a state machine without code of the user, whose behaviour the feature level fixes."""
 
 LIBRARIES: Final = sys.stdlib_module_names | {"totora", "msgspec"}
 _INSTALLED: Final = frozenset(("site-packages", "dist-packages"))
@@ -48,7 +48,8 @@ def fingerprint_of_method(kind: type, name: str) -> int:
     waiting: list[object] = [each.get(name) for each in members]
     facts: set[str] = set()
     for value in each_once(waiting):
-        if value is _NOT_FOLLOWED:  # It may be a helper of the method, so an edit of its source must count.
+        # A lazily imported name may be a helper of the method, so an edit of its source must count.
+        if value is _NOT_FOLLOWED:
             facts |= Walk([kind]).facts
         elif type(value) is not FunctionType:
             facts.add("" if value is None else describe(value))
@@ -104,7 +105,7 @@ class Walk:
             self.classes.append(kind)
             members = declared_members(kind) | (_model_members(kind) if is_model(kind) else {})
             if "_field_defaults" in members:
-                # That of a named tuple has no source, so its defaults would count even if they are computed.
+                # The `__new__` of a named tuple has no source, so its defaults would count even if they are computed.
                 members.pop("__new__", None)
             self.variables += (factories := default_factories(kind))
             self._waiting += (*kind.__bases__, *members.values(), *factories)
@@ -114,7 +115,8 @@ class Walk:
     def _visit_function(self, function: FunctionType) -> None:
         code, scope, module = function.__code__, function.__globals__, module_of(function)
         self._waiting.append(vars(function).get("__wrapped__"))
-        if code.co_name == "__annotate__" or not self._add_module(module):  # Python 3.14 adds these.
+        # Python 3.14 generates `__annotate__` functions.
+        if code.co_name == "__annotate__" or not self._add_module(module):
             return
         parameters = {"": function.__defaults__, **(function.__kwdefaults__ or {}), **variables_of(function)}
         used = globals_named(loaded_by(code), scope, self._source_of)
@@ -151,7 +153,7 @@ class Walk:
             if self._is_of_user(module) and (source := self._source_of(module)):
                 self.facts.add(str(zlib.crc32(source)))
                 waiting |= imports_in(source, _locate(module).package) - self._module_names
-        self.facts.add("user")  # It may have no source.
+        self.facts.add("user")  # Even a module without source must not count as `LIBRARY_ONLY`.
         return True
 
     def _is_of_user(self, module: str) -> bool:
@@ -203,7 +205,7 @@ def is_reserved(name: str) -> bool:
 
 
 class _Location(NamedTuple):
-    """Where a module is. folders: those of its submodules."""
+    """Where a module is, including the `folders` in which its submodules are."""
 
     file: str = ""
     package: str = ""
@@ -227,7 +229,7 @@ def _locate(module: str) -> _Location:
 
 
 def _source_of(module: str) -> bytes:
-    """The source of a module, which may be in a zip file. Empty: it has none."""
+    """Return the source of a module, which may be in a zip file, or b"" if it has none."""
     file, _, loader, _ = _locate(module)
     try:
         source = loader.get_data(file) if isinstance(loader, zipimporter) else Path(file).read_bytes()
@@ -239,7 +241,7 @@ def _source_of(module: str) -> bytes:
 def globals_named(
     names: Iterable[str], scope: Mapping[str, object], source_of: Callable[[str], bytes] = _source_of
 ) -> dict[str, object]:
-    """Those of these names that a module has.
+    """Return the values of those of `names` that exist in the globals `scope` of a module.
 
     A name that may be imported lazily is never followed, because its first use must make no difference, and because
     completing the import would run code of the user. The source of its module counts, as for an import in a function.

@@ -16,7 +16,10 @@ _WRAPPED: Final = ("function", "__func__", "__wrapped__", "fget", "fset", "func"
 
 
 def each_once(waiting: list[Any], seen: dict[int, object] | None = None) -> Iterator[Any]:
-    """Take values from a list until it is empty, while the caller adds what they refer to. seen: those so far, by ID."""
+    """Take values from a list until it is empty, while the caller adds what they refer to.
+
+    seen: the values that were taken so far, by ID.
+    """
     seen = {} if seen is None else seen
     while waiting:
         if id(value := waiting.pop()) not in seen:

@@ -21,16 +21,21 @@ ENDS_MAX: Final = 2
 leadership this often because the call blocked its event loop. Once may be a coincidence."""
 
 CALLS_MAX: Final = 32
-"""So many such calls are remembered."""
+"""How many calls that have ended the process or the leadership are remembered."""
 
 SHORT_NOTED_MAX: Final = 64
-"""A note costs a system call, so only the first short commands of a leadership get one. If the previous process
-may have ended during a call, all of them do."""
+"""How many short commands at the beginning of a leadership are noted in the file, which costs a system call each.
+
+If the previous process may have ended during a call, all of them are.
+"""
 
 _MIGRATION: Final = 1 << 63
 
 Call: TypeAlias = tuple[int, int]
-"""A session and the number of an entry in it, 0 and the ID of a timer, or a program and its version. The number is never 0."""
+"""The identity of a call: a session and a sequence number, 0 and the ID of a timer, or a program and its version.
+
+The second number is never 0.
+"""
 
 RefuseBlocker: TypeAlias = Callable[["Attempts", Call, str], CommandInterrupted]
 
@@ -51,10 +56,11 @@ def why_blocking(name: str) -> str:
 
 
 class Attempts:
-    """The calls during which earlier processes of this node have ended. note: None: the node has no data directory.
+    """Notes the running call in a file, and refuses one that has repeatedly ended the process or the leadership.
 
-    running: the note of the call that runs. None: there is none, so `executed` has nothing to do.
-    largest: that of the uncommitted call with the largest effects. None: there is none, so `committed` has nothing to do.
+    note: the file, or None if the node has no data directory.
+    running: the note of the call that runs. If it is None, `executed` has nothing to do.
+    largest: the note of the uncommitted call with the largest effects. If it is None, `committed` has nothing to do.
     """
 
     def __init__(self, note: CrashNote | None, log: Callable[..., None]) -> None:
@@ -68,16 +74,16 @@ class Attempts:
         self._losses: Final[dict[Call, int]] = {}
         """How often this node has lost the leadership after a call had blocked its event loop."""
         self._blockers: Final[deque[Call]] = deque(maxlen=CALLS_MAX)
-        """The calls that have blocked it in this leadership."""
+        """The calls that have blocked the event loop during this leadership."""
         self.running: bytes | None = None
         self.largest: bytes | None = None
         self._largest_bytes = 0
         self._until_index: LogIndex = 0
         """The largest call stays uncommitted at least until this entry is committed."""
         self._idle = _NO_CALL
-        """What the file should have if there is neither of the two notes."""
+        """What the file should contain while `running` and `largest` are None."""
         self._noted = _NO_CALL
-        """What was written last."""
+        """The note that was last written to the file."""
         self._short_calls = 0
         first, number, name = _CURRENT.unpack_from(self._memory)
         self._notes_all: Final = bool(first or number)
@@ -94,12 +100,15 @@ class Attempts:
         self._memory[:] = (self._noted.ljust(_CURRENT.size, b"\0") + ended).ljust(len(self._memory), b"\0")
 
     def blocked(self, call: Call) -> None:
-        """The event loop could not run for about an election timeout during this call."""
+        """Note that the event loop could not run for about an election timeout during this call."""
         if call not in self._blockers:
             self._blockers.append(call)
 
     def lost_leadership(self) -> None:
-        """Count the calls that have blocked the event loop. That does no harm to committed ones, which never run again."""
+        """Count this loss of the leadership against each call that has blocked the event loop.
+
+        That does no harm to committed calls, which never run again.
+        """
         self._short_calls = 0
         self.committed(self._until_index)
         while self._blockers:
@@ -115,7 +124,7 @@ class Attempts:
     def begin(
         self, call: Call, name: str, *, is_short: bool = False, refuse_blocker: RefuseBlocker | None = None
     ) -> None:
-        """Code of the user is about to run for this call. Raises CommandInterrupted if it must not.
+        """Note that code of the user is about to run for this call. Raises CommandInterrupted if it must not.
 
         refuse_blocker: makes that error for a call that keeps blocking the event loop, in place of the usual one.
         """
@@ -137,7 +146,10 @@ class Attempts:
             self._write()
 
     def begin_migrations(self, program: int, version: int) -> None:
-        """Like `begin`. Raises MigrationFailed. Only an operator repeats a failed attempt, so the count then starts again."""
+        """Note that the migrations to this version are about to run. Raises MigrationFailed if they must not.
+
+        The count then starts again, because only an operator repeats a failed attempt.
+        """
         call = program % _MIGRATION + _MIGRATION, version
         try:
             self.begin(call, f"the migrations to version {version}")
@@ -147,8 +159,9 @@ class Attempts:
             raise MigrationFailed(str(error)) from None
 
     def executed(self, size_bytes: int, index: LogIndex = 0, *, is_in_group: bool = False) -> None:
-        """The call has left effects of this size. index: their entry, if `committed` could be called before that is.
+        """Note that the running call has ended, and has left effects of this size.
 
+        index: the entry of the effects, if `committed` could be called before that entry is committed.
         is_in_group: `begin` or `end` follows at once, and writes the file. That saves a system call.
         """
         if self.running is None:
@@ -162,19 +175,19 @@ class Attempts:
             self._write()
 
     def end(self) -> None:
-        """No call runs now."""
+        """Note in the file that no call is running."""
         self.running = None
         self._write()
 
     def committed(self, index: LogIndex) -> None:
-        """All commands that were executed are committed, and this entry is the last one."""
+        """Drop the note of the largest call, because all executed commands are committed, up to the entry `index`."""
         if self.largest is not None and index >= self._until_index:
             self.largest = None
             self._largest_bytes = 0
             self._write()
 
     def stop(self, cause: BaseException | None) -> None:
-        """The file keeps naming a call only if that call may have caused this stop."""
+        """Finish the file when the node stops. It keeps naming a call only if that call may have caused the stop."""
         if not isinstance(cause, MemoryError | StorageError):
             self.largest = None
             self._idle = _NO_CALL

@@ -6,7 +6,7 @@ from typing import Protocol
 
 
 class CallScope(Protocol):
-    """Belongs to one `SupervisedCall`. Its thread enters the scope for each part of the job.
+    """The context manager within which the thread of a `SupervisedCall` runs each part of its job.
 
     is_expired: the event loop sets this when it abandons the call. Each access to the state should then raise
         CallInterrupted.

@@ -22,7 +22,10 @@ from .naming import LONG_NS, Activity, Naming
 from .scope import CallScope
 
 WAIT_NS: Final = 5_000_000
-"""The event loop waits this long for a job. That costs less than a report of the thread, and the effects join the next write."""
+"""How long the event loop blocks for a job in a thread, before it goes on without it.
+
+Waiting costs less than a report of the thread, and the job's effects can join the next write.
+"""
 
 TICK_NS_MAX: Final = 250_000_000
 IDLE_THREADS_MAX: Final = 3
@@ -38,8 +41,10 @@ LINGERING_NS: Final = 3_000_000_000
 class Terms:
     """What the owner of a slow call expects. All functions but `activity` are called on the event loop.
 
-    limit_ns: the age at which the call is abandoned. timed_out: then gets the line that it executes.
-    ended: its thread has left it, whether or not it was abandoned. review: called regularly until then.
+    limit_ns: the age at which the call is abandoned.
+    timed_out: then gets the line that it executes.
+    ended: its thread has left it, whether or not it was abandoned.
+    review: called regularly until then.
     counts_pauses: the limit is the timeout of a caller, which also passes while this host is paused.
     """
 
@@ -53,7 +58,7 @@ class Terms:
 
 @dataclass(slots=True)
 class _Watch:
-    """What a call has from `SupervisedCall.watch` until its end. timer: for its next tick."""
+    """The state of a call from `SupervisedCall.watch` until its end, with the timer for its next tick."""
 
     terms: Terms
     naming: Naming
@@ -61,8 +66,9 @@ class _Watch:
 
 
 class Supervisor:
-    """The threads of one node. calls: those that run beside the event loop, also abandoned ones.
+    """Provides the threads in which one node runs code of the user.
 
+    calls: the calls that run beside the event loop, also abandoned ones.
     new_scope: makes the scope of a call, which depends on the kind of state.
     on_stop: functions that answer those who still wait for such a call when the node stops.
     stop_cause: the error that has stopped the node, if any.
@@ -94,7 +100,9 @@ class Supervisor:
 
     @cached_property
     def attempts(self) -> Attempts:
-        """Only a node that needs them creates their file."""
+        """The record of calls that have ended the process. It is lazy, so that only a node that needs it creates its
+        file.
+        """
         return Attempts(self.ports.crash_note, self.log)
 
     @property
@@ -112,11 +120,14 @@ class Supervisor:
         return list(filter(None, (call.problem() for call in list(self.calls))))
 
     def was_paused(self, ran_ns: Callable[[], int]) -> bool:
-        """Whether a late tick follows a pause of the whole process. ran_ns: a stopwatch from the tick before."""
+        """Whether a late tick follows a pause of the whole process.
+
+        ran_ns: a stopwatch from the tick before.
+        """
         return ran_ns() < 2 * self.tick_ns  # The process may have run for one tick before a pause.
 
     def take_thread(self) -> CallThread | None:
-        """An idle thread, or a new one. None: the node has no threads for calls."""
+        """An idle thread, or a new one, or None if the node has no threads for calls."""
         if self._idle:
             return self._idle.pop()
         return None if self.ports.calls is None else self.ports.calls.new()
@@ -128,13 +139,16 @@ class Supervisor:
             thread.close()
 
     def note_stop(self, cause: BaseException | None) -> None:
-        """If the node lacks memory or disk space, the noted call may be the cause. Call this before any call is given up."""
+        """Record why the node stops. Call this before any call is given up.
+
+        If the node lacks memory or disk space, the call that `attempts` has noted may be the cause.
+        """
         self.stop_cause = cause
         if "attempts" in vars(self):
             self.attempts.stop(cause)
 
     def stop(self) -> None:
-        """The node stops, and closes the threads."""
+        """Abandon all running calls and close their threads, because the node stops."""
         for call in list(self.calls):
             call.close()
         for answer in self.on_stop:
@@ -142,7 +156,7 @@ class Supervisor:
 
 
 class SupervisedCall:
-    """One job in a thread. Call `run`, and then `watch` if it has not ended.
+    """A job that runs in a thread under a time limit. Call `run`, and then `watch` if it has not ended.
 
     A watched call is looked at regularly (`_tick`), and abandoned at its time limit. Its owner can also abandon it earlier.
     Either way it stays watched until its thread has left it (`end`).
@@ -177,7 +191,7 @@ class SupervisedCall:
 
     @property
     def abandoned_ns(self) -> int:
-        """For how long the call has been abandoned; 0: it is not."""
+        """For how long the call has been abandoned, or 0 if it is not."""
         return self.age_ns - self._abandoned_at_age_ns if self.is_abandoned else 0
 
     def place(self) -> str:
@@ -195,14 +209,16 @@ class SupervisedCall:
         return has_ended
 
     def call(self, part: Callable[[], None]) -> None:
-        """On a worker, in place of `run`: execute a part of the job and wait for it. Call `end` after the last one."""
+        """Execute a part of the job and wait for it. Workers use this in place of `run`, and call `end` after the last
+        part.
+        """
         if self._thread is None:
             self._execute(part)
         else:
             self._thread.call(partial(self._execute, part))
 
     def count_from(self, began_ns: int) -> None:
-        """Let its age be that of the current part, which began at this time."""
+        """Measure the call's age from this time on, at which the current part of its job began."""
         self._began_ns = began_ns
         self._seen_ns = self._clock.awake_ns()
 
@@ -218,7 +234,7 @@ class SupervisedCall:
         self._watch = _Watch(terms, Naming(self._clock, self._supervisor.log), self._arm(terms))
 
     def abandon(self) -> None:
-        """The outcome is not needed. From now on, the call can have no effect."""
+        """Give the call up, because its outcome is not needed. From now on, it can have no effect."""
         if not self.is_abandoned:
             self._look()
             self._abandoned_at_age_ns = self.age_ns
@@ -227,7 +243,7 @@ class SupervisedCall:
                 self._thread.interrupt()
 
     def end(self) -> None:
-        """The thread has left a call that is watched."""
+        """Stop watching the call and tell its owner, because its thread has left it."""
         if (watch := self._watch) is not None:
             self._unwatch()
             self._release()
@@ -245,7 +261,7 @@ class SupervisedCall:
             self._thread.close()
 
     def problem(self) -> str | None:
-        watch = self._watch  # It is read once, because the event loop may end the call meanwhile.
+        watch = self._watch  # Read this only once, because the event loop may end the call meanwhile.
         if watch is None:
             return None
         kind, name, _ = watch.terms.activity()
@@ -260,7 +276,7 @@ class SupervisedCall:
     def _unwatch(self) -> None:
         if self._watch is not None:
             self._watch.timer.cancel()
-            self._watch = None  # The terms refer to the job, and so to all its effects.
+            self._watch = None  # Free the terms, which refer to the job, and so to all its effects.
             del self._supervisor.calls[self]
 
     def _release(self) -> None:
