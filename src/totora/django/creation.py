@@ -43,8 +43,9 @@ class _TestService(Service):
 
 
 def _runs_pytest_django() -> bool:
-    """Whether this process is running tests with pytest-django, which a site may also merely import. pytest sets
-    PYTEST_VERSION only since 8.2, so an earlier pytest is assumed to be running.
+    """Whether this process is running tests with pytest-django, which a site may also merely import.
+
+    pytest sets PYTEST_VERSION only since 8.2, so an earlier pytest is assumed to be running.
     """
     if "pytest_django" not in sys.modules:
         return False

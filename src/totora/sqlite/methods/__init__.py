@@ -1,4 +1,14 @@
-"""A `SqliteMachine` with `@command` and `@query`, whose commands only the leader executes (docs/design/sqlite-methods.md).
+"""A `SqliteMachine` with `@command` and `@query`, whose commands only the leader executes
+(docs/design/sqlite-methods.md).
+
+These words are used throughout the package:
+
+* A *record* is the log entry of a command: its result and its *steps*, which are the statements that write.
+* A *group* is the calls that the leader executes in one SQLite transaction, before it appends their records.
+* A *stamp* is a time and a random seed, with which SQL gives the same values on every node.
+* A *piece* is an entry that carries a chunk of the steps of a large record.
+* A node *halts*, which means that it stops applying entries, if a step has another outcome than at the leader.
+* An *engine* is a version or build of SQLite, and the *rules* are the cluster's feature level.
 
 - `auditor`: judges the data of a node that repeats records.
 - `call_watch`: keeps a command that runs once from blocking or ending one leader after another.

@@ -1,7 +1,11 @@
-"""`RecordedAuditor`: judges the data of a node that repeats records (docs/design/divergence.md#records-of-sqlite-methods).
+"""`RecordedAuditor`: judges the data of a node that repeats records
+(docs/design/divergence.md#records-of-sqlite-methods).
 
-A record runs no code of the user, so only another build of SQLite makes it a replay. A leader with a replay flag acknowledges
-records too, so flagged data may have acknowledged values that no other member has. Only original data replaces it.
+A node that repeats records from another build of SQLite may compute other values, so its data gets a *replay flag*.
+Data without that flag is *original*. A record runs no code of the user, so an edit of the program sets no flag.
+
+A leader with the flag acknowledges writes too, so flagged data may have acknowledged values that no other member has.
+Only original data replaces it.
 """
 
 from __future__ import annotations
@@ -35,27 +39,34 @@ from ...types import LISTED_MAX, LogIndex, NodeId, RepairStatus
 from .continuation import Continuation, continued_in
 
 HALT_REPAIRS_MAX: Final = 3
-"""A node that cannot repeat a record of another build takes the state of a member this often after each start."""
+"""How often after each start a node copies a member's state because it cannot repeat a record of another build."""
 
 _NO_ORIGINAL: Final = "each has repeated statements of another SQLite, so each may lack acknowledged values"
 
 PAUSE_MIN_NS: Final = 60_000_000_000
 PAUSE_MAX_NS: Final = 64 * PAUSE_MIN_NS
-"""While another build leads, new records may cause the same difference again. So the pause after each copy doubles."""
+"""The limits for the pause between two automatic repairs, which doubles after each one.
+
+While another build of SQLite leads, new records may cause the same difference again.
+"""
 
 
 class RecordedAuditor(StoredAuditor):
-    """last_halt: where the applier has stopped last. is_foreign: another build has made the latest records."""
+    """Decides whether the data of a node that repeats records can be trusted, and how it is repaired.
+
+    last_halt: the record at which the node last stopped applying entries.
+    is_foreign: whether another build of SQLite has made the latest records.
+    """
 
     _is_mismatch_expected = True
-    """Another build is no mistake that an operator must acknowledge, and its upgrade must be able to go on."""
+    """A difference due to another SQLite needs no acknowledgement by an operator, so that an upgrade can go on."""
     last_halt: Halt | None = None
     is_foreign = False
     _halt_repairs = _pause_ns = _copy_ns = 0
     _advice: str | None = None
     """What an operator can do about a record that a majority cannot repeat."""
     _may_continue = False
-    """Whether that majority may keep its rows."""
+    """Whether the majority that has halted at a record may keep its own rows, and continue."""
     _choosers: frozenset[NodeId] = frozenset()
     """The members that wait for the rows of this halted node. Each causes one attempt to continue."""
     _continued: RepairStatus | None = None
@@ -70,7 +81,10 @@ class RecordedAuditor(StoredAuditor):
 
     @property
     def is_changed(self) -> bool:
-        """See `NodeStatus.has_foreign_values`. It is true before the file has such a value, and also after a restart."""
+        """Whether the data may have values that differ because of another SQLite (`NodeStatus.has_foreign_values`).
+
+        It is true before the file has such a value, and also after a restart.
+        """
         return not self._history.has_vote
 
     @property
@@ -80,14 +94,17 @@ class RecordedAuditor(StoredAuditor):
 
     @property
     def warning(self) -> Explanation | None:
-        """`EngineCheck` reports another build."""
+        """The warning about unconfirmed data, if any. Another build of SQLite is reported by `EngineCheck` instead."""
         return Explanation(text) if (text := self._unconfirmed_warning) else None
 
     # -- no member has original data
 
     @property
     def _has_best_data(self) -> bool:
-        """Whether all members have had this state since its last replay. Reaching furthest does not suffice."""
+        """Whether all members have had the same state as this node since its last replay.
+
+        To have applied the most entries does not suffice.
+        """
         if not self._context.raft.link_peers:
             return True
         return not self._lacks_member and any(map(self._is_unanimous, self.reports.views.values()))
@@ -116,12 +133,19 @@ class RecordedAuditor(StoredAuditor):
             super()._found_no_verdict(reports)
 
     def prepare_backup(self) -> bool:
-        """An operator chooses by the backups of all members."""
+        """Return whether a backup may contain the present state.
+
+        Even flagged data may be saved in a dispute, or if the better members have halted, because an operator then
+        chooses among the backups of all members.
+        """
         return bool(self.majority.dispute) or self._are_better_members_halted or super().prepare_backup()
 
     @property
     def _are_better_members_halted(self) -> bool:
-        """Then no comparison with them will come. Beside an original, a flagged member waits for the same comparison."""
+        """Whether the members with more trustworthy data have all halted, so that no comparison with them will come.
+
+        If any of them has original data, the flagged ones do not count, because they wait for the same comparison.
+        """
         better = list(self._better_members().values())
         awaited = [each for each in better if not is_flagged(each)] or better
         return self._knows_members and bool(awaited) and all(map(halt_of, awaited))
@@ -212,7 +236,10 @@ class RecordedAuditor(StoredAuditor):
             self.majority.outvoted(halt.index, difference)
 
     def stopped(self, halt: Halt, declare: Callable[[], None]) -> None:
-        """See `Continuation.stopped`. The leader must hear of a halt at once, because it goes on acknowledging."""
+        """Handle a record that the applier cannot repeat; see `Continuation.stopped`.
+
+        The members are told of a halt at once, because the leader goes on acknowledging writes until it hears of it.
+        """
 
         def declare_and_report() -> None:
             if self._local.halt_reason is None:
@@ -223,12 +250,18 @@ class RecordedAuditor(StoredAuditor):
         self.continuation.stopped(halt, declare_and_report)
 
     def compare(self, index: LogIndex, entry: ChecksumEntry) -> None:
-        """The checksums among the records that the node has given its own outcomes describe other rows."""
+        """Compare the data with a checksum in the log, unless the node has kept its own outcomes at that index.
+
+        Such a checksum describes the rows of the outvoted leader.
+        """
         if index > self.audit.continued_index:
             super().compare(index, entry)
 
     def passed(self, batch: Batch) -> None:
-        """The applier has passed this entry of a leader."""
+        """Finish a repair if this applied batch is a `Continued`, which lets a halted majority keep its outcomes.
+
+        This logs the affected records, and quarantines a node that had another outcome than that majority.
+        """
         if (halt := continued_in(batch)) is None:
             return
         outcomes, self.continuation.own.differing = self.continuation.own.differing, {}
@@ -284,7 +317,7 @@ class RecordedAuditor(StoredAuditor):
 
     def repaired(self, outcome: RepairStatus | RaftError, *, is_requested: bool) -> None:
         if isinstance(outcome, RepairStatus) and outcome.source == self._context.raft.id:
-            self._continued, self._advice = outcome, None  # Its data was not replaced.
+            self._continued, self._advice = outcome, None  # This node has kept its own data.
             return
         if isinstance(outcome, RepairStatus) and not is_requested:
             self._halt_repairs += not self.replay.has_mismatch

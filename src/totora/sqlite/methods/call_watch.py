@@ -20,7 +20,7 @@ from ...state.supervision.naming import Activity
 from ...state.supervision.supervisor import ABANDONED_MAX, SupervisedCall, Terms
 
 STUCK_NS: Final = 1_000_000_000
-"""An interrupted call has this time to end."""
+"""The time that an interrupted call has to end, before the node counts as stuck."""
 
 
 @dataclass(slots=True)
@@ -33,7 +33,10 @@ class _Running:
 
 
 class CallWatch:
-    """`begin`, `run` and `end` run in the thread of the machine, and `tick` on the event loop."""
+    """Runs the user's commands in a supervised thread, and abandons one that takes too long.
+
+    `begin`, `run` and `end` run in the thread of the machine, and `tick` on the event loop.
+    """
 
     def __init__(self, context: Context) -> None:
         self._context = context
@@ -42,24 +45,30 @@ class CallWatch:
         self._now_ns = context.clock.awake_ns
         self._running: _Running | None = None
         self._last_long: Call | None = None
-        """One that has ended since the last tick, and was long enough to cause an election."""
+        """A call that has ended since the last tick, and was long enough to cause an election."""
         self._supervised = SupervisedCall(self._supervisor)
-        """Each command is a part of it, until one is abandoned. Only the event loop can make the next."""
+        """The supervised call within which all commands run, until one is abandoned.
+
+        Only the event loop can make the next one.
+        """
         self._abandoned: list[SupervisedCall] = []
         self._supervisor.on_stop.append(self._stop)
         self._overdue: tuple[Callable[[], bool], int] | None = None
-        """The `must_end` of a call, and when it was first true."""
+        """The `must_end` test of the call that has exceeded its time, and when that test was first true."""
         self._led_term = 0
         self._ticked_ns = self._now_ns()
         self._ran_ns = self._supervisor.ports.stopwatch()
 
     def begin(self, call: Call, name: str) -> None:
-        """Code of the user is about to run for this call. Raises CommandInterrupted if it must not."""
+        """Record that the user's code is about to run for this call. Raises CommandInterrupted if it must not."""
         self._attempts.begin(call, name)
         self._running = _Running(call, name, self._now_ns(), self._supervised)
 
     def run(self, job: Callable[[], None]) -> None:
-        """Wait until this code of the call has ended or is abandoned. It must raise no error."""
+        """Run a job of the current call in the supervised thread, and wait until it ends or is abandoned.
+
+        The job must raise no error.
+        """
         running = self._running
         assert running is not None, "the call has begun"
 
@@ -74,7 +83,7 @@ class CallWatch:
         self._supervised.close()
 
     def end(self) -> None:
-        """The call has returned or failed, or `begin` has refused it."""
+        """Record that the call has returned or failed, or that `begin` has refused it."""
         running = self._running
         if running is not None and self._has_run_for(running, self._supervisor.block_ns):
             self._last_long = running.call
@@ -85,7 +94,11 @@ class CallWatch:
         return self._now_ns() - running.began_ns >= duration_ns
 
     def tick(self, must_end: Callable[[], bool] | None) -> None:
-        """must_end: that of the command, statement or query in the thread of the machine; None: it has none."""
+        """Check the running call, and abandon it if its time is over or this node no longer leads.
+
+        must_end: tests whether the command, statement or query in the machine's thread is overdue. It is None if
+            nothing runs there.
+        """
         self._note_overdue(must_end)
         running = self._running
         self._count_losses(running)
@@ -104,7 +117,10 @@ class CallWatch:
         self._supervisor.is_stuck = self._overdue is not None and now_ns - self._overdue[1] >= STUCK_NS
 
     def _count_losses(self, running: _Running | None) -> None:
-        """A call that holds the interpreter's lock stops these ticks too, so it is noticed only afterwards."""
+        """Record a call that has blocked the event loop, and any loss of the leadership.
+
+        A call that holds the GIL stops these ticks too, so it is noticed only afterwards.
+        """
         supervisor, raft, now_ns = self._supervisor, self._context.raft, self._now_ns()
         call, self._last_long = self._last_long, None
         if running is not None and self._has_run_for(running, supervisor.block_ns):

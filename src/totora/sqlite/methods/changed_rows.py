@@ -21,12 +21,12 @@ NOTE_CHANGE: Final = "totora_note_change"
 """The name of the trigger, and of its function."""
 
 _TABLES: Final = f"{OWN}SELECT DISTINCT tbl_name FROM sqlite_temp_master WHERE type = 'trigger'"
-"""These include each ordinary table of the user with a rowid (`rowids`)."""
+"""Selects the tables with a temporary trigger. `guards.rowids` gives one to each ordinary table with a rowid."""
 _ENCODE: Final = msgspec.msgpack.Encoder().encode
 
 
 def digest_of(*values: object) -> int:
-    """A sum of these does not depend on the order of the rows."""
+    """Hash these values to an integer. A sum of such digests does not depend on the order of the rows."""
     return int.from_bytes(blake2b(_ENCODE(values), digest_size=DIGEST_BYTES).digest())
 
 
@@ -35,7 +35,7 @@ def as_bytes(digest: int) -> bytes:
 
 
 class ChangedRows:
-    """Those of one connection. Its methods raise sqlite3.Error."""
+    """Computes a digest of the rows that a statement changes on one connection. Its methods raise sqlite3.Error."""
 
     def __init__(self, connection: sqlite3.Connection) -> None:
         self._connection: Final = connection
@@ -50,7 +50,11 @@ class ChangedRows:
         return as_bytes(self._total)
 
     def watch(self, sql: str) -> bool:
-        """Call this before the statement. False: it has another form than those of Django, and gets no digest."""
+        """Create the trigger for this statement, before it runs.
+
+        Return False if it is no plain UPDATE or DELETE, as Django writes them, of a table with rowids. It then gets no
+        digest.
+        """
         match list(islice(tokens_of(sql), 4)):
             case ["update" as event, name, "set", _] | ["delete" as event, "from", name, "where"]:
                 tables = [
@@ -62,7 +66,7 @@ class ChangedRows:
             return False
         changes = ["NULL"]
         if event == "update":
-            names = names_in(sql)  # It can set only columns that it names.
+            names = names_in(sql)  # An UPDATE can set only columns that it names.
             columns = {each for each in (*layout.columns, *layout.rowid_names) if each.lower() in names}
             changes = [f"{at}, {_new_value(column)}" for at, column in enumerate(sorted(columns))] or changes
         body = "".join(
@@ -76,11 +80,11 @@ class ChangedRows:
         return True
 
     def end_watch(self) -> None:
-        """A rollback has the same effect."""
+        """Drop the trigger that `watch` has created. A rollback has the same effect."""
         self._connection.execute(f"{OWN}DROP TRIGGER IF EXISTS temp.{NOTE_CHANGE}")
 
 
 def _new_value(column: str) -> str:
-    """Its type and its value. Python would refuse a text that is no UTF-8."""
+    """Return the SQL for a column's new type and value. A text becomes a blob, as Python refuses invalid UTF-8."""
     value = f"new.{quoted(column)}"
     return f"typeof({value}), CASE typeof({value}) WHEN 'text' THEN CAST({value} AS BLOB) ELSE {value} END"

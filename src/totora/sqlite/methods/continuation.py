@@ -46,7 +46,11 @@ def continued_in(batch: Batch) -> Halt | None:
 
 @dataclass(slots=True)
 class _Search:
-    """declare: makes the halt known, unless it is. is_waiting: for the disk."""
+    """The progress of a search of the log for the `Continued` entry of a halt.
+
+    declare: makes the halt known, unless it is known already.
+    is_waiting: whether the search waits for the disk.
+    """
 
     halt: Halt
     next_index: LogIndex
@@ -56,7 +60,10 @@ class _Search:
 
 
 class Continuation:
-    """That of one node. own: what the machine's thread knows of it."""
+    """Appends the `Continued` entry at the leader, and lets a halted node resume once it finds that entry.
+
+    own: tells the machine's thread up to which index it keeps its own outcomes.
+    """
 
     def __init__(self, context: Context, reader: LogReader, audit: AuditKeeper, own: OwnOutcomes) -> None:
         self._context, self._reader, self._audit, self.own = context, reader, audit, own
@@ -64,7 +71,10 @@ class Continuation:
         self._appended: tuple[Term, Halt] | None = None
 
     def append(self, halt: Halt) -> None:
-        """Does nothing unless this node leads and may append now, so the member that has saved its rows keeps asking."""
+        """Append a `Continued` for this halt, once in each term.
+
+        This does nothing unless the node leads and may append now, so the member that has saved its rows keeps asking.
+        """
         raft = self._context.raft
         last_index = raft.log.last_index
         if self._appended != (raft.current_term, halt):
@@ -73,7 +83,7 @@ class Continuation:
             self._appended = raft.current_term, halt
 
     def stopped(self, halt: Halt, declare: Callable[[], None]) -> None:
-        """The applier has stopped. `declare` is called if the committed log does not let it continue."""
+        """Search the committed log for an entry that lets the node pass this halt. Call `declare` if there is none."""
         self._search = _Search(halt, halt.index, self._context.progress.restore_count, declare)
         self.search()
 

@@ -32,7 +32,10 @@ from ...version_numbers import library_of, program_of
 T = TypeVar("T")
 
 _SIMPLE: Final = (bool, int, float, str, bytes, type(None))
-"""Such a result need not fit such an annotation, as with objects. SQLite returns 1 for true, for example."""
+"""The result types that need not match an annotation which is also one of them.
+
+SQLite returns 1 for true, for example. Replicated objects have the same rule.
+"""
 
 
 def executing(machine: object, function: Callable[[], T]) -> T:
@@ -44,7 +47,10 @@ def executing(machine: object, function: Callable[[], T]) -> T:
 
 
 class MethodType:
-    """One command or query. message: the struct type of its calls. Raises ConfigurationError."""
+    """The types of a command or query, and how it is called. Raises ConfigurationError.
+
+    message: the struct type of its calls.
+    """
 
     def __init__(self, kind: type, method: Method[..., Any]) -> None:
         self.method: Final = method
@@ -75,7 +81,10 @@ class MethodType:
         return CallTypes(False, query_schema(self.message), result_schema(self.returns))
 
     def own(self, call: object) -> object:
-        """A simulated node gets calls without a network, so one may have the type of another release."""
+        """Convert a call to this release's `message` type.
+
+        A simulated node gets calls without a network, so one may have the type of another release.
+        """
         if type(call) is self.message:
             return call
         encoded = encode(call)
@@ -89,7 +98,10 @@ class MethodType:
             raise ConfigurationError(f"{self.name} has other parameters at this node: {error}") from None
 
     def run(self, machine: object, call: Any) -> bytes:
-        """Returns the encoded result. Raises the errors of the method, and ConfigurationError for an unusable result."""
+        """Call the method, and return its encoded result.
+
+        Raises the errors of the method, and ConfigurationError for an unusable result.
+        """
         named = msgspec.structs.asdict(call)
         positional = [named.pop(name) for name in self._positional]
         return executing(machine, lambda: self._encoded(self.method.function(machine, *positional, **named)))
@@ -112,9 +124,12 @@ class MethodType:
 
 
 class Declared:
-    """Annotations are read at their first use, because they may name later classes. Raises ConfigurationError.
+    """The commands and queries of a class. Raises ConfigurationError.
 
-    reserved: the names that no method may have. version: that of the last migration.
+    Annotations are read at their first use, because they may name later classes.
+
+    reserved: the names that no method may have.
+    version: the version of the last migration.
     """
 
     def __init__(self, kind: type, reserved: Container[str], version: int) -> None:
@@ -157,7 +172,10 @@ class Declared:
 
     @cached_property
     def signature(self) -> Signature:
-        """It has no `classes` and `result_types`, because no replay depends on the user's code."""
+        """The description of the class's calls, results and versions for a node or client.
+
+        It has no `classes` and `result_types`, because no replay depends on the user's code.
+        """
         commands = {message: each.method for message, each in self.by_message.items() if each.method.changes}
         queries: list[Any] = [message for message in self.by_message if message not in commands]
         described = {each.name: each.query_types for each in map(self.by_message.__getitem__, queries)}

@@ -32,15 +32,20 @@ _ADD_CHILDREN: Final = (
 )
 _REMOVE_CHILDREN: Final = f'DELETE FROM temp."{_CHILD}" WHERE id > 0'
 _SIZES: Final = [8**power for power in range(7)]
-"""The sign of a larger count stays unknown, which only costs the better message."""
+"""The bounds that `is_below_zero` tries.
+
+The sign of a larger count stays unknown, which only costs a better message.
+"""
 
 _ORPHANS: Final = f"{OWN}SELECT DISTINCT [table], parent FROM temp.pragma_foreign_key_check LIMIT 5"
 
 
 class DeferredKeys:
-    """Those of one connection. Create it outside of a transaction. Its methods raise sqlite3.Error.
+    """Probes one connection's count of violated deferred foreign keys.
 
-    are_used: the schema has such a key, or has had one. A violation can outlive its table.
+    Create it outside of a transaction. Its methods raise sqlite3.Error.
+
+    are_used: whether the schema has such a key, or has had one. A violation can outlive its table.
     """
 
     def __init__(self, connection: sqlite3.Connection) -> None:
@@ -61,7 +66,7 @@ class DeferredKeys:
         self.are_used = self.are_used or any(map(defers_keys, schema_of(self._connection, after)))
 
     def is_zero(self) -> bool:
-        """Its time does not depend on the size of the data."""
+        """Whether SQLite's count of violations is zero. The time for this does not depend on the size of the data."""
         self._has_searched = False
         self._execute(f'INSERT INTO temp."{_PARENT}" VALUES (0)')
         is_zero = not self._has_searched
@@ -69,7 +74,7 @@ class DeferredKeys:
         return is_zero
 
     def is_below_zero(self) -> bool:
-        """For a count that is not zero. Its time grows with the count."""
+        """Whether a count of violations that is not zero is negative. The time for this grows with the count."""
         for size in _SIZES:
             for are_counted in (False, True):
                 self._execute("SAVEPOINT totora_sign")
@@ -99,7 +104,10 @@ class DeferredKeys:
 
 @cache
 def refusal_of_build() -> str | None:
-    """The probe relies on an optimization that SQLite does not document. None: it works with this build."""
+    """Test whether `DeferredKeys` works with this build of SQLite. Return None if so, and otherwise a refusal.
+
+    The probe relies on an optimization that SQLite does not document.
+    """
     with closing(sqlite3.connect(":memory:", isolation_level=None)) as connection, suppress(sqlite3.Error):
         keys = DeferredKeys(connection)
         connection.executescript(

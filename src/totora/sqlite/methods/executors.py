@@ -1,4 +1,4 @@
-"""`Executors`: which members can execute commands that run once, and with which version of their engine.
+"""`Executors`: tracks which members can execute commands as the leader, and their engine (version of SQLite).
 
 A newer engine accepts statements that an older one cannot repeat, so a healthy voter with the oldest one leads.
 These transfers go only towards older engines. Whatever moves the leadership the other way makes the former leader
@@ -17,11 +17,17 @@ from ...raft.node.node_context import NodeContext
 from ...types import NodeId, Term
 
 REPORTS_NS: Final = 500_000_000
-"""Calls wait for an older leader for this time and an election timeout. The first suffices to exchange reports."""
+"""The time that members need to exchange reports.
+
+Calls wait for a leader with an older SQLite for this time plus an election timeout.
+"""
 
 
 class Executors:
-    """The `PeerExecutors` of a node. is_repairing: whether its data is about to be replaced."""
+    """Collects the members' versions of SQLite, and chooses a better leader. This implements `PeerExecutors`.
+
+    is_repairing: returns whether this node's data is about to be replaced.
+    """
 
     def __init__(self, node: NodeContext, engine_version: int, is_repairing: Callable[[], bool]) -> None:
         self._is_repairing = is_repairing
@@ -43,7 +49,10 @@ class Executors:
 
     @property
     def oldest_version(self) -> int:
-        """Of the members that have reported one. An absent member counts, because it may return. Any thread may read it."""
+        """The oldest SQLite version of this node and of the members that have reported one.
+
+        An absent member counts, because it may return. Any thread may read this.
+        """
         reports = (self._reports.get(member.id) for member in self._state.configuration.members)
         return min([self._version, *(report.engine_version for report in reports if report is not None)])
 

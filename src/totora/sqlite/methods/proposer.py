@@ -50,7 +50,7 @@ GROUP_MAX: Final = 4_096
 
 
 class _Origin(NamedTuple):
-    """What a record relies on."""
+    """The state of the leader on which a group was executed. Its records are appended only if this is unchanged."""
 
     term: Term
     program_version: int
@@ -86,26 +86,29 @@ class Transactions(Protocol):
 
     @property
     def is_paused(self) -> bool:
-        """Whether the open one has been waiting for its client for long."""
+        """Whether the open transaction has long been waiting for its client's next statement."""
         ...
 
     def opens(self, name: str, call: bytes, work: Work, /) -> bool:
-        """See `Conditions`."""
+        """Whether this call must stay open for the statements of a client."""
         ...
 
     def open(
         self, group: Group, conditions: Conditions, is_current: Callable[[], bool], done: Callable[[], None]
     ) -> None:
-        """Give `group.opening` its entry, and then call `done`. is_current: whether that entry could still be appended."""
+        """Serve the transaction of `group.opening`, give it its entry, and then call `done`.
+
+        is_current: returns whether that entry could still be appended.
+        """
         ...
 
     def abandon(self) -> None:
-        """This node no longer leads."""
+        """End all transactions, because this node no longer leads."""
         ...
 
 
 class Proposer(Observer):
-    """The `Executing` of a node."""
+    """Queues the calls at the leader, has them executed in groups, and appends their records. See `Executing`."""
 
     is_active = True
 
@@ -125,7 +128,10 @@ class Proposer(Observer):
         self._refusals: Final = EarlyRefusals(context.clock, context.guard, self.works, self._report_refusal)
         self._wakeups: Final = Wakeups(context.clock, context.guard, self._advance)
         self._returned: dict[tuple[int, int], int] = {}
-        """When the proposals had arrived that were given back last, by their sessions and sequence numbers."""
+        """The first arrival time of each proposal that was last returned to its client, by session and sequence number.
+
+        A retry keeps that time; see `_since_first_arrival`.
+        """
         self._stage: _Idle | _Executing | _Appending = _Idle()
         self._began_ns = 0
         self._lock_times: tuple[int, int | None] = 0, None
@@ -149,7 +155,7 @@ class Proposer(Observer):
 
     @property
     def is_busy(self) -> bool:
-        """A long call does not count, because a handover may be its remedy."""
+        """Whether a large record is being appended. A long call does not count, as a handover may be its remedy."""
         return self.is_appending
 
     @property
@@ -173,7 +179,7 @@ class Proposer(Observer):
         return self._waiting.calls
 
     def take_outcomes(self, index: LogIndex, term: Term) -> None:
-        """Each answer comes from its applied entry."""
+        """Do nothing, because the proposer keeps no outcomes. Each answer comes from its applied entry."""
 
     def unappended(self) -> list[Proposed]:
         return self._waiting.unappended(self._chosen())
@@ -198,7 +204,7 @@ class Proposer(Observer):
                 proposal.arrived_ns = now
                 self._order.heard(proposal.session & HOLDER_MASK, now)
             if is_appended(self._state, proposal):
-                appended.append(proposal)  # The core responds with their index.
+                appended.append(proposal)  # It is in the log already, so the core responds with its index.
             elif self._waiting.has_original(proposal):
                 self._waiting.add_retry(proposal)
             else:
@@ -231,13 +237,13 @@ class Proposer(Observer):
         self._refuse(self._waiting.take_all(with_parts=False), "not_leader")
 
     def stop(self) -> None:
-        """The engine calls `abandon`, which also interrupts a command."""
+        """Stop sending early refusals. The engine also calls `abandon`, which interrupts a running command."""
         self._refusals.stop()
 
     # -- the queue
 
     def _may_open(self, work: Work) -> bool:
-        """Whether it has a transaction that still waits. Those that have timed out can all share a group."""
+        """Whether this proposal has a transaction that still waits. Those that have timed out can share a group."""
         name, transactions = self.opening_command, self.transactions
         if transactions is None or name not in work.names:
             return False
@@ -252,12 +258,12 @@ class Proposer(Observer):
             self._refuse([proposal], "overloaded")
 
     def _put_back(self, works: deque[Work]) -> None:
-        """End the group. These proposals of it wait for another."""
+        """End the current group, and return these proposals to the queue, where they wait for another."""
         self._order.put_back(works)
         self._give_back(self._order.end_group())
 
     def _give_back(self, works: list[Work]) -> None:
-        """Their clients may be gone. A live one proposes them again in a moment, with the same numbers."""
+        """Return proposals to clients that may be gone. A live one sends them again soon, with the same numbers."""
         if works:
             self._returned = {
                 (each.rest.session, each.rest.sequence): each.proposal.arrived_ns for each in works
@@ -265,7 +271,10 @@ class Proposer(Observer):
             self._refuse(self._waiting.forget_all(work.rest for work in works), "transfer")
 
     def _since_first_arrival(self, proposal: Proposed) -> Proposed:
-        """No call is late in the first half of its time. So one that was given back must not begin that time again."""
+        """Give a proposal that was returned to its client and sent again the time of its first arrival.
+
+        No call counts as late in the first half of its timeout, so a retry must not begin that time again.
+        """
         arrived_ns = self._returned.pop((proposal.session, proposal.sequence), None)
         if arrived_ns is None:
             return proposal
@@ -279,7 +288,10 @@ class Proposer(Observer):
             self._context.engine.refuse(each, reason)
 
     def _report_executing(self, now: int) -> None:
-        """One report is enough for a client. But a follower gives up each forwarded attempt of which it hears nothing."""
+        """Tell the senders of waiting proposals that this leader is still executing, at most every `REPORT_NS`.
+
+        One report is enough for a client. But a follower gives up each forwarded attempt of which it hears nothing.
+        """
         if now < self._next_report_ns:
             return
         self._next_report_ns = now + REPORT_NS
@@ -310,7 +322,7 @@ class Proposer(Observer):
             self._continue_pieces(self._stage)
 
     def _origin(self) -> _Origin | None:
-        """None: this node may not append records now."""
+        """Return the state on which records would now rely, or None if this node must not append any now."""
         leader, summary, context = self._state.role, self._state.log.summary, self._context
         if not isinstance(leader, Leader) or leader.is_leaving or leader.upgrade is not None:
             return None
@@ -339,7 +351,7 @@ class Proposer(Observer):
                 self._submit(Group(works, self._limit_bytes), origin)
                 return
             if (work := self._order.take_next()) is not None:
-                # It has a gap before it, its session has ended, or its condition has failed.
+                # This proposal cannot run: it has a gap before it, its session has ended, or its condition has failed.
                 retries = self._waiting.forget(work.rest)
                 context.engine.append(ProposedTogether([work.rest]))
                 self.add(list(retries))
@@ -390,7 +402,10 @@ class Proposer(Observer):
     def _finish(
         self, group: Group, *, is_current: bool, after: LogIndex = 0, pieces: Iterable[bytes] = ()
     ) -> None:
-        """Append its entries, or let its calls run again. after, pieces: see `EffectsProposed`."""
+        """End a group. Append its entries if it `is_current`, and otherwise queue its calls to run again.
+
+        after, pieces: the rest of a large record; see `EffectsProposed`.
+        """
         self._stage = _Idle()
         self._charge(group)
         if is_current:
@@ -405,7 +420,7 @@ class Proposer(Observer):
         self.add(retries)
 
     def _append(self, after: LogIndex, pieces: list[bytes], records: list[Proposed]) -> None:
-        """The caller has just checked their origin."""
+        """Pass pieces and records to the Raft core. The caller must have just checked their `_Origin`."""
         summary = self._state.log.summary
         basis = self._state.current_term, summary.machine_version, summary.rules
         self._context.engine.append(EffectsProposed(basis, after, pieces, records))
@@ -450,14 +465,20 @@ class Proposer(Observer):
         self._wake()
 
     def steps_of(self, piece: Batch) -> EncodedSteps | None:
-        """All steps of its record, if this node is still appending that. A term and an index identify an entry (§5.3)."""
+        """Return all steps of the record that this piece belongs to, if this node is still appending that record.
+
+        The piece is recognized by its term and its index, which identify an entry (§5.3).
+        """
         if not isinstance(stage := self._stage, _Appending):
             return None
         is_own = piece.term == stage.origin.term and piece.first_index > stage.after_index
         return stage.group.large_steps if is_own else None
 
     def _continue_pieces(self, stage: _Appending) -> None:
-        """Append the next ones, and the entry after the last. If they must wait for a commit, `applied` leads back here."""
+        """Append the next pieces of a large record, and its entry after the last one.
+
+        If they must wait for a commit, `applied` leads back here.
+        """
         group, pieces = stage.group, stage.pieces
         if stage.origin != self._origin():
             self._finish(group, is_current=False)
@@ -470,12 +491,14 @@ class Proposer(Observer):
                 self._finish(group, is_current=True, after=pieces.after, pieces=taken)
                 return
             self._append(pieces.after, taken, [])
-            pieces.after = self._last_piece_index  # If another entry has come first, they begin again.
+            pieces.after = (
+                self._last_piece_index
+            )  # If another entry has come between, the pieces begin again.
             self._wake()
 
     @property
     def _last_piece_index(self) -> LogIndex:
-        """That of this leader; 0: it has appended none, or this node does not lead."""
+        """The index of the last piece that this leader has appended, or 0 if there is none or it does not lead."""
         return self._state.role.pieces[0] if isinstance(self._state.role, Leader) else 0
 
     def _void_pieces(self) -> None:

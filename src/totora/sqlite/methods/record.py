@@ -19,10 +19,11 @@ class NoRoom(BaseException):
 
 
 class Record:
-    """entry_bytes: the room for steps in its entry. More become `EncodedSteps`, if `limit_bytes` allows that.
+    """The steps that a command has executed so far.
 
-    was_repeated: a failed statement has cost a repetition of all steps. Each later statement then gets a savepoint. That
-        keeps the time linear, and costs the usual command nothing.
+    entry_bytes: the room for steps in its entry. More become `EncodedSteps`, if `limit_bytes` allows that.
+    was_repeated: whether a failed statement has cost a repetition of all steps. Each later statement then gets a
+        savepoint. That keeps the time linear, and costs the usual command nothing.
     """
 
     def __init__(self, entry_bytes: int, limit_bytes: int | None = None) -> None:
@@ -46,7 +47,7 @@ class Record:
             self._size_bytes = len(self.steps.data)
 
     def _text_or_number(self, text: str) -> str | int:
-        """The opposite of `with_texts`."""
+        """Return a number for SQL that the record has already, and otherwise the text. `with_texts` reverses this."""
         if text in self._numbers:
             return self._numbers[text]
         if self._characters > TEXT_CHARACTERS_MAX:
@@ -64,7 +65,10 @@ class Record:
         return self.limit_bytes - self._size_bytes
 
     def require_room(self, next_sql: str = "") -> None:
-        """SQLite needs far more memory than the size of a text, so the next one counts before it runs."""
+        """Raise NoRoom if the record would exceed its limit with the text of the next statement.
+
+        That text counts before it runs, because SQLite needs many times its size in memory.
+        """
         size_bytes = self._size_bytes + (0 if next_sql in self._numbers else len(next_sql))
         if size_bytes > self.limit_bytes:
             raise NoRoom(size_bytes)
