@@ -1,4 +1,4 @@
-"""The main figures, and the sentences about them in the README and on the performance page."""
+"""The main figures, and the sentences about them in the README and the manual."""
 
 from __future__ import annotations
 
@@ -11,7 +11,16 @@ from bench.report.markdown import listed, paragraph, table, with_trial_warning
 from bench.report.results import Case, Results, Samples
 from bench.systems.shop.worker import RIVALS
 
-__all__ = ["BUSY", "LIBRARIES", "Comparison", "MainFigures", "headline", "main_figures", "opening"]
+__all__ = [
+    "BUSY",
+    "LIBRARIES",
+    "Comparison",
+    "MainFigures",
+    "databases",
+    "headline",
+    "main_figures",
+    "opening",
+]
 
 BUSY: Final = str(Load("node", 16, 1024))
 ONE_CALLER: Final = str(Load("node", 16, 1))
@@ -96,8 +105,9 @@ def _other_databases(figure: Comparison) -> str:
     return f". {listed(parts)}." if parts else "."
 
 
-def _databases(results: Results, shop: Comparison) -> str:
-    """A cell is empty if its system was not measured."""
+def databases(results: Results) -> str:
+    """The table that compares totora with other databases. A cell is empty if its system was not measured."""
+    shop = main_figures(results).sqlite_shop
     rivals = [shop.others.get(name) for name in ("psycopg", "rqlite", "dqlite")]
     booked = [
         results["tickets"].samples("per_s", system=name, call="book") for name in ("connection", "PostgreSQL")
@@ -111,10 +121,12 @@ def _databases(results: Results, shop: Comparison) -> str:
     ]
     if any(pages):
         rows["Django pages of 20 reads and 10 % writing requests, with local reads"] = [*pages, None, None]
-    return table(
+    rates_table = table(
         ["per second", "totora", "PostgreSQL", "rqlite", "dqlite"],
         [[title, *(each.median if each else "" for each in rates)] for title, rates in rows.items()],
     )
+    weaker = "PostgreSQL is replicated too, with weaker reads and isolation. dqlite also has weaker reads."
+    return "\n\n".join([rates_table, with_trial_warning(results, weaker)])
 
 
 def _items(*sentences: str) -> str:
@@ -146,10 +158,10 @@ def headline(results: Results) -> str:
     items = _items(
         _log(results, "The log"),
         _sentence(failover.own, "Failover", "takes {} ms after `kill -9`", f". {AFTER_POWER_FAILURE}"),
+        _sentence(sqlite.own, "A shop with SQLite methods", MIX),
     )
     method = (
         "`make bench` measures [these figures](docs/performance.md). Three nodes sync every write to disk, "
         f"and share {results.hardware} with their callers."
     )
-    weaker = "PostgreSQL is replicated too, with weaker reads and isolation. dqlite also has weaker reads."
-    return "\n\n".join([with_trial_warning(results, method), items, _databases(results, sqlite), weaker])
+    return "\n\n".join([with_trial_warning(results, method), items])

@@ -11,7 +11,7 @@ from bench.report.markdown import NOT_MEASURED, paragraph, table, with_trial_war
 from bench.report.results import Case, Results
 from bench.report.shop import shop, sqlite_shop
 from bench.report.steady import steady
-from bench.report.summary import BUSY, LIBRARIES, headline, opening
+from bench.report.summary import BUSY, LIBRARIES, databases, headline, opening
 from bench.report.tickets import tickets
 from bench.report.web_workers import web_workers
 
@@ -119,6 +119,6 @@ MEASURED_BY: Final[dict[Block, str]] = {
 """The blocks that begin with a command. The others combine several benchmarks."""
 
 BLOCKS: Final[dict[str, Block]] = {
-    **{block.__name__: block for block in (headline, opening, machine)},
+    **{block.__name__: block for block in (headline, databases, opening, machine)},
     **{block.__name__: _after_command(name, block) for block, name in MEASURED_BY.items()},
 }

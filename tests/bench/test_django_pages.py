@@ -5,7 +5,7 @@ import pytest
 from bench.report.django_pages import LOADS, django_pages
 from bench.report.recording import run_case
 from bench.report.results import Case, Results
-from bench.report.summary import headline
+from bench.report.summary import databases
 from support.waiting import HANG_S
 
 
@@ -14,7 +14,7 @@ def test_page_and_readme_compare_the_right_runs():
     case = Case(lines=[{"load": "mix", "system": name, "per_s": rate} for name, rate in rates.items()])
     results = Results(False, "commit", "date", "hardware", [], {"django_pages": case})
     assert "writing requests | 400 | 200 | 100 | 300 | 1.50 |" in django_pages(results)
-    assert "local reads | 300 | 200 |" in headline(results)
+    assert "local reads | 300 | 200 |" in databases(results)
 
 
 @pytest.mark.ci

@@ -14,7 +14,7 @@ from bench.report import pages
 from bench.report.chart import chart
 from bench.report.recording import run_case
 from bench.report.results import Case, Results, Samples
-from bench.report.summary import BUSY, headline, opening
+from bench.report.summary import BUSY, databases, headline, opening
 from bench.report.tables import BLOCKS
 from support.waiting import HANG_S
 
@@ -88,15 +88,15 @@ def test_sentences_are_true_whichever_system_wins(factor, time, rate):
 def test_readme_has_both_ways_to_call_the_log_and_sqlite():
     text = headline(with_systems(totora=5, channels=4, methods=1, apply=2, psycopg=3))
     assert re.search(r"5,000 .* `propose` .* channels, it commits 4,000", items_of(text)[0])
-    assert "SQLite methods | 1,000 | 3,000 |  |  |" in text
+    assert "SQLite methods answers 1,000" in text
 
 
-def test_readme_has_the_rate_of_a_connection():
+def test_comparison_has_the_rate_of_a_connection():
     results = with_systems()
     rates = {"connection": 40, "methods": 300, "PostgreSQL": 150}
     lines = [{"system": name, "call": "book", "per_s": [rate]} for name, rate in rates.items()]
     results.cases["tickets"] = Case(lines=lines)
-    assert "SQLAlchemy | 40.0 | 150 |  |  |" in headline(results)
+    assert "SQLAlchemy | 40.0 | 150 |  |  |" in databases(results)
 
 
 def test_bars_are_proportional_to_the_figures():

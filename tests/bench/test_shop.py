@@ -7,7 +7,7 @@ import pytest
 from bench.report.recording import run_case
 from bench.report.results import Case, Results
 from bench.report.shop import shop, sqlite_shop
-from bench.report.summary import headline, opening
+from bench.report.summary import databases, opening
 from bench.systems.shop.workload import CALLS, PER_CUSTOMER, broken_invariants, check_answer
 from support.waiting import HANG_S
 
@@ -27,8 +27,8 @@ def test_pages_have_the_rate_of_each_system():
     results = results_of(Case(lines=lines))
     assert "| totora, transactional classes | 9.00 | 1.00 |" in shop(results)
     assert "| rqlite, linearizable reads | 4.00 | 6.00 |" in sqlite_shop(results)
-    assert "| totora | PostgreSQL | rqlite | dqlite |" in headline(results)
-    assert "SQLite methods | 2.00 | 4.00 | 6.00 | 5.00 |" in headline(results)
+    assert "| totora | PostgreSQL | rqlite | dqlite |" in databases(results)
+    assert "SQLite methods | 2.00 | 4.00 | 6.00 | 5.00 |" in databases(results)
     sentences = " ".join(opening(results).split())
     assert "4.00 with psycopg, rqlite answers 6.00 and dqlite answers 5.00 with weaker reads." in sentences
     assert (
