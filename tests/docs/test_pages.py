@@ -249,6 +249,7 @@ def test_reference_explains_every_metric() -> None:
     """The table finds metrics by the form of their definition, so it would miss one that has another form."""
     sources = [*ROOT.glob("src/totora/*/node/health/*.py"), *ROOT.glob("src/totora/monitoring/*.py")]
     sources.append(ROOT / "src/totora/sqlite/connections/leader/runtime.py")
+    sources.append(ROOT / "src/totora/sqlite/methods/runtime.py")
     defined = {name for path in sources for name in re.findall(r'"(totora_\w+)"', path.read_text())}
     listed = re.findall(r"^\| `(totora_\w+?)(?:_total|_info)?`", with_tables("monitoring.md"), re.MULTILINE)
     assert "totora_up" in defined
