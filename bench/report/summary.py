@@ -106,7 +106,7 @@ def _other_databases(figure: Comparison) -> str:
 
 
 def databases(results: Results) -> str:
-    """The table that compares totora with other databases. A cell is empty if its system was not measured."""
+    """The table that compares totora with other databases."""
     shop = main_figures(results).sqlite_shop
     rivals = [shop.others.get(name) for name in ("psycopg", "rqlite", "dqlite")]
     booked = [
@@ -125,8 +125,11 @@ def databases(results: Results) -> str:
         ["per second", "totora", "PostgreSQL", "rqlite", "dqlite"],
         [[title, *(each.median if each else "" for each in rates)] for title, rates in rows.items()],
     )
-    weaker = "PostgreSQL is replicated too, with weaker reads and isolation. dqlite also has weaker reads."
-    return "\n\n".join([rates_table, with_trial_warning(results, weaker)])
+    note = (
+        "PostgreSQL is replicated too, with weaker reads and isolation. dqlite also has weaker reads. "
+        "An empty cell was not measured."
+    )
+    return "\n\n".join([rates_table, with_trial_warning(results, note)])
 
 
 def _items(*sentences: str) -> str:

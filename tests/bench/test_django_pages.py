@@ -9,7 +9,7 @@ from bench.report.summary import databases
 from support.waiting import HANG_S
 
 
-def test_page_and_readme_compare_the_right_runs():
+def test_pages_compare_the_right_runs():
     rates = {"file": 400, "PostgreSQL": 200, "leader": 100, "local": 300}
     case = Case(lines=[{"load": "mix", "system": name, "per_s": rate} for name, rate in rates.items()])
     results = Results(False, "commit", "date", "hardware", [], {"django_pages": case})
