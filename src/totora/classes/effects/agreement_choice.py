@@ -1,4 +1,8 @@
-"""Chooses how the leader agrees on types, by whether the log has a catalog. A `LeaderState` keeps its choice."""
+"""Chooses the kind of `Agreement`, which keeps the leader from storing a value that another release would lose.
+
+The kind depends on whether the log has a catalog, which lists the objects, commands and types of a release.
+A `LeaderState` keeps the kind that it has chosen.
+"""
 
 from __future__ import annotations
 

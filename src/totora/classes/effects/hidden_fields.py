@@ -319,7 +319,10 @@ class HiddenFields:
         return id(part.value) in self.read
 
     def _note_update(self, part: Part, former: Part, place: str) -> None:
-        """Record where a replaced record had a value in a field for which the caller has sent the default."""
+        """Note the hidden fields that the caller may have meant to reset when the record `part` replaced `former`.
+
+        Those are the fields in which `former` had a value, and for which the caller has sent the default.
+        """
         names = self._sent_defaults(part.label) & former.used.keys()
         if self._is_argument(part):
             self._reset[former] = names, place

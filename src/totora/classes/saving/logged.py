@@ -103,7 +103,8 @@ def _empty(program: Program) -> None:
     for replica in program.objects.values():
         if replica.__totora_transactional__:
             replica.forget()
-            # With a catalog, all classes are converted.
+            # Once the log has a catalog, each conversion of a plain class to a transactional one is in force. So the
+            # tables need no longer act as dictionaries.
             follow_conversion(replica, replica.__totora_converted__)
     for store in program.stores.values():
         store.rows.derived = None  # Building an index at once is faster.

@@ -489,7 +489,7 @@ def _stop_all() -> None:
     for pair in pairs:
         pair.close_sender()
     _join(pairs, STOP_AT_EXIT_S)
-    # Without a quorum, requests may wait longer than that. Stop the nodes anyway, so that their logs are closed properly.
+    # Without a quorum, requests may still be waiting. Stop the nodes anyway, so that their logs are closed properly.
     for pair in pairs:
         pair.stop_now()
     _join(pairs, STOP_AT_EXIT_S)

@@ -115,7 +115,7 @@ GiveBack: TypeAlias = Callable[["Loan", OwnRequest, tuple[bytes, bytes] | None],
 class Loan:
     """The connection of an idle client while callers use it themselves, for one request at a time.
 
-    term: the latest known term. An answer from a later one ends the loan, because another node may lead.
+    term: the latest known term. A command's result from a later one ends the loan, because another node may lead.
     until_ns: the time after which no request begins.
     attempt_ns: the time that the node gets for one request; see `progress.Limits`.
     give_back: calls `Lender.given_back` on the event loop, with this loan and the same arguments.

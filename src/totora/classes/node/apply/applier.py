@@ -35,8 +35,8 @@ class ObjectsApplier(Applier):
     def is_between_batches(self) -> bool:
         if not isinstance(self.progress.stage, BetweenBatches):
             return False
-        # Effects that wait for their calls are no part of the state. Migrations that the leader has tried are ahead of
-        # it.
+        # In two cases, the state does not match the applied index. It lacks effects that were read from the log before
+        # their calls. And it already includes migrations that the leader has tried, before their entry is applied.
         return not self._effects.is_waiting and self.migrator.tried is None
 
     def suspend(self) -> None:

@@ -129,7 +129,7 @@ class RangeWriter:
     def _epoch(self) -> _Epoch:
         """The values that must stay the same for a copy of the rows and its confirmation to remain valid.
 
-        `end_count` rises if the nodes execute something themselves.
+        `end_count` rises whenever this node may encode rows itself, so that their bytes may differ between nodes.
         """
         raft = self._raft.state
         end_count = self._database.equal_rows.end_count

@@ -34,8 +34,9 @@ class MigrationRun:
     A node that stops closes its threads, which frees the worker whether or not the migration ends.
 
     is_wanted: if this turns false, the migrations are abandoned.
-    timed_out: the same happens at the time limit.
-    ended: the state is free again. It gets False if the migrations were abandoned, and otherwise their error, if any.
+    timed_out: called with the error at the time limit, if the migrations are still wanted. They are then abandoned.
+    ended: called when the state is free again. Its first argument is False if the migrations were abandoned. The second
+        is their error, or None.
     """
 
     def __init__(

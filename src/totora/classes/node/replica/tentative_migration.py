@@ -1,13 +1,13 @@
-"""`TentativeMigration`: the leader runs the migrations of a version before the log has that version, and can take them
-back.
+"""`TentativeMigration`: the leader tries the migrations of a version before it logs that version.
 
-    checkpoint in memory -> migrations -> the entry is committed: keep the state | otherwise: restore the checkpoint
+It saves a checkpoint in memory, runs the migrations, and appends the entry that raises the version. If that entry is
+committed, it keeps the migrated state. Otherwise it restores the checkpoint.
 
-The applier lends its state machine for all that time. So no caller and no file gets a state that is not the result of
-a prefix of the log, and a crash leaves nothing behind.
+Meanwhile the applier executes no entries and answers no queries (see its `lend`). So no caller and no file gets a state
+that is not the result of a prefix of the log, and a crash leaves nothing behind.
 
-The migrations run in a thread (`migration_run`). On the event loop, a long one would cost the leadership, and so would
-the attempt of each next leader.
+The migrations run in a thread (`migration_run`). On the event loop, a long one would delay the heartbeats and cause an
+election, and the same would happen to each next leader.
 """
 
 from __future__ import annotations

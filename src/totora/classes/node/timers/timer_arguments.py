@@ -113,7 +113,10 @@ class TimerArguments:
         return {timer.command for timer in stuck if timer is not None}
 
     def checked(self, due: Due) -> Due:
-        """Check these timers, and return the leading ones that are done. If none is, call this again after `on_end`."""
+        """Check the arguments of these timers, and return the timers before the first whose check has not ended.
+
+        If the result is empty, call this again after `on_end`.
+        """
         timers = self._to_check(due)
         verdicts = self._verdicts
         self._verdicts = {}

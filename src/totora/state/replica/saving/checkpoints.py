@@ -365,7 +365,7 @@ class Checkpoints:
         """Take a checkpoint that includes the committed entry `index`. `resolve` gets it, or None if that fails.
 
         may_reuse: provide the last one instead if no entry up to `index` has changed the state since.
-        on_progress: called at each tick before which the node has come closer to the checkpoint.
+        on_progress: called at a tick if the node has come closer to the checkpoint since the previous tick.
         """
         if not self._local.takes_snapshots or len(self._requests) >= REQUESTS_MAX:
             resolve(None)
