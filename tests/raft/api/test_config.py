@@ -50,11 +50,13 @@ def test_sizes_must_be_integers(name: str, value: Any) -> None:
     assert refusal(**{name: value}) == f"{name} is a whole number of bytes, not {value!r}"
 
 
-@pytest.mark.parametrize("name", [name for name in (*TIMES, *SIZES) if not name.startswith("snapshot_")])
-def test_only_snapshot_settings_accept_none(name: str) -> None:
-    """Only the settings for snapshots accept None, which disables them."""
+@pytest.mark.parametrize(
+    "name", [name for name in (*TIMES, *SIZES) if not name.startswith(("snapshot_", "marked_"))]
+)
+def test_only_optional_settings_accept_none(name: str) -> None:
+    """None disables snapshots, and leaves a marked migration its usual limit."""
     assert refusal(**{name: None}).startswith(f"{name} is a ")
-    assert Settings(snapshot_bytes=None, snapshot_s=None) == Settings()
+    assert Settings(snapshot_bytes=None, snapshot_s=None, marked_migration_timeout_s=None) == Settings()
 
 
 @pytest.mark.parametrize(
