@@ -70,7 +70,8 @@ def end_of_prefix(prefix: bytes) -> bytes:
 
 def _bytes(text: str | bytes) -> bytes:
     try:
-        return text.encode() if isinstance(text, str) else b"".join((text,))  # `bytes` would accept numbers.
+        # `join` raises TypeError for a number, whereas `bytes(3)` would return three zero bytes.
+        return text.encode() if isinstance(text, str) else b"".join((text,))
     except TypeError:
         raise InvalidRequest(f"keys and values are text or bytes, not {type(text).__name__}") from None
 
@@ -219,7 +220,8 @@ class Etcd(ReadyMade[Store]):
         check_structure(message)
         answer = await self._call(options, "txn", message)
         if answer.code in (Code.RESOURCE_EXHAUSTED, Code.UNKNOWN) and only_reads(message):
-            # A command keeps the order of the calls, but only a query can have a large result.
+            # The transaction was first sent as a command, to keep the order of the calls. It only reads, so repeat it
+            # as a query, whose result may be larger.
             answer = await self._call(options, "txn_reads", message)
         return _decoded(TxnResponse, answer)
 

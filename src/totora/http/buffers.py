@@ -57,7 +57,7 @@ class Upload(Protocol):
 
 
 class _Progress:
-    """Counts the checks since a number of bytes has grown enough."""
+    """Detects a stalled transfer, by counting the checks since its byte count last grew by a required amount."""
 
     def __init__(self, now_bytes: int = 0) -> None:
         self._bytes, self.checks = now_bytes, 0
@@ -141,7 +141,7 @@ class Buffers:
                 account.check_reading()
 
     def _check_uploads(self) -> None:
-        # A client may send its requests in any order, so they count together.
+        # Progress is measured for all uploads of a client together, because it may send them in any order.
         queued = {upload.account for upload in self._queued}
         unfinished = Counter(each.account for each in self._uploads if not each.is_received)
         self._senders = {each: self._senders.get(each) or _Progress(each.sent_bytes) for each in unfinished}
@@ -193,7 +193,11 @@ class Account:
                 self.wake()
 
     def has_room(self, size_bytes: int) -> bool:
-        """Whether there is memory for a response. A full buffer has a reserve, so that a slow client delays itself."""
+        """Return whether this connection may buffer a response of this size.
+
+        When the shared buffer is full, a reserve still serves small responses and clients that keep reading. So a slow
+        client mostly delays itself.
+        """
         buffers = self.buffers
         if buffers.response_bytes < buffers.size_bytes:
             return True
@@ -215,7 +219,7 @@ class Account:
                 del self.buffers.waiting[self]
 
     def wake(self) -> None:
-        """Call the functions that wait."""
+        """Call the functions that were registered with `wait`."""
         waiting, self._waiting = self._waiting, {}
         self.buffers.waiting.pop(self, None)
         for drained in waiting:

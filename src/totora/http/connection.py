@@ -128,7 +128,8 @@ class Connection:
         for event in events:
             exchange = event.exchange
             try:
-                if type(event) is Started:  # Several times as fast as `match`.
+                # Comparing the type is several times as fast as a `match` statement.
+                if type(event) is Started:
                     self._owner.handler(exchange)
                     if "expect" in exchange.request.headers and self._http is not None:
                         self._http.send_continue(exchange)
@@ -173,14 +174,17 @@ class Connection:
             self._handle(events)
         self._pause_if_needed(http)
         if http.is_blocked:
-            return  # `resume_writing` continues.
+            # The client reads too slowly. Sending continues when the event loop calls `resume_writing`.
+            return
         if http.has_more:
-            self._wake()  # Other connections have their turn first.
+            # Send the rest in the next iteration of the event loop, so that other connections are served first.
+            self._wake()
         elif http.is_closed:
             self._end()
 
     def _pause_if_needed(self, http: HttpConnection) -> None:
-        # A blocked client could otherwise send requests without reading the responses.
+        # Also stop receiving while the output is blocked. Otherwise a client could keep sending requests without
+        # reading the responses.
         is_paused = http.is_blocked or http.is_paused
         if is_paused != self._is_paused and not self._is_lost:
             self._is_paused = is_paused

@@ -114,7 +114,10 @@ class Exchange(ABC):
     # -- memory
 
     def keep(self, size_bytes: int) -> None:
-        """Say how much of the received body the handler still has. Otherwise all counts until the response begins."""
+        """Report how many bytes of the request's body the handler still holds in memory.
+
+        Without this call, the whole body counts against the server's buffers until the response begins.
+        """
         before = self.body_bytes
         if self.is_closed or size_bytes == before:
             return

@@ -18,12 +18,12 @@ FRAME: Final = Struct(">HBBBI")
 FRAME_BYTES_MAX: Final = 16_384
 """Maximum length of the rest of a frame, unless a setting allows more."""
 
-# Types.
+# These numbers are the types of frames.
 DATA, HEADERS, PRIORITY, RST_STREAM, SETTINGS, PUSH_PROMISE, PING, GOAWAY, WINDOW_UPDATE, CONTINUATION = (
     range(10)
 )
 
-# Flags.
+# These bits are the flags of a frame. Their meaning depends on its type.
 END_STREAM = ACK = 1
 END_HEADERS, PADDED, WITH_PRIORITY = 4, 8, 32
 

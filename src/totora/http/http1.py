@@ -97,7 +97,8 @@ class Http1Connection(HttpConnection):
     # -- receiving
 
     def receive(self, data: bytes, now_s: float) -> None:
-        if self.is_closed or not data:  # For h11, empty data is the end of the connection.
+        # Empty data is not passed to h11, which would take it for the end of the connection.
+        if self.is_closed or not data:
             return
         self._now_s = now_s
         if self._h11.their_state not in (h11.IDLE, h11.SEND_BODY):
@@ -277,7 +278,7 @@ def _request(event: h11.Request, peer: str) -> Request:
         name, value = raw_name.decode("latin-1"), raw_value.decode("latin-1")
         headers[name] = f"{headers[name]}, {value}" if name in headers else value
     path, _, query = event.target.decode("latin-1").partition("?")
-    # The target is a whole URL, as in a request to a proxy (RFC 9112, section 3.2.2).
+    # Keep only the path if the target is a whole URL, as in a request to a proxy (RFC 9112, section 3.2.2).
     if "://" in path and path[0] != "/":
         path = "/" + path.partition("://")[2].partition("/")[2]
     return Request(event.method.decode("latin-1"), path, query, headers, peer)

@@ -58,7 +58,7 @@ response.
 _FRAME_BYTES: Final = FRAME.size
 _SETTING: Final = Struct(">HI")
 _PUSH, _STREAMS, _WINDOW, _FRAME_SIZE, _HEADERS_SIZE = 2, 3, 4, 5, 6
-"""Names of settings. Number 1 is about the table for response headers, which is not used."""
+"""The identifiers of HTTP/2 settings. Setting 1, the table size, is missing because responses use no dynamic table."""
 
 _HELLO: Final = frame(
     SETTINGS,
@@ -89,12 +89,12 @@ class Http2Connection(HttpConnection):
         self._last_id = 0
         self._rest = b""
         self._has_preface = self._is_ending = self._is_lost = False
-        # The header block that continues in the next frame.
+        # The `_block` attributes hold a header block that continues in the next frame.
         self._block: list[bytes] = []
         self._block_id = self._block_flags = 0
         self._received_bytes = 0
         self._pongs: list[bytes] = []
-        # Limits.
+        # These attributes track the current period and its counts for `RESETS_MAX` and `IDLE_FRAMES_MAX`.
         self._now_s = self._period_end_s = 0.0
         self._resets = self._idle_frames = 0
 
@@ -217,7 +217,8 @@ class Http2Connection(HttpConnection):
         size = len(data)
         self._received_bytes += size
         if self._received_bytes > WINDOW_BYTES >> 1:
-            # All data of this call is processed at once, so the client can use the window again.
+            # Received data is processed at once, so give the used part of the connection's flow-control window back to
+            # the client.
             self._send(WINDOW_UPDATE, 0, 0, self._received_bytes.to_bytes(4, "big"))
             self._received_bytes = 0
         if flags & PADDED:
@@ -228,7 +229,8 @@ class Http2Connection(HttpConnection):
                 raise _Failed(ErrorCode.PROTOCOL_ERROR, "data belongs to no request")
             if not data:
                 self._count_idle_frame()
-            return  # The client could not know yet that the stream is closed.
+            # Data for a closed stream is ignored, because the client may have sent it before it learned of the closing.
+            return
         if stream.is_received:
             self._abandon(stream, ErrorCode.STREAM_CLOSED)
             return
@@ -270,7 +272,8 @@ class Http2Connection(HttpConnection):
             if kind == PING:
                 _check(id == 0, len(data) == 8, "PING")
                 if not flags & ACK:
-                    # Clients send a ping for each response. The answer is part of the next response if that follows soon.
+                    # Some clients send a ping for each response. Delay the answer to the ping, so that it can be sent
+                    # together with the next response.
                     self._pongs.append(frame(PING, ACK, 0, data))
                     self.has_late_output = True
             elif kind == SETTINGS:
@@ -282,7 +285,8 @@ class Http2Connection(HttpConnection):
             elif kind == PRIORITY:
                 _check(id > 0, len(data) == 5, "PRIORITY")
             elif kind == GOAWAY:
-                _check(id == 0, len(data) >= 8, "GOAWAY")  # The client will close the connection.
+                # GOAWAY needs no further action, because the client will close the connection.
+                _check(id == 0, len(data) >= 8, "GOAWAY")
             # Unknown frames have no effect.
 
     def _on_settings(self, data: bytes) -> None:
@@ -293,7 +297,9 @@ class Http2Connection(HttpConnection):
                 if value > WINDOW_MAX:
                     raise _Failed(ErrorCode.FLOW_CONTROL_ERROR, "the initial window is too large")
                 change, responses.initial_window = value - responses.initial_window, value
-                self._idle_frames += len(self._streams) // 100  # The work grows with the streams.
+                # This frame counts several times towards `IDLE_FRAMES_MAX`, because it changes the window of every
+                # stream.
+                self._idle_frames += len(self._streams) // 100
                 for stream in self._streams.values():
                     self._widen(stream, change)
             elif name == _FRAME_SIZE:
@@ -306,7 +312,9 @@ class Http2Connection(HttpConnection):
 
     def _on_window(self, id: int, data: bytes) -> None:
         _check(True, len(data) == 4, "WINDOW_UPDATE")
-        if id not in self._streams:  # Thousands of streams can need a larger window at the same time.
+        # Updates for open streams do not count towards `IDLE_FRAMES_MAX`, because thousands of streams can need a
+        # larger window at the same time.
+        if id not in self._streams:
             self._count_idle_frame()
         change = int.from_bytes(data, "big") & WINDOW_MAX
         if not change:

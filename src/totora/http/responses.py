@@ -48,7 +48,7 @@ class Http2Stream(Exchange):
         self.number = id.to_bytes(4, "big")
         self.window = responses.initial_window
         self.room = FIRST_WINDOW_BYTES
-        """How much the client may send."""
+        """The number of bytes that flow control still allows the client to send on this stream."""
         self.missing = -1
         """How much of the body has not arrived, if the request says how long it is."""
         self.is_answered = False
@@ -96,7 +96,8 @@ class Http2Stream(Exchange):
             responses.send_data(self, data, 0 if trailers else END_STREAM)
         if trailers:
             responses.send_end(self, trailers)
-        self.release()  # The handler and its request are freed while the client reads.
+        # Free the handler's callbacks now, because the client may take long to read the response.
+        self.release()
         if not self.is_closed:
             self.keep(0)
         responses.wake()
@@ -157,7 +158,7 @@ class ResponseWriter:
             self._finish(stream)
 
     def send_data(self, stream: Http2Stream, data: bytes, flags: int = 0) -> None:
-        """Send data, or let it wait."""
+        """Send data of a response, or queue it until the client is ready for it."""
         size = len(data)
         if (
             size <= self.frame_bytes_max
@@ -196,7 +197,7 @@ class ResponseWriter:
 
     def _finish(self, stream: Http2Stream) -> None:
         if not stream.is_received:
-            # The client need not send the rest of the request (section 8.1).
+            # Tell the client that it need not send the rest of the request (RFC 9113, section 8.1).
             self.reset(stream.id, ErrorCode.NO_ERROR)
         self.close(stream)
 

@@ -170,8 +170,10 @@ class HttpServer:
         try:
             accepted, _ = sock.accept()
         except (BlockingIOError, InterruptedError, ConnectionAbortedError):
-            return  # The client has gone again.
-        except OSError as error:  # For example, the process has too many open files. The system would report it again at once.
+            # No connection is waiting any more, for example because the client has disconnected.
+            return
+        except OSError as error:
+            # Stop accepting for a while, because an error such as too many open files would repeat at once.
             self.warn("http_paused", str(error))
             self._on_refused()
             self._pause(sock)
@@ -206,7 +208,8 @@ class HttpServer:
             log_event(logging.WARNING, event, {"cause": cause})
 
     async def _open(self, accepted: socket.socket) -> None:
-        with suppress(OSError):  # The client has gone again.
+        # The client may have disconnected since its connection was accepted.
+        with suppress(OSError):
             await self._loop.connect_accepted_socket(self._new_stream, accepted)
 
     def _new_stream(self) -> Stream:

@@ -130,7 +130,7 @@ class TlsStream(Stream):
         except ssl.SSLError as error:
             self.receiver.failed(f"TLS failed with {error.reason}")
             self._is_ended = True
-        # The buffer belongs to another stream as soon as the handler waits, so everything is decrypted before.
+        # All data is decrypted before the receiver is called, because the receive buffer is shared with other streams.
         if self._outgoing.pending:
             self._transport.write(self._outgoing.read())
         if parts:
@@ -153,7 +153,8 @@ class TlsStream(Stream):
 
     def write(self, data: bytes) -> None:
         if self._is_ended:
-            return  # After an error, nothing can be encrypted.
+            # The TLS session has ended or failed, so the data cannot be encrypted.
+            return
         parts: list[bytes] = []
         view = memoryview(data)
         for at in range(0, len(data), PART_BYTES):
@@ -173,7 +174,9 @@ class TlsStream(Stream):
         """Tell the client that no data is missing."""
         if self._is_ready and not self._is_ended:
             self._is_ended = True
-            with suppress(ssl.SSLError):  # The answer of the client has not arrived.
+            # `unwrap` writes the close_notify alert, and then raises an error because the client's own alert has not
+            # arrived.
+            with suppress(ssl.SSLError):
                 self._tls.unwrap()
             self._transport.write(self._outgoing.read())
 

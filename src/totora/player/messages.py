@@ -19,13 +19,19 @@ LATE_TIMES: Final = 10
 
 CUT_MESSAGES: Final = 2
 CUT_NS: Final = 250_000_000
-"""Two nodes count as separated if at least this many messages in a row do not arrive in time, sent over at least this long."""
+"""The minimum time over which messages must be lost or late for a link to count as cut.
+
+At least `CUT_MESSAGES` messages in a row must be affected.
+"""
 
 LOST: Final = 1
 LATE: Final = 2
 TWICE: Final = 3
 OPEN: Final = 4
-"""What happened to a message: lost, late, received again, or still on its way at the end of the trace. 0: nothing special."""
+"""The code for a message that is still on its way at the end of the trace.
+
+The constants above stand for a lost, a late and a duplicated message. An ordinary message has the code 0.
+"""
 
 _SORTED: Final = msgspec.json.Encoder(order="sorted")
 

@@ -76,6 +76,7 @@ def synced_size(disk: MemoryDisk, name: str) -> int:
     try:
         header = read_header(copy, name, file, bytes.fromhex(identity.store_id))
     except StorageError:
-        return 0  # The header is damaged already.
+        # An earlier fault has damaged the header of the segment, so its records cannot be read.
+        return 0
     records, _ = valid_records(data[FIRST_RECORD:], header)
     return max((record.synced for record, _ in records), default=0)

@@ -88,7 +88,8 @@ class ProgressCheck:
         leader = await world.until(self._connected_leader)
         kind, victim = self._choose(leader)
         undos = [] if victim is None else [await self._impair(kind, victim, leader)]
-        # Both ends must notice the reset. Otherwise it could leave the cluster without a connected majority.
+        # Both ends of the connection must notice the reset. Otherwise it could leave the cluster without a connected
+        # majority.
         if self._happens("reset-one", 0.3) and world.network.reset_one(rng, is_noticed=True):
             self._situation.append("a connection was reset")
         bound_s = PROGRESS_S
@@ -147,7 +148,8 @@ class ProgressCheck:
         if not kinds or not spare:
             return "", None
         kind = pick(self._rng, kinds)
-        if kind == "ping-only":  # This fault blocks incoming entries, which a leader does not need.
+        # Choose a follower, because this fault blocks incoming entries, which a leader does not need.
+        if kind == "ping-only":
             spare = [host for host in spare if host is not leader]
         elif leader in spare and self._rng.random() < 0.4:
             return kind, leader

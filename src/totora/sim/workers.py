@@ -92,7 +92,8 @@ class Workers(Executor):
                 if task is not None:
                     task[0].cancel()
                     task[0].set_running_or_notify_cancel()
-        if self._closed:  # the loop also removed the items that end the threads
+        # The loop above has also removed the None items that tell the threads to end, so put them back.
+        if self._closed:
             for _ in range(self._started):
                 self._tasks.put(None)
 
@@ -142,7 +143,8 @@ class _Slot:
         connection, process = self._ready()
         try:
             connection.send(what)
-            # A process that dies closes its end of the pipe. If another process keeps that end open, the sentinel reports it.
+            # A worker that dies closes its end of the pipe. Also wait for the process itself, because another process
+            # may keep that end open.
             if connection in wait([connection, process.sentinel]) or connection.poll():
                 outcome: tuple[bool, Any] = connection.recv()
                 return outcome
@@ -183,7 +185,8 @@ def _describe_exit(code: int | None) -> str:
 
 def _work(connection: _End) -> None:
     """The main function of a process: execute tasks until the connection is closed."""
-    signal.signal(signal.SIGINT, signal.SIG_IGN)  # The parent cannot block SIGINT on every system.
+    # The worker ignores Ctrl-C itself, because its parent cannot block SIGINT for it on every system.
+    signal.signal(signal.SIGINT, signal.SIG_IGN)
     threading.Thread(target=_end_with_parent, daemon=True).start()
     while True:
         outcome: tuple[bool, Any]
@@ -198,7 +201,8 @@ def _work(connection: _End) -> None:
             connection.send(outcome)
         except ConnectionError:
             return
-        except Exception as error:  # the result does not support pickle
+        except Exception as error:
+            # The outcome cannot be pickled, so send an error that says why.
             connection.send((False, RuntimeError(f"{type(error).__name__}: {error}")))
 
 

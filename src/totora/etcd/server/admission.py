@@ -26,10 +26,10 @@ class Admission:
         self._used_bytes = self._waiting = 0
         self._queues: dict[Account | None, OrderedDict[Callable[[], None], int]] = {}
         self._turns: OrderedDict[Account | None, None] = OrderedDict()
-        """The clients that have a queue, and are not skipped."""
+        """The clients whose waiting requests are started in turn. Those without room for a response are left out."""
 
     def try_acquire(self, client: Account | None, size_bytes: int) -> bool:
-        """Take bytes if the request need not wait."""
+        """Reserve memory for a request if it need not wait, and return whether the memory was reserved."""
         if self._turns or client in self._queues:
             return False
         return (client is None or client.has_room(self._response_bytes)) and self._take(size_bytes)
@@ -54,7 +54,7 @@ class Admission:
             self._waiting -= 1
 
     def release(self, size_bytes: int) -> None:
-        """Return bytes, and start the requests that fit now."""
+        """Release reserved memory, and start the waiting requests that now fit."""
         self._used_bytes -= size_bytes
         while self._turns and self._take_turn(next(iter(self._turns))):
             pass

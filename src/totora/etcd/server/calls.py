@@ -43,7 +43,8 @@ class _Counts:
             "grpc_type": _STREAMS.get((method.service, method.name), "unary"),
         }
         self.started = 0
-        # Dashboards subtract the ended streams from the started ones, which needs a series from the start.
+        # Report the count for OK even while it is 0, because dashboards subtract the ended streams from the started
+        # ones.
         self.handled: Final = Counter[int]({Code.OK: 0})
         self.durations: Final = Histogram()
 

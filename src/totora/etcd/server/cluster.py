@@ -52,7 +52,7 @@ class Maintenance:
             "MoveLeader": self._move_leader,
             "Status": lambda _, user: self._answer(self._status()),
             "Alarm": lambda request, user: self._answer(self._alarm(decode(AlarmRequest, request))),
-            # Nothing needs to be done: a snapshot contains only what is in use.
+            # Defragment does nothing, because totora's snapshots contain only data that is in use.
             "Defragment": lambda _, user: self._answer(DefragmentResponse()),
             "Hash": self._hash_all,
             "HashKV": self._hash,
@@ -108,7 +108,8 @@ class Maintenance:
         response = HashKVResponse(compact_revision=feed.compacted, hash_revision=revision)
         for response.hash in feed.checksums(revision):
             await asyncio.sleep(0)
-        response.hash = response.hash or 1  # JSON would omit the 0 of an empty store.
+        # An empty store reports the hash 1 instead of 0, because JSON responses omit fields that are 0.
+        response.hash = response.hash or 1
         return self._answer(response)
 
     async def _hash_all(self, _: bytes, user: User) -> Answer:

@@ -73,7 +73,8 @@ async def compact_forever(
     """
     schedule, calls = Schedule(retention), PythonCalls(store, ROOT)
     while True:
-        with suppress(RaftError, EtcdError):  # The next compaction includes this one.
+        # A failed compaction is not repeated, because the next one also removes its revisions.
+        with suppress(RaftError, EtcdError):
             first = (
                 schedule.due(node.clock.now_ns() / 1e9, store.feed.revision) if readiness.is_serving else 0
             )

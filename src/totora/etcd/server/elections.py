@@ -61,7 +61,8 @@ class Elections:
 
     async def close(self, timeout_s: float) -> None:
         """Finish deleting the keys of cancelled calls."""
-        await asyncio.sleep(0)  # Calls that were just cancelled begin to delete their keys.
+        # Yield to the event loop, so that calls which were just cancelled can begin to delete their keys.
+        await asyncio.sleep(0)
         with suppress(TimeoutError):
             await asyncio.wait_for(asyncio.gather(*self._tasks, return_exceptions=True), timeout_s)
 
@@ -111,7 +112,8 @@ class Elections:
             key, end = _candidates(name) if leader is None else (leader.key, b"")
             if leader is not None:
                 yield Answer(revision, encode(elections.LeaderResponse(kv=leader)))
-            del leader  # Its value may be large, and the wait long.
+            # Free the leader's value, which may be large, because the wait for the next change may be long.
+            del leader
             revision = await self._next_change([kv.WatchCreateRequest(key, end, revision + 1)])
 
     async def _leader_at(self, name: bytes, revision: int, user: User) -> tuple[int, kv.KeyValue | None]:
@@ -249,7 +251,7 @@ def _by_creation(name: bytes, order: kv.SortOrder, **options: Any) -> kv.RangeRe
 
 
 def _exists(key: bytes, create_revision: int) -> kv.Compare:
-    # A missing key has the revision 0, which must not match.
+    # Replace the revision 0 by -1, because a comparison with 0 would be true for a missing key.
     return kv.Compare(target=kv.CompareTarget.CREATE, key=key, create_revision=create_revision or -1)
 
 

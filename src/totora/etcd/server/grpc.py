@@ -134,7 +134,8 @@ class _Unary:
 
     def _on_data(self, data: bytes) -> None:
         if self._messages is None:
-            if int.from_bytes(data[:5], "big") == len(data) - 5:  # Usually it is one uncompressed message.
+            # The data is usually exactly one uncompressed message after its 5-byte prefix, and then needs no buffer.
+            if int.from_bytes(data[:5], "big") == len(data) - 5:
                 self._request = data[5:]
                 return
             self._messages = _Messages()

@@ -9,7 +9,7 @@ from ..store import Answer
 from .sender import Sender, User
 
 AGE_MAX_NS: Final = 500_000_000
-"""How much the time of the store may lag when it answers."""
+"""The maximum age of the store's time when it reports the remaining time of a lease."""
 
 
 class TimeToLive:
@@ -25,6 +25,7 @@ class TimeToLive:
     async def __call__(self, request: bytes, user: User) -> Answer:
         now = self._clock.now_ns()
         if now >= self._current_until_ns:
-            await self._sender.command("keep_alive", b"", user)  # There is no lease 0, so nothing changes.
+            # Append an entry to advance the store's time. The empty request renews lease 0, which never exists.
+            await self._sender.command("keep_alive", b"", user)
             self._current_until_ns = now + AGE_MAX_NS
         return await self._sender.query("time_to_live", request, user)

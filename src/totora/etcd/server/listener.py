@@ -111,7 +111,8 @@ async def serve(
                 servers.append(HttpServer(handler, on_refused=count))
             await servers[-1].listen(*port.address, tls=port.tls)
         (bound_host, number), tls = servers[0].address, ports[0].tls
-        # Certificates are for the given name, not for its IP address. Clients cannot connect to all interfaces.
+        # Advertise the host as it was given, because certificates name it and not its IP address. A wildcard address
+        # such as 0.0.0.0 is not advertised, because clients cannot connect to it.
         host = None if bound_host in _EVERYWHERE else ports[0].address[0]
 
         def own_urls() -> list[str]:

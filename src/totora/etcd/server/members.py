@@ -104,7 +104,8 @@ class Members:
             await self._peer_urls.save(id, [address, *others])
         wanted = Wanted(id, *address, voter=False)
         membership = await _changed(self._node.members.change([wanted], version=known.version))
-        with suppress(RaftError):  # From now on, the record also applies if the member gets another address.
+        # Remove the address from the member's record, so that the member is promoted even if its address changes.
+        with suppress(RaftError):
             await self._store.announce(-id, record.name, [])
         return cluster.MemberAddResponse(
             member=self._described(_find(membership, id)), members=self._listed(membership)
@@ -193,14 +194,15 @@ class Members:
         while True:
             await asyncio.sleep(PROMOTE_EVERY_S)
             for id in [-key for key, record in self._store.announced.items() if key < 0 and record.name]:
-                with suppress(RaftError, EtcdError):  # The record remains, so the next round tries again.
+                # If the promotion fails, the member's record stays in the store, so the next round tries again.
+                with suppress(RaftError, EtcdError):
                     if self._should_vote(id, self._node.membership().members):
                         await self._try_to_promote(id)
             with suppress(RaftError, EtcdError):
                 await self._save_listed_urls()
 
     async def _save_listed_urls(self) -> None:
-        """Save the peer URLs of founders, which no request has named."""
+        """Store the peer URLs from the command line for members that have none stored, such as the initial members."""
         if self._peer_urls.unsaved():
             await self._readiness.catch_up()
             for id, addresses in self._peer_urls.unsaved().items():

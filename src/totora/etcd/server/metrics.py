@@ -102,7 +102,8 @@ def process_metrics() -> Iterator[Metric]:
     yield counter("process_cpu_seconds", "Processor time of the process.", time.process_time())
     if sys.platform != "linux":
         return
-    with suppress(OSError):  # The files can be hidden, and reading them needs a free descriptor.
+    # Omit these metrics if /proc is hidden, or if no file descriptor is free to read it.
+    with suppress(OSError):
         virtual, resident = (int(n) * mmap.PAGESIZE for n in Path("/proc/self/statm").read_text().split()[:2])
         yield gauge("process_virtual_memory_bytes", "Virtual memory of the process.", virtual)
         yield gauge("process_resident_memory_bytes", "Resident memory of the process.", resident)

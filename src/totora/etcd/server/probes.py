@@ -46,7 +46,7 @@ class Probes:
     def __init__(self, node: Node[Any, Any, Any, Any], readiness: Readiness, keys: Keys) -> None:
         self._node, self._readiness, self._keys = node, readiness, keys
         self._change: SharedTask | None = None
-        # A member that is still catching up is alive: a restart would only delay it.
+        # The liveness probe passes while a member is still catching up, because a restart would only delay that member.
         live: dict[str, Check] = {"serializable_read": self._check_running}
         ready: dict[str, Check] = {
             "data_corruption": self._check_state,
@@ -103,7 +103,8 @@ class Probes:
             if not follow:
                 raise EtcdError(Code.NOT_FOUND, "unknown service")
             yield encode(HealthCheckResponse(ServingStatus.SERVICE_UNKNOWN))
-            await asyncio.Event().wait()  # The protocol keeps the call open.
+            # Wait forever, because gRPC's health protocol keeps the watch of an unknown service open.
+            await asyncio.Event().wait()
         yield encode(HealthCheckResponse(status := self._status()))
         while follow:
             while self._status() == status:

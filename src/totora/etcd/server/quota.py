@@ -42,7 +42,8 @@ class Quota:
         if refused is None or used_bytes >= self._quota_bytes:
             return used_bytes >= self._quota_bytes
         then_bytes, quota_bytes = refused
-        # A transaction that copies many values, or a member with a lower quota, must not stop all writes.
+        # The alarm needs a store that is really near this member's quota. Otherwise a refused transaction that copies
+        # many values, or a member with a lower quota, would stop all writes.
         is_near = used_bytes + REQUEST_BYTES_MAX > quota_bytes >= self._quota_bytes
         return is_near and used_bytes >= then_bytes
 

@@ -119,7 +119,8 @@ class Readiness:
         await self._next_read.wait()
 
     async def _shared_read(self) -> None:
-        self._next_read = None  # A later call must also see what is committed meanwhile.
+        # Later callers need a read of their own, because this one may miss entries that are committed after it begins.
+        self._next_read = None
         await self._read(None)
 
     async def _read(self, timeout_s: float | None) -> None:

@@ -81,10 +81,11 @@ class Sender:
         self.quota_bytes = quota_bytes
         self.small_bytes_max: Final = PART_BYTES if keeps_order else SMALL_BYTES
         self.small: Final = Admission(sys.maxsize if keeps_order else 2 * IN_FLIGHT_BYTES_MAX, SMALL_BYTES)
-        # Serializable reads must not wait behind requests that need a majority.
+        # Serializable reads have their own queue, so that they do not wait behind requests that need a majority.
         self.serializable: Final = Admission(IN_FLIGHT_BYTES_MAX, SMALL_BYTES)
         self.uploads: Final = Admission(IN_FLIGHT_BYTES_MAX, SMALL_BYTES)
-        # For requests that are sent again. Results up to LARGE_BYTES never wait behind larger ones.
+        # These two queues hold requests that are sent again because their result needs more memory. They are separate
+        # so that results up to LARGE_BYTES never wait behind larger ones.
         self.medium: Final = Admission(IN_FLIGHT_BYTES_MAX, LARGE_BYTES)
         self.large: Final = Admission(IN_FLIGHT_BYTES_MAX, LARGE_BYTES + 1)
         self._key_reads: list[_KeyRead] = []
@@ -248,7 +249,8 @@ class Pending:
         if self._attempts == 1:
             self._admission.release(self._size_bytes)
         else:
-            # The response must count in the buffers first. Through a task, that takes two iterations of the loop.
+            # Keep the reservation until the response counts in the server's buffers. If a task delivers the response,
+            # that takes two iterations of the event loop.
             _call_after(3, partial(self._admission.release, self._size_bytes))
         if (deliver := self._deliver) is None:
             return
@@ -259,9 +261,8 @@ class Pending:
         else:
             size_bytes = int(outcome.body)
             self._admission = self._sender.medium if size_bytes <= LARGE_BYTES else self._sender.large
-            self._reserved_bytes = (
-                size_bytes + size_bytes // 4 + SMALL_BYTES
-            )  # The result can grow meanwhile.
+            # Reserve more than the reported size, because the result can grow before the next attempt.
+            self._reserved_bytes = size_bytes + size_bytes // 4 + SMALL_BYTES
             self.start(self._client, deliver)
 
 

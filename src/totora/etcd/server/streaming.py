@@ -42,7 +42,8 @@ def send_all(
                     exchange.begin(200, headers)
                     exchange.charge(request_bytes)
                 exchange.write(frame(response))
-                del response  # It may be large, and the next one may take long.
+                # Free the response, which may be large, because the wait for the next one may be long.
+                del response
                 while exchange.is_full:
                     drained.clear()
                     await drained.wait()

@@ -163,7 +163,8 @@ def _rights(path: str, database: Database) -> Rights:
         _require_name(role.name, item)
         if not frozenset(PermissionType).issuperset(each.type for each in role.permissions):
             raise Damage(item.offset, "a role has an unknown kind of permission")
-        # Older releases of etcd store permissions without a key. They permit nothing there, but would here.
+        # Skip permissions without a key, which older releases of etcd store. They permit nothing in etcd, but would
+        # grant access in this store.
         roles[role.name] = tuple(
             Permitted(each.key, each.range_end, int(each.type)) for each in role.permissions if each.key
         )

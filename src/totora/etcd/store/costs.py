@@ -27,7 +27,7 @@ from .reading import read_limit, select, size_of, versions_in
 from .transactions import operations
 
 Action: TypeAlias = RangeRequest | PutRequest | DeleteRangeRequest
-"""An operation that is no nested transaction."""
+"""An operation of a transaction other than a nested transaction: a put, a deletion or a read of a range."""
 
 EXAMINED_MAX: Final = 2_000_000
 PASSES_MAX: Final = 4

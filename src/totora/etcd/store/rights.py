@@ -75,7 +75,7 @@ class Access:
         self._ranges: dict[str, dict[PermissionType, Ranges]] = {}
 
     def __reduce__(self) -> tuple[type[Access], tuple[Rights]]:
-        """Copy and compare only the rights."""
+        """Pickle only the rights, from which the rest of this object is derived."""
         return type(self), (self.rights,)
 
     def is_root(self, user: str) -> bool:

@@ -245,7 +245,7 @@ def revoke_permission(rights: Rights, request: RoleRevokePermissionRequest) -> R
 
 
 def _others(permissions: tuple[Permitted, ...], key: bytes, range_end: bytes) -> tuple[Permitted, ...]:
-    """The permissions for all other ranges."""
+    """Return the permissions without those for exactly this range of keys."""
     return tuple(each for each in permissions if (each.key, each.range_end) != (key, range_end))
 
 

@@ -69,7 +69,7 @@ def deletions(names: Iterable[str], changed: int, number: int) -> list[Version]:
 
 @lru_cache(maxsize=1_024)
 def _head(key_bytes: int, tail_bytes: int) -> bytes:
-    """What precedes the key in the data of a deletion."""
+    """Return the bytes that precede the key in the encoded version of a deleted key."""
     size = varint(key_bytes)
     return varint(1 + len(size) + key_bytes + tail_bytes) + b"\n" + size
 
@@ -103,7 +103,7 @@ def without_value(version: Version) -> bytes:
 
 
 def _value_at(data: bytes) -> int:
-    """The position after the key and the three numbers that follow it."""
+    """Return the offset of the value in a version's data, which follows the key and three numeric fields."""
     size, at = _number(data, _after(data, 0) + 1)
     at += size
     for _ in range(3):
@@ -112,14 +112,14 @@ def _value_at(data: bytes) -> int:
 
 
 def _after(data: bytes, at: int) -> int:
-    """The position after the number at a position."""
+    """Return the offset after the protobuf varint that begins at `at`."""
     while data[at] > 127:
         at += 1
     return at + 1
 
 
 def _number(data: bytes, at: int) -> tuple[int, int]:
-    """The number at a position, and the position after it."""
+    """Decode the protobuf varint at offset `at`, and return it with the offset after it."""
     number = shift = 0
     while (byte := data[at]) > 127:
         number |= (byte & 127) << shift

@@ -90,7 +90,8 @@ def requests_from_json(kind: type[M], body: bytes, *, is_stream: bool) -> list[M
 
 def _split(body: bytes) -> Iterator[bytes]:
     """The JSON values that follow each other in a body. Raises InvalidMessage."""
-    text, end = body.decode("latin-1"), 0  # Offsets are the same as in the body.
+    # Latin-1 has one character for each byte, so offsets in the text equal those in the body.
+    text, end = body.decode("latin-1"), 0
     for _ in range(STREAM_REQUESTS_MAX + 1):
         if (first := _NOT_SPACE.search(text, end)) is None:
             return

@@ -103,7 +103,7 @@ _TAILS: Final[dict[Kind, Callable[[Any], bytes]]] = {
     Kind.TEXT: _text,
     Kind.MESSAGE: _message,
 }
-"""Functions that encode the values with a length. Others are numbers."""
+"""The encoder for each kind of field whose value is prefixed with its length. All other kinds are numbers."""
 _WITH_LENGTH: Final = frozenset(_TAILS)
 
 
@@ -256,7 +256,7 @@ def _conversion(field: Field) -> _Convert | None:
             return lambda value, _: value & 0xFFFF_FFFF
         case Kind.ENUM:
             known = {member.value: member for member in content}
-            # Unknown values remain numbers, with 32 bits and a sign.
+            # A value that the enum does not define is returned as a signed 32-bit integer.
             return lambda value, _: known.get(value, ((value & 0xFFFF_FFFF) ^ (1 << 31)) - (1 << 31))
 
 

@@ -70,7 +70,7 @@ class DerivedState:
         self._logs: Final = {(0, 0): PlainLog(PlainSummary())}
 
     def log(self, node: NodeId, index: LogIndex, term: Term) -> PlainLog:
-        """The log that ends with an entry which this node refers to. There is only one (Log Matching)."""
+        """Return the log that ends with the given entry. By Raft's Log Matching property, there is only one."""
         why = f"refers to entry {index} of term {term}, with which no batch ends"
         require((index, term) in self._logs, "Log Matching", node, why)
         return self._logs[index, term]

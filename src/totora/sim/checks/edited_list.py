@@ -42,7 +42,8 @@ class EditedList:
         kept = members[-pick(self._rng, (1, 2)) :]
         empty = self._take(len(kept) + 1)
         self._list(kept + empty)
-        # The empty nodes may reach each other long before they reach a member.
+        # Give each link to a member a random delay, so that the empty nodes may reach each other long before they reach
+        # a member.
         for member, host in product(kept, empty):
             delay_ns = between(self._rng, 1, world.settings.election_min_ns // 8)
             world.network.set_distance(member.name, host.name, delay_ns)

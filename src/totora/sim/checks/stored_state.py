@@ -85,7 +85,8 @@ class StoredState:
         return before.upto(record.truncate_after()) if record.type == RecordType.TRUNCATION else before
 
     def _check_footer(self, footer: Footer, known: _Segment, log: PlainLog) -> None:
-        log = log.upto(footer.last_index)  # The next segment may replace the last entries.
+        # Check only up to the footer's last index, because the next segment may replace the later entries.
+        log = log.upto(footer.last_index)
         self._derived.check_commit_index(self._node, log, footer.commit_index, "in a footer")
         if footer.summary:
             log.check_summary(self._node, LogSummary.decode(footer.summary), "in a footer")

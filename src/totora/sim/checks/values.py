@@ -143,7 +143,8 @@ def _fields(value: Any) -> dict[str, Any]:
     if kind.__reduce__ is root.__reduce__ and kind.__getstate__ is root.__getstate__:
         slots = (name for base in kind.__mro__ for name in _slots(base) if hasattr(value, name))
         return {name: getattr(value, name) for name in slots} | getattr(value, "__dict__", {})
-    try:  # the class defines how it is copied
+    # The class defines how it is copied, so compare the values from which a copy would be made.
+    try:
         made_of = value.__reduce_ex__(2)
     except Exception:  # The content of an object that cannot be copied is not compared.
         return {}

@@ -85,7 +85,8 @@ def report(frame: FrameType, does: str, what: str, instead: str) -> NoReturn:
 
     does: what the function does, as a part of the error message.
     """
-    __tracebackhide__ = True  # pytest shows the user's line last
+    # Hide this frame from pytest, so that the traceback ends at the user's line.
+    __tracebackhide__ = True
     _abort(_error_at(frame, does, what, instead))
 
 

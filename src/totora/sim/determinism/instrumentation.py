@@ -59,7 +59,8 @@ def instrument(*roots: object) -> None:
 
 
 def _restore(function: FunctionType, plain: CodeType, checked: CodeType) -> None:
-    if function.__code__ is checked:  # unless other code has replaced it since
+    # If another tool has replaced the function's code since the checks were added, keep that tool's code.
+    if function.__code__ is checked:
         function.__code__ = plain
 
 

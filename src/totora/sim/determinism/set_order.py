@@ -88,7 +88,8 @@ def _unordered(members: object) -> str | None:
     if is_run_once():
         return None
     if type(members).__iter__ not in (set.__iter__, frozenset.__iter__):
-        return None  # The class defines its own order.
+        # A subclass of `set` with its own `__iter__` defines its own order.
+        return None
     return type(next(iter(members))).__qualname__
 
 
@@ -103,7 +104,8 @@ class _CheckInserter(ast.NodeTransformer):
         """Nodes of the tree whose order does not matter."""
 
     def visit(self, node: ast.AST) -> Any:
-        if isinstance(node, ast.Assert):  # The order only affects its message.
+        # Assertions get no checks, because the order of a set affects only their message.
+        if isinstance(node, ast.Assert):
             return node
         if node in self._free or _has_no_order(node):
             self._free.update(_sources(node))
@@ -222,7 +224,8 @@ def compile_with_checks(
     Raises SyntaxError and ValueError, as `compile` does.
     """
     with warnings.catch_warnings():
-        # The import of the module has already shown its warnings. The call of a constant causes another one.
+        # Ignore the compiler's warnings. The import of the module has already shown its own, and each call of a
+        # `_placeholder` constant would add one.
         warnings.simplefilter("ignore")
         plain, checked = ast.parse(text), _CheckInserter().visit(ast.parse(text))
         finish(plain)

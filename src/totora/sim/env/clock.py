@@ -177,7 +177,9 @@ class VirtualLoop(asyncio.BaseEventLoop):
                     inspect.iscoroutine(coroutine)
                     and inspect.getcoroutinestate(coroutine) == inspect.CORO_CREATED
                 ):
-                    coroutine.close()  # Otherwise a later test gets the warning that it was never awaited.
+                    # Close a coroutine that never started. Otherwise a later test gets the warning that it was never
+                    # awaited.
+                    coroutine.close()
         self._ready.clear()
 
     def _run_once(self) -> None:
@@ -204,7 +206,8 @@ class VirtualLoop(asyncio.BaseEventLoop):
                 handle._run()
                 if self._failure is not None:
                     return
-        # Timers run without an asyncio.Handle: most events are timers, and creating a handle costs more than many callbacks.
+        # Timers run without an asyncio.Handle, because most events are timers, and creating a handle often takes longer
+        # than the callback itself.
         for timer in due:
             try:
                 timer.fire()

@@ -14,7 +14,7 @@ from ...state.stored.data import StoredData
 from .machine_thread import VirtualMachineThread
 
 _WAYS: Final = ("_machine", "_target", "_hooks")
-"""The attributes of a `StoredData` that lead to the machine."""
+"""The attributes of a `StoredData` through which a node can reach the user's machine."""
 
 
 def watch_access(data: StoredData, thread: VirtualMachineThread, fail: Callable[[Exception], None]) -> None:

@@ -103,7 +103,8 @@ class MachineFiles:
     def directory(self) -> Generator[str]:
         """Yield a new real directory with the latest files. This implements `Ports.machine_directory`."""
         self.remove_directories()
-        # The name is random, which the guard against nondeterminism allows only in other threads.
+        # Create the directory in another thread, because its name is random, which the guard against nondeterminism
+        # forbids in this one.
         with ThreadPoolExecutor(1) as thread:
             directory = Path(thread.submit(tempfile.mkdtemp, prefix="totora-sim-").result())
         self._used.append(directory)

@@ -104,5 +104,7 @@ class VirtualMachineThread(VirtualWorker):
             raise OSError(errno.EIO, "the machine is down")
         self._was_called = True
         result = self._as_job(job)
-        self._files.synced()  # Jobs of `call` open, restore or close the machine, and count as synced.
+        # The jobs that come through `call` open, restore or close the machine. The files that they leave count as
+        # synced.
+        self._files.synced()
         return result

@@ -184,7 +184,7 @@ class _End:
             return False
 
     def healed(self) -> None:
-        """Send the data again that the link did not let pass."""
+        """Retransmit the data that was blocked, now that the link works again."""
         blocked, self._blocked = self._blocked, 0
         for _ in range(blocked):
             self._schedule()
@@ -212,7 +212,7 @@ class _End:
             self._port.gate.enter(self._connected)
 
     def accepted(self, handler: StreamHandler) -> None:
-        """Give the stream from the kernel to the process that listens."""
+        """Hand a stream that the simulated kernel has accepted to the listening process."""
         self._handler = handler
         self._connected()
 

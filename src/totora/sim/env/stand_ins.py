@@ -69,7 +69,8 @@ class StandIns:
         return read
 
     def _date(self, function: str, real: Any, *args: Any, **kwargs: Any) -> Any:
-        kind = real.__self__  # The class may be a subclass of `date` or `datetime`.
+        # Use the class on which the method was called, because it may be a subclass of `date` or `datetime`.
+        kind = real.__self__
         convert = kind.utcfromtimestamp if function.endswith("utcnow") else kind.fromtimestamp
         return convert(self._seconds(), *args, **kwargs)
 

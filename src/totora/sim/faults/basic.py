@@ -386,7 +386,8 @@ def _wipe(injector: Injector, rng: random.Random) -> Undo | None:
     if rng.random() < 0.7 or not may_be_lost(injector, host.id):
         return None
     if not (host.up or host.gate.crashed):
-        return None  # The node is about to stop.
+        # The node is already stopping, so skip this fault.
+        return None
     if host.up:
         host.lose_power("lost")
     host.wipe()
@@ -394,7 +395,8 @@ def _wipe(injector: Injector, rng: random.Random) -> Undo | None:
 
     async def back() -> None:
         if not host.up:
-            with contextlib.suppress(StorageError):  # Another fault may affect the disk.
+            # The start may fail, because another fault may affect the new disk.
+            with contextlib.suppress(StorageError):
                 await host.start()
 
     return lambda: injector.world.task(back())

@@ -55,7 +55,8 @@ def _diverge(injector: Injector, rng: random.Random) -> Undo | None:
 async def _operate(injector: Injector, divergences: Divergences, host: Host, rng: random.Random) -> None:
     world = injector.world
 
-    if rng.random() < 0.7:  # A snapshot puts the wrong state on the disk before it is detected.
+    # Usually ask for a snapshot, so that the wrong state reaches the disk before the divergence is detected.
+    if rng.random() < 0.7:
         await world.sleep(0.5)
         _ask_snapshot(injector, host)
     if not await host.logs("diverged", DETECTED_S):

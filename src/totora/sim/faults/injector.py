@@ -53,7 +53,7 @@ def schedule(
     faults: list[Fault] = []
     at_ns, end_ns = 0, round(seconds * S)
     while allowed:
-        # Because of the square, times with many faults alternate with quiet times.
+        # Squaring the random number makes periods with many faults alternate with quiet ones.
         at_ns += int(rng.random() ** 2 * 3 * S / rate_per_s) + 1
         if at_ns >= end_ns:
             break
@@ -140,7 +140,7 @@ class Injector:
             host.disk.capacity_bytes = None
             host.repair(everything=False)
             if host.up:
-                # The node may learn of earlier disk errors now, and stop.
+                # Wait for the pending writes, because one of them may still report a disk error that stops the node.
                 await self.world.until(lambda host=host: host.writer.is_idle)  # type: ignore[misc]
             self.start(host)
         await self.world.until(lambda: all(host.up for host in self.hosts()), within_s=60)
@@ -308,7 +308,9 @@ def request(host: Host, send: Callable[[], asyncio.Future[Any]]) -> None:
     gate = host.gate
 
     def ask() -> None:
-        if current_loop() is None:  # A script has resumed the process between two of its steps.
+        if current_loop() is None:
+            # The event loop is not running if a script has resumed the process between two of its steps. Send the
+            # request when the loop runs again.
             host.world.loop.call_soon(gate.enter, ask)
         else:
             send().add_done_callback(lambda done: done.cancelled() or done.exception())

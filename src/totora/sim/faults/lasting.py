@@ -30,7 +30,7 @@ def _inward(host: Host) -> list[Direction]:
 
 
 def _both(host: Host) -> list[Direction]:
-    """The directions from and to a host. Each two consecutive ones concern the same peer."""
+    """Return the outgoing and the incoming direction between a host and each of its peers, peer by peer."""
     return [each for pair in zip(_outward(host), _inward(host), strict=True) for each in pair]
 
 

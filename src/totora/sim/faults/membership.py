@@ -63,7 +63,8 @@ def _restart_removed(injector: Injector) -> None:
     """Restart nodes that have lost their disks and are no longer members, as new nodes with their old IDs."""
     others = injector.hosts()
     if not all(host.up for host in others):
-        return  # A node that is down may have a later configuration.
+        # A node that is down may have a later configuration, so it is not certain which nodes are still members.
+        return
     for id in sorted(injector.lost):
         host = injector.world.hosts[id]
         if not host.gate.paused and all(other.raft.configuration.member(id) is None for other in others):
@@ -108,6 +109,7 @@ def _random_change(injector: Injector, configuration: Configuration, rng: random
         remove = [id for id in members if rng.random() < 0.4]
     change = Change(add, tuple(remove), configuration.version)
     if configuration.is_changing or configuration.refusal(change) is not None:
-        return change  # The leader refuses the change, or it is already part of the one in progress.
+        # This change cannot cost the majority: the leader refuses it, or it is already part of the change in progress.
+        return change
     after = configuration.begun(change).outcome().voters
     return change if 2 * len(after & injector.lost) < len(after) else None

@@ -64,7 +64,8 @@ def _recover(injector: Injector, host: Host, rng: random.Random) -> Undo | None:
     try:
         rescue.inspect(disk, rng)
     except ConfigurationError:
-        return None  # According to its disk, the node is not a member.
+        # According to its disk, the node is not a member, so no cluster can be recovered from it.
+        return None
     found = rescue.rescue(disk, rng, injector.world.settings.segment_bytes, pick(rng, CLOCKS_NS))
     copy = DataCopy(host.id, disk, found.last_index, found.last_term, rng.getrandbits(48))
     injector.copies["recover"] = copy
@@ -84,7 +85,8 @@ def _move(injector: Injector, host: Host, rng: random.Random) -> Undo | None:
     if injector.world.settings.transport != "tcp":
         return None
     if host.raft.cluster_id is None or host.raft.log.durable_index < host.raft.commit_index:
-        return None  # Until the ID of the cluster is on its disk, a node needs its first list of addresses.
+        # The node cannot move yet: until the ID of the cluster is on its disk, it needs its original list of addresses.
+        return None
 
     def restart(port: int) -> None:
         host.move(port)

@@ -230,7 +230,8 @@ def cluster(request: pytest.FixtureRequest, simulate_seed: int, _totora_simulate
             _write_page(request.node, cluster, error)
             raise
         yield cluster
-        # The checks ran at the end of the test. After `close`, the `with` statement does not repeat them.
+        # The cluster was already checked at the end of the test. Closing it keeps the `with` statement from checking it
+        # again.
         cluster.close()
 
 
@@ -288,7 +289,8 @@ def _write_page(item: pytest.Item, cluster: Cluster, error: Exception) -> None:
     failure = Failure(f"{type(error).__name__}: {error}".splitlines()[0])
     try:
         page = recording.write(trace, f"{item.name}, seed {cluster.seed}", cluster.world, failures=[failure])
-    except (TooLong, OSError) as why:  # The error of the test is more important.
+    except (TooLong, OSError) as why:
+        # A failure to write the page is only noted, so that it does not hide the error of the test.
         item.stash[_PAGE] = f"not written: {why}"
     else:
         item.stash[_PAGE] = str(page)

@@ -38,7 +38,8 @@ def shorten(error: BaseException) -> None:
                     shown = TracebackType(shown, step.tb_frame, step.tb_lasti, step.tb_lineno)
             following.__traceback__ = shown
         if isinstance(following, Divergence) and isinstance(following.__cause__, RaftError):
-            following.__cause__ = None  # The message already includes the message of the cause.
+            # Hide the cause, because the message of the Divergence already includes its text.
+            following.__cause__ = None
         following = following.__cause__ or (None if following.__suppress_context__ else following.__context__)
 
 

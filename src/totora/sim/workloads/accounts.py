@@ -130,7 +130,8 @@ class Bank(Transactional):
                 case "cancel":
                     Context(self).cancel(order.cancels)
                 case "raise":
-                    # Iterating merges the changed keys into the rows. This tests that it changes only a copy of them.
+                    # Iterating over the table merges the command's changed keys with the stored ones. Doing that before
+                    # the error tests that the merge changes only a copy.
                     list(self.accounts)
                     raise ValueError(order.number)
                 case "spoil":

@@ -205,7 +205,8 @@ class DictWorkload:
                 self._seen[call.key] = call.result
             if isinstance(call.result, Versioned):
                 self._known = max(self._known, call.result.revision)
-            elif type(call.result) is int:  # a revision, not the bool of `swap` or `delete`
+            elif type(call.result) is int:
+                # An int result is a revision. `isinstance` would also match the bool that `swap` and `delete` return.
                 self._known = max(self._known, call.result)
         call.is_done = True
 

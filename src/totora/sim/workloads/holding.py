@@ -112,7 +112,8 @@ class _Deliveries:
             self._unexplained += not (result[1] if name.endswith(".claims.take") else result)
 
     def received(self, id: int, deliveries: int) -> None:
-        self._unexplained += max(1, deliveries - self._latest[id])  # A requeued job begins at 1 again.
+        # Each receipt counts as at least one delivery, because the count of a requeued job begins at 1 again.
+        self._unexplained += max(1, deliveries - self._latest[id])
         self._latest[id] = deliveries
         assert self._unexplained <= 0, f"a delivery to a dead worker does not count: job {id}"
 
@@ -256,7 +257,8 @@ class HoldingWorkload:
         lock, failures = process.locks.lock(f"attempt {self._attempts}", ttl_s=max(TTLS_S)), process.failures
         if (held := await process.impatiently(lock.acquire, rng)) is not None:
             await held.release()
-        # Commands keep their order, so these two wait for the abandoned request, and then for its release.
+        # Commands keep their order, so two empty renewals wait first for the abandoned request, and then for the
+        # release of its lock.
         for _ in range(2):
             await process.sleep(WATCH_S)
             await process.locks.machine.leases.keep([])
@@ -283,7 +285,8 @@ class HoldingWorkload:
                 await task.reject()
                 return
             self._perhaps_done.add(task.id)
-            self._held.pop(task.held, None)  # The lease may end at any time from now on.
+            # Stop counting the job as held, because its lease may end as soon as `done` is sent.
+            self._held.pop(task.held, None)
             await task.done()
             self._done.add(task.id)
 

@@ -50,7 +50,7 @@ UNKNOWN_WEIGHT: Final = 12
 
 BURSTS: Final = 0.03
 BURST_MAX: Final = 100
-"""The share of the operations that come with a burst of puts in one batch, and their maximum number."""
+"""The maximum number of puts that are sent at once in a burst. `BURSTS` is the share of operations with a burst."""
 
 WATCH_NS: Final = 200_000_000
 """The interval in nanoseconds at which a client checks for a timeout, or for a crash of its node."""
@@ -165,7 +165,8 @@ class KvWorkload:
         await client.start()
         self._remote = client, Gate()
         await world.sleep(seconds + self.patience_s - 1)
-        await client.stop()  # A running client could repeat a request during the final checks.
+        # Stop the client, so that it cannot repeat a request during the final checks.
+        await client.stop()
 
     def _number(self) -> int:
         self._numbers += 1
@@ -351,7 +352,8 @@ def _operation(call: _Call, number: int) -> Operation:
             assert_never(unreachable)
     client, call_ns = call.client, call.call_ns
     if isinstance(call.read, Stale):
-        # A stale read counts as an earlier call of another client: it may return any value since then.
+        # A stale read may return any value within its maximum age. So the history records it as a call that another
+        # client began that much earlier.
         client, call_ns = -1 - number, max(0, call_ns - round(CLOCK_ERROR * level_of(call.read).max_age_ns))
     return Operation(
         client=client,

@@ -73,7 +73,7 @@ class LastingWorkload:
         self.world = world
         self.counts: Counter[str] = Counter()
         self._rng = rng = world.fork()
-        # The faults that need a reaction of the leader are the most frequent ones.
+        # The faults to which the leader must react are listed several times, so that they are chosen more often.
         self.kind = pick(rng, [*STEADY, *2 * ("narrow-upload", "mtu-upload", "stuck-download", *RECURRING)])
         self.hits_leader = rng.random() < 0.65
         self.victim: Host | None = None
@@ -132,7 +132,9 @@ class LastingWorkload:
         # Choose the hosts that send the writes. None stands for the separate client process.
         places = [pick(rng, [None, *world.hosts.values()]) for _ in range(pick(rng, (2, 3, 8)))]
         if len(set(places)) == 1:
-            places.append(None)  # If only the faulty node had callers, no write would have to succeed.
+            # Also send writes from the client process. If only the faulty node had callers, no write would have to
+            # succeed.
+            places.append(None)
         for step in range(int(self._left_s / STEP_S)):
             host, value = pick(rng, places), f"{step} ".ljust(WRITE_BYTES, "x")
             is_checked = self.victim is not None and 0 <= step * STEP_S - HEALTHY_S - RECOVERY_S < CHECKED_S

@@ -35,7 +35,7 @@ NAMES: Final = tuple("abcdefghijkl")
 TIMEOUTS_S: Final = (0.3, 2.0, 5.0, 5.0)
 
 DURATIONS_NS: Final = (*[0] * 30, *[10 * MS] * 6, 200 * MS, 200 * MS, 1 * S, 3_600 * S)
-"""How long a group of commands, or a query, takes. The last one stands for code that never ends."""
+"""The possible durations of a query or a group of commands. The longest stands for code that never ends."""
 
 _Kind: TypeAlias = Literal["assign", "rename", "swap", "delete", "clear"]
 _KINDS: Final = cast("Sequence[_Kind]", (*["assign"] * 8, *["rename", "swap"] * 4, *["delete"] * 3, "clear"))

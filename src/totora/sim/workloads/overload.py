@@ -123,7 +123,9 @@ class OverloadWorkload:
         term = self._term()
 
         def note() -> None:
-            if self._term() == term:  # A transfer of the leadership may discard work.
+            # The command counts as finished only if the term is unchanged, because a leadership transfer may discard
+            # its work.
+            if self._term() == term:
                 self._finished.add(number)
 
         if self._is_calm and self.world.loop.now_ns > self._deadlines_ns.get(number, FAR_NS) + COMMIT_S * S:
@@ -156,7 +158,7 @@ class OverloadWorkload:
                         raise AssertionError(f"a live holder keeps its lease: {error}") from None
                     self.counts["lease lost"] += 1
                 await self.world.sleep(rng.random())
-            # The client closes right after these calls, and waits for nothing else.
+            # Make some last calls right before the client closes, with no pause in between.
             await self._calls(rng, handle)
 
     async def _with_lock(self, rng: random.Random, handle: MillObjects) -> None:

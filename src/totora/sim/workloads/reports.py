@@ -32,7 +32,7 @@ from .callers import CallersWorkload, Turn
 PAGES: Final = 8
 TIMEOUT_S: Final = 3.0
 DURATIONS_NS: Final = (0, 0, 0, 10 * MS, 200 * MS, 1 * S, 2500 * MS, 3_600 * S)
-"""How long a query takes. The last one stands for a query that never ends."""
+"""The possible durations of a query. The longest stands for a query that never ends."""
 
 
 class Journal(Transactional):

@@ -115,7 +115,9 @@ class RecordedCluster(ReportedCluster):
     async def _play(self, world: World) -> None:
         try:
             await super()._play(world)
-        except Unavailable:  # A halted node refuses calls, so the run ends before its rows are checked.
+        except Unavailable:
+            # A halted node refuses calls, which ends the run before its rows are checked. Report the reason for the
+            # halt instead of the refusal.
             for host in world.hosts.values():
                 if host.up and (local := host.running._local_machine) is not None:
                     assert local.halt_reason is None, f"{REPEATED}: node {host.id}: {local.halt_reason}"
@@ -145,7 +147,7 @@ class RecordedCluster(ReportedCluster):
         write = self.world.task(run_inside(caller, partial(self._call, caller), POLL_S))
         await self.world.sleep(POLL_S)
         thread.delay_ns = leader.machine_delay_ns
-        # A retry by the caller would turn the slow command into a harmless duplicate.
+        # Isolate the caller, because its retry would turn the slow command into a harmless duplicate.
         self.world.isolate(caller.id)
         with suppress(TransferFailed, *FAILURES):
             await leader.running.transfer(other.id)

@@ -221,7 +221,8 @@ class OverloadedCluster:
         world.heal()
         for mill in mills:
             await self.call(mill, None, SETTLES_S)
-        await world.sleep(3)  # The former leader ends its command.
+        # Give the former leader time to finish its long command.
+        await world.sleep(3)
 
     # -- checks
 

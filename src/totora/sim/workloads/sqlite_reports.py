@@ -28,7 +28,7 @@ POLL_S: Final = 0.02
 TIMEOUT_S: Final = 1.0
 SETTLES_S: Final = 60.0
 PAUSES_MS: Final = (0, 0, 0, 0, 0, 10, 10, 100, 100, 400, 400, 700, 2_000)
-"""How long a query takes. The last one outlasts its timeout."""
+"""The possible durations of a query. The longest exceeds the query's timeout."""
 
 CURRENT: Final = "a parallel query sees all acknowledged rows"
 COMMITTED: Final = "a parallel query sees only committed rows"

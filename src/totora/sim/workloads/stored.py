@@ -88,7 +88,8 @@ class Journal(ABC):
         if self._path is not None:
             self._path.write_bytes(msgspec.msgpack.encode(self.data))
         if (gate := Gate.inside()) is not None:
-            gate.allow_effect()  # The fault `midway` may end the node here.
+            # Count the write as an effect of the node, so that the fault `midway` can crash the node here.
+            gate.allow_effect()
 
     def applied_index(self) -> LogIndex:
         return self.data.lines[-1].at if self.data.lines else 0
@@ -116,7 +117,8 @@ class Journal(ABC):
 
     def restore(self, parts: Iterator[bytes]) -> None:
         lines = [line for part in parts for line in msgspec.msgpack.decode(part, type=list[Line])]
-        # A node always restores data without an index, because that may be a part of an interrupted restore.
+        # A node always restores a machine whose applied index is 0, because its data may be left from an interrupted
+        # restore.
         is_needed = not self.data.lines or len(lines) > len(self.data.lines)
         if not is_needed and self._is_restore_optional():
             self._fail(f"{NEEDED}: {len(lines)} lines replace {len(self.data.lines)}")
@@ -281,7 +283,9 @@ class StoredWorkload:
         applier, journal, log = host.running._applier, _journal(host), host.raft.log
         if applier is None or not journal.data.lines:
             return
-        if applier.gate.is_held:  # The node is checking a replay, which faults can delay beyond the timeout.
+        # Skip a node that is checking the results of replayed commands, because faults can delay that check beyond the
+        # timeout.
+        if applier.gate.is_held:
             return
         position = max(1, len(journal.data.lines) - int(30 * rng.random()))
         index, progress = journal.data.lines[position - 1].at, applier.progress
@@ -300,7 +304,7 @@ class StoredWorkload:
         applier.gate.await_results(index, 1, deadline_ns, deliver)
         found = await outcome
         if host.up and progress.restore_count == restore_count and log.first_index <= index:
-            # Kept results are still encoded.
+            # Compare the encoded forms, because the results that the machine has stored come back encoded.
             is_right = not isinstance(found, RaftError) and encode_results(found) == encode_results(
                 [position]
             )

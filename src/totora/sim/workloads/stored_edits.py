@@ -233,7 +233,7 @@ class EditedCluster:
         assert all(host.running.status().why for host in others), REPORTED
 
     async def _copy_replay(self) -> None:
-        """Let an empty node copy data that edited code has replayed, while the original's node is down."""
+        """Let an empty node copy data that edited code has replayed, while the node with the original data is down."""
         original, others = await self._lose_commands()
         empty = pick(self._rng, others)
         empty.machine_files.replace({})
@@ -279,7 +279,8 @@ class EditedCluster:
             await host.start()
         elif self._happens(0.2):
             await self._crash_around_copy(host)
-            is_rebuilt = False  # The node may have the data of its snapshot now.
+            # The node may have restored its snapshot before the crash, so its machine no longer counts as empty.
+            is_rebuilt = False
         await self._read(host, is_empty=is_rebuilt)
 
     async def _kill_after_replay(self, host: Host) -> None:

@@ -61,11 +61,17 @@ BUSY_AFTER_S: Final = 14.0
 
 BUSY: Final = 0.4
 DRIFTING: Final = 0.4
-"""The shares of the runs in which the leader is busy for long, and in which monotonic clocks are wrong by up to 10 %."""
+"""The share of the runs in which monotonic clocks are wrong by up to 10 %.
+
+`BUSY` is the share in which the leader is busy for a long time.
+"""
 
 
 CHAIN_LINKS: Final = 20
-"""The length of a chain of timers for past times. It runs without a pause, so an endless one would make runs slow."""
+"""The length of a chain of timers in which each sets the next one for a time in the past.
+
+Such a chain runs without a pause, so an endless one would make runs slow.
+"""
 
 OVERTAKEN_MAX: Final = 2
 """The maximum number of timers of a chain for past times that may run before another timer that is due.
@@ -293,7 +299,7 @@ class TimersWorkload:
     """Clients that together send about `rate_per_s` calls per second, and listeners."""
 
     patience_s: float = 2 * LATE_S + DELAY_MAX_S / 2
-    """After this time all calls have ended, and most timers are overdue."""
+    """The time in seconds after which all calls have ended, and most timers are overdue."""
 
     history: Sequence[Operation] = ()
 
@@ -312,7 +318,9 @@ class TimersWorkload:
         self._load = Load(world, self._work)
         rng = world.fork()
         self._is_busy = rng.random() < BUSY
-        if self._is_busy:  # The backlog exceeds this default timeout, so the calls' own timeouts must apply.
+        # Make the default timeout shorter than the leader's backlog, to check that the calls' own timeouts apply
+        # instead.
+        if self._is_busy:
             world.settings = dataclasses.replace(world.settings, request_timeout_s=0.5)
         if rng.random() < DRIFTING:
             for host in world.hosts.values():
@@ -551,7 +559,8 @@ class TimersWorkload:
 
     def _check_timers(self, stable_ns: int, until_ns: int) -> None:
         for name, timer in self._model.pending.items():
-            # Time may stand still without a leader.
+            # Count the delay only from when the leader was stable, because the cluster's time may stand still without a
+            # leader.
             due_ns = max(timer.set_ns, stable_ns) + max(0, timer.delay_s) * CLOCK_ERROR * S
             assert due_ns > until_ns, f"each timer runs: {name}, {timer}"
 

@@ -71,7 +71,9 @@ class _Reducer:
         moment may already have taken effect. Returns the remaining calls, and whether any were removed.
         """
         if any(call.leaves is None and not call.observes for call in calls):
-            return calls, False  # The state after an append depends on earlier operations.
+            # Nothing can be removed from a history with appends, because the state after an append depends on earlier
+            # operations.
+            return calls, False
         named = [state for call in calls for state in (call.needs, call.leaves) if state is not None]
         exact, self.initial = self.initial, dict.fromkeys((_ABSENT, _SOMETHING_ELSE, *(s for (s,) in named)))
 

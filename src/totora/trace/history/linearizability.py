@@ -131,7 +131,8 @@ class _Search(Generic[S]):
         """
         moments: list[tuple[int, int, int]] = []
         for number, call in enumerate(self._calls):
-            # At equal times calls come first, so that operations count as concurrent if they may be.
+            # At equal times, calls sort before returns, so that operations which may have overlapped count as
+            # concurrent.
             moments.append((call.call_ns, 0, number))
             if not call.optional or call.expires:
                 moments.append((call.return_ns, 1, number))

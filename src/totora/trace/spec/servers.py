@@ -54,7 +54,8 @@ class Log:
         self.last_index: int = ref.last_index if ref else 0
         self.term: int = ref.term if ref else 0
         self.depth: int = before.depth + 1 if before else 0
-        # A second link backwards, with which any index is found in few steps (Myers 1983).
+        # `jump` points to an earlier part of the log, so that any index is found in a logarithmic number of steps
+        # (Myers 1983).
         self.jump: Log = self
         if before is not None:
             far = before.jump

@@ -173,14 +173,14 @@ class Specification:
         server = self._state.servers.get(node)
         if server is None or not server.up:
             raise Violation("Restart", node, "takes a step before it was started")
-        # A leader may send messages and step down in the same step.
+        # Note the role before the step, because a leader may send messages and step down in the same step.
         led = server.state == "leader" and record.term == server.current_term
         if record.event == "received":
             self._receive(node, record)
         elif record.event == "persisted":
             self._persisted(server, record)
         elif record.event == "read_requested":
-            # A duplicated request may be answered twice.
+            # Each key has a queue of requests, because a duplicated request may be answered twice.
             asked = PendingRead(self._state.committed.last_index, server.current_term, server.round)
             server.reads.setdefault(record.key or "", deque()).append(asked)
         self._terms_and_votes(node, server, record)

@@ -112,7 +112,8 @@ class Passwords:
             return None
         if not hmac.compare_digest(_bcrypt(password, stored.encode()), stored.encode()):
             return None
-        # All of bcrypt's output is stored. So the key is a second hash of the same cost, with another salt.
+        # The key must stay secret, but all of bcrypt's output is stored. So the key is a second hash of the same cost,
+        # with another salt.
         salt = hashlib.sha256(stored.encode()).hexdigest()[:21] + "."
         return _bcrypt(password, (stored[:7] + salt).encode())
 

@@ -97,7 +97,8 @@ class Tokens:
             raise token_invalid()
         if expiry:
             digest = _digest(token)
-            # Later logins displace an extended token from the store. Whatever ends all tokens changes `since`.
+            # Later logins may displace an extended token from the store, so this member's memory counts too. Revoking
+            # all tokens of a user changes `since`, which ends the extended ones as well.
             is_known = digest in known.tokens or (digest in self._extended_ms and user.login == known.since)
             is_valid = is_known and self._use(digest, int(expiry[0]))
         else:

@@ -23,7 +23,7 @@ EVENT_BYTES: Final = 9
 """Maximum size of an event without its versions."""
 
 _FRAGMENT: Final = b"\x38\x01"
-"""Marks a WatchResponse as a fragment."""
+"""The encoded protobuf field that marks a `WatchResponse` as a fragment."""
 
 
 def split(changes: Sequence[Change], *, prev_kv: bool) -> Steps[list[tuple[Sequence[Change], int]]]:
@@ -33,7 +33,8 @@ def split(changes: Sequence[Change], *, prev_kv: bool) -> Steps[list[tuple[Seque
     """
     parts: list[tuple[Sequence[Change], int]] = []
     begin = size_bytes = revision = 0
-    boundary = boundary_bytes = 0  # Where the current revision begins.
+    # These are the values of `index` and `size_bytes` at the first change of the current revision.
+    boundary = boundary_bytes = 0
     for index, change in enumerate(changes):
         if change.version.changed != revision:
             revision, boundary, boundary_bytes = change.version.changed, index, size_bytes

@@ -70,7 +70,8 @@ class GuardedWatches:
         try:
             await self._authorizer.prepare_stream(_RIGHT, self._origin)
         except (RaftError, EtcdError) as error:
-            # The client for Go would give up a watch after the text "no leader".
+            # A RaftError gets a text of its own, because etcd's Go client would give up the watch after the text "no
+            # leader".
             self._end(error if isinstance(error, EtcdError) else EtcdError(Code.UNAVAILABLE, _BEHIND))
             return
         self._starting = None
@@ -113,7 +114,9 @@ class GuardedWatches:
         try:
             user = self._authorizer.check(_RIGHT, self._origin)
         except EtcdError as error:
-            if self._user is not None:  # A client cannot replace the token of an open stream.
+            if self._user is not None:
+                # The token has become invalid. End the stream, because a client cannot replace the token of an open
+                # one.
                 self._end(EtcdError(Code.UNAVAILABLE, _CHANGED))
             return _reason(error)
         if not self._store.access.may(user.name, request):

@@ -42,7 +42,8 @@ class RangeIndex(Generic[T]):
     def add(self, item: T, begin: bytes, end: bytes) -> None:
         """Add an item, which must not be in the index."""
         if end != NO_END and end <= begin:
-            end = begin  # The range is empty.
+            # A range that ends before it begins is treated as empty.
+            end = begin
         if self._entries >= ENTRIES_MAX:
             self._others[item] = begin, end
             return
