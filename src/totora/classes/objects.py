@@ -108,7 +108,8 @@ class Objects:
             binding = binding_of(replica)
             binding.in_use = in_use
             binding.portal = portal
-            if binding.caller is not caller:  # The feeds of another caller do not continue here.
+            # Event feeds belong to the node or client that opened them, so a new one begins without any.
+            if binding.caller is not caller:
                 binding.feeds = {}
             messages = {kind.method.name: kind.message for kind in kinds if kind.replica is replica}
             replica.bind(caller, messages)
@@ -120,7 +121,7 @@ class Objects:
         return complete(self.start_command, command)
 
     def start_command(self, command: Any) -> Any:
-        """The first step of `apply`. Raises `steps.Unfinished` if there are more."""
+        """Begin to execute a command, and return its result. Raises `steps.Unfinished` if it needs more steps."""
         return self.program.run[type(command)](*astuple(command))
 
     def query(self, query: Any) -> Any:
@@ -128,7 +129,7 @@ class Objects:
         return complete(self.start_query, query)
 
     def start_query(self, query: Any) -> Any:
-        """The first step of `query`. Raises `steps.Unfinished` if there are more."""
+        """Begin to execute a query, and return its result. Raises `steps.Unfinished` if it needs more steps."""
         require_present(self.program.queries[type(query)].replica, self.group.version)
         return self.program.run[type(query)](*astuple(query))
 
@@ -172,7 +173,7 @@ class Objects:
         finish(self.pass_time_in_steps(age_ns))
 
     def pass_time_in_steps(self, age_ns: int) -> Steps[None]:
-        """The steps of `pass_time`."""
+        """Pass the age of the log to every object, in short steps."""
         if self.program.records.exports:
             self.program.records.exports.expire(age_ns)
         if self.program.records.uploads:

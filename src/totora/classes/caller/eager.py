@@ -35,14 +35,15 @@ class _Started:
 
     __slots__ = ("_coroutine", "_first")
 
-    # For frameworks that await a result only if `inspect.iscoroutine` accepts it.
+    # The proxy poses as a coroutine, because some frameworks await only what `inspect.iscoroutine` accepts.
     __class__: Any = CoroutineType
 
     def __init__(self, coroutine: Coroutine[Any, Any, Any]) -> None:
         self._coroutine = coroutine
         try:
             self._first = coroutine.send(None)
-        except Exception as ended:  # StopIteration has the result.
+        except Exception as ended:
+            # A coroutine that returns at once raises StopIteration, which carries its result.
             self._first = ended
 
     def __await__(self) -> Self:
@@ -61,7 +62,8 @@ class _Started:
         if isinstance(first, Exception):
             raise error
         if first is not None:
-            first.cancel()  # A task does the same with the future that it waits for.
+            # Cancel the future that the coroutine waits for, as a cancelled asyncio task would.
+            first.cancel()
         return self._coroutine.throw(error, *rest)
 
     def __getattr__(self, name: str) -> Any:

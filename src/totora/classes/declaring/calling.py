@@ -77,7 +77,8 @@ class ObjectCalling:
         running = running_here()
         assert running is not None, "the call is nested"
         replica, name = call._owner, call._method.name
-        # With rules 0, only a missing caller and wrong arguments raise errors.
+        # At feature level 0, a nested call fails only if the object has no node or client, or the arguments are wrong.
+        # The next two lines make these checks.
         attached_caller(replica)
         binding_of(replica).kinds[name](*args, **kwargs)
         return running.ignored(f"{object_name(replica)}.{name}")

@@ -232,7 +232,8 @@ class EventLog(Declaration):
             raise EntryTooLarge(len(encoded), EVENT_BYTES_MAX, "an event")
         require_depth(replica.__totora__.group, "an event", encoded, DEPTH_MAX)
         copy, latest = self.codec.decode(encoded), cast(Any, staged(history, COUNTERS))
-        # A restored log skips indexes. So this position is new even if the backup had no event yet.
+        # The first event takes its position from the log index. A log that was restored from a backup skips indexes, so
+        # this position is unused even if the backup had no event yet.
         position: int = latest.next_position if latest.last else moment.batch.first_index
         if transaction is not None:
             latest.last, latest.next_position = position, position + 1

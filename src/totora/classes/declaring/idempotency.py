@@ -101,7 +101,8 @@ class Keys(Replicated):
             if is_local(error, moment.batch.rules, outer):
                 raise
             if group_of(self).stored.may_repeat(call, error):
-                raise  # The key stays unused.
+                # The idempotency key is not recorded, so that a later retry executes the call.
+                raise
             outcome = CommandFailed(0, error)
         is_key_first = moment.batch.rules >= Rule.KEY_BEFORE_OUTCOME
         if is_key_first:
@@ -211,7 +212,10 @@ class Keys(Replicated):
 
 
 def full_fingerprint(key: str, fingerprint: bytes, digest: bytes, third: bytes, rules: int) -> bytes:
-    """The fingerprint as `Keys.keys` has it. Raises InvalidRequest for an invalid key or fingerprint."""
+    """Combine the digests of a call into the fingerprint that is stored with its idempotency key.
+
+    Raises InvalidRequest for an invalid key or fingerprint.
+    """
     require_key(key)
     if len(fingerprint) > FINGERPRINT_BYTES_MAX:
         raise InvalidRequest(f"a fingerprint has at most {FINGERPRINT_BYTES_MAX} bytes")

@@ -90,7 +90,8 @@ def _enter(replica: Replicated) -> None:
     own = replica.__totora__
     if not own.is_named:
         own.is_named = True
-        # Release 0.1.0 stored the name here. If a class used this attribute, its value is the name in existing logs.
+        # Release 0.1.0 stored the object's name in `_name`. If a class used that attribute itself, existing logs know
+        # the object by its value.
         if hasattr(replica, "_name"):
             own.name = str(vars(replica).get("_name", own.name))
 

@@ -233,9 +233,8 @@ class Replicated:
 
         kinds: the message types of the calls, by method.
         """
-        self.__totora__.binding.kinds = (
-            kinds  # This is set first, because other threads use it as soon as there is a caller.
-        )
+        # `kinds` is set before `caller`, because other threads use it as soon as there is a caller.
+        self.__totora__.binding.kinds = kinds
         self.__totora__.binding.caller = caller
 
     @property
@@ -267,7 +266,8 @@ def is_plain(replica: Replicated) -> bool:
 
 def prepare(replica: Replicated) -> None:
     """Call `prepare` of an object, and remember which attributes it sets, unless the object belongs to totora."""
-    replica.__totora__.waiters.wake()  # The whole state may be new.
+    # Repeat all waiting queries, because the whole state may have been replaced.
+    replica.__totora__.waiters.wake()
     if is_ready_made(type(replica)):
         # In Python 3.11, `vars` makes all later accesses to attributes of the object slower.
         replica.prepare()
@@ -280,7 +280,10 @@ def prepare(replica: Replicated) -> None:
 
 
 def moment_of(replica: Replicated, what: str) -> Moment:
-    """The moment of the current command, or a new one in a unit test. Raises ConfigurationError elsewhere."""
+    """Return the batch and time of the current command, or invented ones in a unit test.
+
+    Raises ConfigurationError elsewhere.
+    """
     own = replica.__totora__
     if running_here() is None and own.binding.caller is None and own.binding.portal is None:
         time_ns = UNIT_TEST_NS + own.log_age_ns

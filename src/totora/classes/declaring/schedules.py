@@ -51,7 +51,7 @@ class Failure(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
 
 class Pending(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """A timer that has not run yet. period_ns: 0: it does not repeat."""
+    """A timer that has not run yet. Its `period_ns` is 0 if it does not repeat."""
 
     id: int
     due_ns: int
@@ -60,7 +60,10 @@ class Pending(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
 
 class PendingPage(msgspec.Struct, frozen=True, array_like=True):
-    """last: the time and the ID after which the next page begins; None: there is none."""
+    """One page of the list of pending timers.
+
+    last: the time and the ID after which the next page begins, or None if this is the last page.
+    """
 
     timers: list[Pending]
     last: tuple[int, int] | None

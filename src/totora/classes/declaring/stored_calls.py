@@ -93,7 +93,10 @@ class StoredCalls:
         return call
 
     def execute(self, call: bytes) -> Steps[Any]:
-        """The steps of a call. Raises InvalidRequest or VersionTooNew at once if it cannot be executed."""
+        """Return a generator that executes a stored call in steps.
+
+        Raises InvalidRequest or VersionTooNew at once if the call cannot be executed.
+        """
         return self._steps(self.decoded(call))
 
     def decoded(self, call: bytes) -> Any:
@@ -118,7 +121,9 @@ class StoredCalls:
             except Unfinished as unfinished:
                 steps = unfinished.steps
             yield from steps
-        except Exception as error:  # Outside of this generator, StopIteration would be a RuntimeError.
+        except Exception as error:
+            # The error is caught inside this generator, because Python turns a StopIteration that leaves it into a
+            # RuntimeError.
             self.report_timer_error(call, error)
             raise
 
@@ -159,7 +164,9 @@ class StoredCalls:
             return self.start(message)
         except Unfinished as unfinished:
             steps = unfinished.steps
-        except StopIteration as error:  # A generator would raise RuntimeError in its place.
+        except StopIteration as error:
+            # A command's StopIteration is returned as its outcome, because Python would turn it into a RuntimeError if
+            # it left this generator.
             if require_moment("a stored call").batch.rules < Rule.KEYED_STOP_ITERATION:
                 raise
             return CommandFailed(0, error)

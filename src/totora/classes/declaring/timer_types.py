@@ -111,7 +111,9 @@ class TimerTypes(Replicated):
         match = self._match(name, written, reader)
         if match.arguments is None:
             return call, None
-        if written and not reads(written, written, call):  # It was set while every node executed commands.
+        # The recorded schema may not fit a timer that was set while every node executed commands. Its type then counts
+        # as unknown.
+        if written and not reads(written, written, call):
             match = self._match(name, b"", reader)
         return call if match.arguments is None else match.arguments(call), match
 

@@ -157,10 +157,12 @@ class Timers(Replicated):
         self._reserve(call)
         counters = staged(self, COUNTERS)
         if is_own and current() is None and library_of(moment.batch.machine_version) >= Rule.EFFECTS:
-            id = OWN_IDS + moment.batch.first_index + moment.own_timers  # An entry sets at most one.
+            # The ID can be derived from the log index, because each entry sets at most one such timer.
+            id = OWN_IDS + moment.batch.first_index + moment.own_timers
             moment.own_timers += 1
         else:
-            # A restored log skips indexes, so no ID is given out twice.
+            # An ID is at least the log index. A log that was restored from a backup skips indexes, so no ID is given
+            # out twice.
             id = max(counters.last + 1, moment.batch.first_index)
             counters.last = id
         self._changes().is_pending[id] = True
@@ -183,7 +185,7 @@ class Timers(Replicated):
             raise EntryTooLarge(len(call), CALL_BYTES_MAX, "the call of a timer")
         changes = self._changes()
         if len(self.dues) + changes.added >= TIMERS_MAX:
-            # Overloaded would tell the caller that the command had no effect.
+            # The error is not Overloaded, because that would tell the caller that the command had no effect.
             raise OverflowError(f"{TIMERS_MAX:,} timers are pending already: cancel some, or let them run")
         if self._size_bytes + changes.added_bytes + len(call) > CALLS_BYTES_MAX:
             raise OverflowError(
@@ -320,7 +322,7 @@ class Timers(Replicated):
         appended.
         """
         self.end_set_aside()
-        # All replicas must choose the same one, whichever they have hidden.
+        # All replicas must choose the same timer, so those that this process has hidden count too.
         return self._deadlines.first_of_all() if moment.batch.rules >= Rule.TIMERS_IN_ORDER else id
 
     @command

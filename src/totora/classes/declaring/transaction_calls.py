@@ -113,13 +113,14 @@ def checking_result(
         is_recorded = transaction is not None and transaction.is_recorded
         try:
             if is_exact(result) and result is not None and is_recorded:
-                return msgspec.Raw(encode(result))  # The log needs only its bytes.
+                # The result is only written to the log, so it needs no decoded copy.
+                return msgspec.Raw(encode(result))
             encoded = encode_with_tables(result)
             if is_too_deep(encoded, RESULT_DEPTH_MAX):
                 raise ValueError(f"it has more than {RESULT_DEPTH_MAX} levels")
             return _untyped_copy(result, encoded) if decode is None else decode(encoded)
         except Exception as error:
-            # No coroutine or generator can be encoded, so they are all found here.
+            # A result that is a coroutine or a generator always fails to encode, so it is enough to check for one here.
             require_finished_call(values[0], name, result, changes=True)
             raise ConfigurationError(
                 f"{name} failed, because its result cannot be sent as {format_type(returns)}: {error}"

@@ -180,7 +180,7 @@ class Transactional(Replicated):
     def __totora_direct__(self, name: str, changes: bool, method: Callable[[], R]) -> R:
         outer = current()
         running = running_here()
-        # A method of a plain class has no transaction. It is a query if it has no moment.
+        # A method of a plain class has no transaction. It is a query if it has no `Moment`, which only commands get.
         is_in_plain_query = outer is None and running is not None and running.moment is None
         is_in_query = is_in_plain_query or (outer is not None and not outer.writes)
         if changes and is_in_query:
@@ -192,7 +192,7 @@ class Transactional(Replicated):
             raise ConfigurationError(
                 f"{name}.direct would change only the state in this process: call {name} without .direct"
             )
-        # Within a plain command, this one succeeds or fails by itself.
+        # The call gets its own transaction. So it commits or fails by itself, even within a command of a plain class.
         transaction = local_transaction(self, changes)
         transaction.method = getattr(method, "func", method)
         try:

@@ -40,7 +40,7 @@ def not_yet(replica: Replicated, why: str, *, key: Hashable = None, prefix: str 
     hash(key)  # An unhashable key must fail the query, not the node.
     own = object_here(replica).__totora__
     if replica.__totora_transactional__:
-        # The event loop hashes and compares these, so they must not have methods of the user.
+        # The event loop hashes and compares the key and the prefix, so they must not have methods of the user.
         if not _is_built_in(key):
             key = QueriesWoken.of(own.name, key).woken
         prefix = None if prefix is None else str.__str__(prefix)
@@ -69,7 +69,8 @@ def wake(replica: Replicated, key: Hashable = None) -> None:
             self.stock[sku] = self.stock.get(sku, 0) + count
             wake(self, sku)
     """
-    if HERE.call.view is None:  # A query changes nothing, and its thread must not touch the waiting ones.
+    # Do nothing in a query's thread: a query changes nothing, and its thread must not touch the waiting queries.
+    if HERE.call.view is None:
         own = object_here(replica).__totora__
         if current() is None:
             refuse_helper(own, "wake")

@@ -39,7 +39,7 @@ EARLIER_MAX: Final = 16
 
 @encoded_as("totora.machines.effects.agreement:_NotAgreed")
 class _NotAgreed(Exception):
-    """The value needs a later type than the agreed one."""
+    """The value does not fit the type that the log has recorded for its attribute."""
 
 
 class Agreement:
@@ -151,7 +151,8 @@ class Agreement:
 
     def rows(self, name: Name, draft: Draft, encoded: Encoded) -> Encoded:
         """The rows of a transaction as they are to be stored. Raises VersionTooNew."""
-        if name in self._checks and self._checks[name] is None:  # The usual case.
+        # Usually this release declares the type that the log has recorded, so the rows need no check.
+        if name in self._checks and self._checks[name] is None:
             return encoded
         former = self._rows[draft.store.table]
         # A name without an agreed type is new. A command may read it, but not change it.
@@ -208,7 +209,8 @@ class Agreement:
         return self._use_check(name, use)
 
     def _use_check(self, name: Name, use: Callable[[_Check], Any]) -> Any:
-        if name not in self._declared:  # A queue of values without a schema.
+        if name not in self._declared:
+            # A queue whose values have no schema declares no type, so there is nothing to check.
             return None
         if name not in self._checks:
             if name not in self._agreed:
@@ -295,7 +297,7 @@ class _Check:
     ) -> None:
         of_values = partial(_of_values, name, agreed)
         values = of_values(declared)
-        # A field that is left out is read with its first default, so only that value may be left out.
+        # An omitted field is read with the first default that it ever had, so only that value may be omitted.
         source = with_first_defaults(declared, agreed.schema, agreed.common)
         self._write: Final = Fitting(of_values(source), of_values(agreed.schema))
         self._reading: Final = Reading(declared, values, agreed.schema, agreed.common)

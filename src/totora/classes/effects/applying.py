@@ -63,7 +63,7 @@ class EffectsApplier:
         self._database: Final = program.database
         self._usability: Final = program.usability
         self._before_catalog: Final = ChangesBeforeCatalog(program)
-        """Handles changes while there is no catalog.
+        """Applies changes while the log has not recorded a catalog of its objects and types.
 
         Each change checks for one, because an entry can begin or end it.
         """
@@ -71,8 +71,10 @@ class EffectsApplier:
     def start(self, effects: Effects) -> object:
         """Apply the effects, and return the outcome of their call. Raises `steps.Unfinished` if there are many."""
         changes = effects.changes
-        is_one_step = not self._database.observers  # Otherwise this release may have to check the rows.
-        if is_one_step and len(changes) == 1 and type(changes[0]) is RowsWritten:  # The usual command.
+        # If the database has observers, this release may have to check the written rows, which takes further steps.
+        is_one_step = not self._database.observers
+        # This is a fast path for the usual command, which only writes rows of one attribute.
+        if is_one_step and len(changes) == 1 and type(changes[0]) is RowsWritten:
             self._write(changes[0])
             return _outcome_of(effects)
         if (
@@ -81,7 +83,8 @@ class EffectsApplier:
             and type(changes[0]) is TimerFired
             and type(changes[1]) is RowsWritten
         ):
-            self._fire(changes[0])  # A fast path for the usual command, called by a timer.
+            # This is a fast path for a timer whose command only writes rows of one attribute.
+            self._fire(changes[0])
             self._write(changes[1])
             self._program.timers.end_firing()
             return _outcome_of(effects)

@@ -162,7 +162,8 @@ class CatalogChanges:
         if _Update.NEW_VERSION in allowed:
             yield CatalogAgreed(self._catalog().encode())
         elif _Update.NEW_NAME in allowed and self._extends(catalog, updates, have_types=have_types):
-            # Without marks no release returns, so none needs to know which parts it may lack.
+            # `required` tells an earlier release which names it must have. If changes need no version declarations, as
+            # with `--dev`, no earlier release returns.
             required = (catalog.required or catalog) if self._release.needs_marks else None
             yield CatalogAgreed(replace(self._catalog(), required=required).encode())
         elif self._is_in_force(catalog) and not is_outnumbered and (led := self._as_led(catalog)) != catalog:
@@ -176,8 +177,8 @@ class CatalogChanges:
             allowed.add(_Update.WIDER_TYPE)
         if have_types and catalog.version < self._version:
             allowed.add(_Update.NEW_VERSION)
-        # Additions do not wait for the members, because a node may lack them. A release declares all its additions at
-        # once, so each catalog extends the one before.
+        # New names and fields are logged without waiting for the other members, because a node can run without them. A
+        # release logs all of them at once, so each catalog of types extends the one before.
         if self._may_add(catalog) and not is_outnumbered:
             allowed |= {_Update.NEW_NAME, _Update.NEW_FIELDS}
         return allowed
@@ -193,7 +194,7 @@ class CatalogChanges:
     def _possible_updates(self, name: Name) -> Iterator[_Update]:
         """Yield the reasons for which the agreed type of a name could change. The first allowed one applies."""
         is_new = name not in self._database.agreed
-        # A release that lacks a field could not tell the members of a set apart.
+        # A `Set` gets no new fields within a version, because a release without them could not tell its members apart.
         is_set = any(each.is_set for each in self._present[name[0]].values)
         yield _Update.NEW_VERSION
         if is_new:
@@ -304,7 +305,7 @@ class CatalogChanges:
             return True
         if name[0] in release.objects:
             return name[0] not in self._present
-        # A `Baseline` may have deleted the object together with the mark of its removal.
+        # A release with a `Baseline` may have deleted both the object and the declaration of its removal.
         return catalog.version < release.catalog.baseline
 
     def _adopted(self, name: Name, *, is_required: bool) -> Agreed:

@@ -149,7 +149,8 @@ class HiddenFields:
                 (key, self._row(draft, key, row, draft.is_cleared or key in removed)) for key, row in rows
             ]
         self._require_kept_items()
-        # A message does not count as keeping a record, because a row may still have got a copy in its place.
+        # `kept` leaves out records that only went into a job or an event, because a row may still have got a copy in
+        # their place.
         kept = self._stored | self._updated.keys()
         self._in_rows.update((id(each.value), each) for each in self._updated.values() if not each.is_shared)
         for change, part in self.messages:
@@ -326,7 +327,9 @@ class HiddenFields:
         names = self._sent_defaults(part.label) & former.used.keys()
         if self._is_argument(part):
             self._reset[former] = names, place
-        else:  # It keeps the value, but may be a copy of the argument.
+        else:
+            # The new record keeps the former values. Report it, because it may be a copy of an argument that was meant
+            # to reset them.
             self._note_copy(map(former.name_of, names), place)
 
     def _sent_defaults(self, label: str) -> set[str]:
@@ -350,18 +353,18 @@ class HiddenFields:
         return {id(each.value) for each in self.arguments}
 
     def _set_in(self, part: Part) -> set[str]:
-        """The lacked fields that the command has set."""
+        """Return the fields that the leader or the caller does not declare, and that the command has set."""
         return {name for name, value in part.used.items() if (part.label, name, value) not in self._given}
 
     def _set_or_sent_in(self, part: Part) -> set[str]:
-        """The lacked fields that the command or its caller has set."""
+        """Return the fields that one release does not declare, and that the command or its caller has set."""
         names = self._set_in(part)
         if self._is_argument(part):
             names |= self._sent_defaults(part.label)
         return names
 
     def _unset_in(self, part: Part) -> set[str]:
-        """The lacked fields that have their defaults only because the record is new."""
+        """Return the fields that one release does not declare, and that nobody has set in this new record."""
         return set() if self._was_read(part) else part.lacked.keys() - self._set_or_sent_in(part)
 
     def _note_created(self, part: Part) -> set[str]:

@@ -156,7 +156,7 @@ def _write_rows(
     encoded = [(draft, list(written[number].items())) for number, draft in drafts.items()]
     if (fields := state.hidden_fields()) is not None:
         fields.complete(encoded)
-    # This follows `complete`, which would take the new rows for copies of the deleted ones.
+    # Rows are deleted only after `complete`, which would otherwise take the new rows for copies of the deleted ones.
     for draft, key in deleted:
         if draft.has(key):
             draft.remove(key)

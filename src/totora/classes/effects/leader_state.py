@@ -153,7 +153,8 @@ class LeaderState:
             has_indexes = before.derived is not None
             if not (rows or draft.removed or has_taken_copy or has_indexes):
                 continue
-            # Only a catalog keeps the stored bytes of a row whose `__post_init__` has changed since.
+            # Only a log that has recorded its types in a catalog keeps a row's bytes after its `__post_init__` was
+            # edited. So only then can decoding alone change a row.
             if draft.store.codec.has_hooks and self.program.database.catalog is not None:
                 draft.require_read_as_stored(rows, before)
             if has_indexes:
@@ -197,7 +198,8 @@ class LeaderState:
             deleted = {key: None for key in draft.removed if key not in draft.written}
             encoded = [*deleted.items(), *encoded]
         size_bytes = 0
-        for start in range(0, len(encoded), CHUNK_MAX):  # A node applies each part in one step.
+        # The rows are split into several changes, because a node applies each change without a pause.
+        for start in range(0, len(encoded), CHUNK_MAX):
             keys, rows = zip(*encoded[start : start + CHUNK_MAX], strict=True)
             encoded_keys = _ENCODE(keys)
             encoded_rows = _ENCODE(rows)
@@ -298,7 +300,8 @@ class CheckedTransaction(Transaction):
                 self._fields.arguments.extend(parts.of_call(leader.command, arguments))
         result = super().execute(function, values)
         if leader.caller is not None and leader.caller.result is not None:
-            result_for(leader.caller, result)  # It raises CallerRefused while the call has no effect yet.
+            # Check before the commit that the caller can read the result, so that CallerRefused leaves no effect.
+            result_for(leader.caller, result)
         return result
 
     def sends(self, value: object) -> None:
@@ -327,7 +330,8 @@ class CheckedTransaction(Transaction):
         partial_types: list[TimerTyped] = []
         if self._fields is not None:
             self._fields.complete(encoded)
-            if not leader.is_timer:  # A refused timer could never be sent again by another release.
+            # Timers are exempt from this check, because no caller with another release could send a refused one again.
+            if not leader.is_timer:
                 self._fields.require_complete_jobs()
             if leader.timers.records_types:
                 partial_types += self._fields.partial_timers()

@@ -39,7 +39,7 @@ class LeaderTimers:
         self._partial: Final[dict[int, bytes]] = {}
         """The schemas that hold for a single timer (`TimerTyped.is_partial`)."""
         self._candidates: Final[list[tuple[int, int]]] = []
-        """A heap of times and IDs, for `earliest`."""
+        """A heap with the due time and the ID of each timer from which `earliest` chooses."""
         self._typed: Final[dict[str | int, int]] = {}
         """The ID of the first timer whose type this leader has recorded, by command, or by ID for a repeating timer.
 

@@ -39,7 +39,7 @@ def lost_values(part: Part, former: Part, unset_in: Callable[[Part], set[str]]) 
     items, former_items = _items_of(part), _items_of(former)
     added = _records_in(_without(items, former_items))
     dropped = _records_in(_without(former_items, items))
-    # A new item may wrap a former record.
+    # A new item may wrap a former record, so a record that is in both lists counts as neither added nor dropped.
     added, dropped = _without(added, dropped), _without(dropped, added)
     if not (added and dropped):
         return

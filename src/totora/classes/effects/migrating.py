@@ -85,9 +85,8 @@ class MigrationRecorder:
         self._written.rows.update((table, Rows(rows)) for table, rows in list(self._written.rows.items()))
         self._before_rows: Final = {table: Rows(rows) for table, rows in self._written.rows.items()}
         for rows in self._written.rows.values():
-            rows.derived = (
-                None  # No indexes: rows arrive in portions, between which a unique index may have duplicates.
-            )
+            # Drop the indexes, because rows arrive in portions, between which a unique index may have duplicates.
+            rows.derived = None
         due = CatalogChanges(program, now).due(have_types=bool(do_members_agree()), have_tables=False)
         self._first = list(due) if program.database.catalog else []
         self._next_number: Final = program.group.next_number

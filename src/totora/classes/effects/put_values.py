@@ -40,7 +40,8 @@ class PutFitting(Fitting):
 
     def _fit(self, source: Kind, target: Kind, data: bytes) -> bytes:
         fitted = super()._fit(source, target, data)
-        if fitted != data and (self._is_set or data[0] not in (*ARRAYS, *MAPS)):  # 1.0 is no `int`.
+        # Refuse a scalar or a set member whose bytes the conversion changes, such as 1.0 for an `int`.
+        if fitted != data and (self._is_set or data[0] not in (*ARRAYS, *MAPS)):
             raise Unfit
         return fitted
 

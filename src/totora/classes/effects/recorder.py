@@ -290,7 +290,8 @@ class Recorder:
             return Raised(0, "", f"{self._name} raised {type(error).__name__}, which cannot be encoded")
 
     def _as_exception(self, error: BaseException) -> Exception:
-        if isinstance(error, CallerRefused):  # Clients of earlier releases lack both classes.
+        # CallerRefused and LeaderRefused are converted, because clients of earlier releases lack these classes.
+        if isinstance(error, CallerRefused):
             remedy = "; a retry of this timer lacks it too, so call its command yourself"
             return InvalidRequest(f"{error}{remedy}" if self.state.is_timer else str(error))
         if isinstance(error, LeaderRefused):
@@ -306,7 +307,8 @@ class Recorder:
             raise InvalidRequest(
                 "this call follows an import in the same request, and had no effect: send it when the import has ended"
             )
-        if role is Role.USER or self._name in self._undeclared:  # `_begin` refuses the latter.
+        # A command of a queue that the log does not know yet goes to `_execute` too, where `_begin` refuses it.
+        if role is Role.USER or self._name in self._undeclared:
             return self._execute(call)
         if role is Role.KEYED:
             return self._once(self._decoded(call))
@@ -363,7 +365,8 @@ class Recorder:
             return Effects(self.state.changes, result_for(caller, result))
         effects = self._with_result(result)
         if result is not None and self._program.stored.commands[self._name].returns is Any:
-            effects.typed = encode_typed(result)  # No annotation tells the caller its classes.
+            # The result is encoded with its classes, because the caller has no annotation to decode it with.
+            effects.typed = encode_typed(result)
         return effects
 
     def _import(self, call: bytes) -> Effects | None:
@@ -423,10 +426,12 @@ class Recorder:
             result_type = stored.result_type(self._name)
             result_id = id_of_type(result_type)
         used = KeyUsed(once.key, fingerprint, self._name, True, result_id, result_type)
-        state.changes.append(used)  # It stays if the command fails, because that is an outcome too.
+        # The key stays used if the command fails, because a retry must get that same error.
+        state.changes.append(used)
         try:
             result = stored.start(message)
-        except (VersionTooNew, CallerRefused):  # The same call will succeed later.
+        except (VersionTooNew, CallerRefused):
+            # The same call can succeed after an upgrade, so these errors do not use up its idempotency key.
             state.keys.remove(once.key)
             state.changes.remove(used)
             raise
@@ -444,7 +449,8 @@ class Recorder:
         """Choose the timer that the entry for the timer `id` runs. Returns None if it runs none."""
         timers = self.state.timers
         pending = timers.pending(id)
-        if pending is None:  # It has fired or was cancelled since this entry was made.
+        if pending is None:
+            # The timer has fired or was cancelled since this entry was proposed.
             return None
         due_ns, call = pending
         if self._now_ns is None:
@@ -456,7 +462,8 @@ class Recorder:
             due_ns, call = timers.pending(earliest) or pending
         try:
             converted, self.state.caller = timers.read(earliest, call)
-        except Mismatch:  # A former leader has sent this entry. `TimerRunner` sets the timer aside.
+        except Mismatch:
+            # This release cannot read the timer, whose entry a former leader has proposed. `TimerRunner` sets it aside.
             return None
         return _DueTimer(earliest, due_ns, call, converted, self._now_ns)
 
@@ -468,7 +475,7 @@ class Recorder:
         """Remove a timer, set its next run if it repeats, and execute its command."""
         state = self.state
         self._name = name_of_call(timer.call)
-        # The command of a retried timer may be gone. It then fails again.
+        # An operator may retry a failed timer whose command no longer exists. That timer then fails again.
         role = self._roles.get(self._name, Role.USER)
         is_executed_here = role is Role.USER or self._name in self._undeclared
         self._count_job(role)
@@ -507,7 +514,8 @@ class Recorder:
         try:
             # Crashes during one run of a repeating timer must not count against all later ones.
             self._begin(self._name, id + due_ns if id >= REPEATING_IDS else id)
-            if self._pauses.timed_out.get(id) == due_ns:  # It would hang again, and then block all commands.
+            if self._pauses.timed_out.get(id) == due_ns:
+                # Decoding this timer's arguments has timed out before. It would hang again, and block all commands.
                 raise CommandInterrupted(
                     f"{self._name} was not executed, because decoding its arguments did not end within the time "
                     "limit: correct their validators, or raise Settings.command_timeout_s"

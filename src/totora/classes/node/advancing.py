@@ -45,7 +45,8 @@ async def advance(runner: TimerRunner, duration_ns: int, check_open: Callable[[]
         raise ConfigurationError(f"timers ran at {ROUNDS_MAX:,} different times: advance in smaller steps")
     _skip_to(runner, end_ns)
     age_ns = engine.log_age_ns(context.clock.now_ns()) or 0
-    while local.time.age_ns < age_ns:  # Keys and leases expire at the next entry.
+    # Idempotency keys and leases expire only when an entry is applied, so append one with the new time.
+    while local.time.age_ns < age_ns:
         context.guard(engine.keep_time)
         await next_entry()
 

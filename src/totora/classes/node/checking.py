@@ -32,7 +32,8 @@ class _Inspected:
     def first_loss(self) -> str | None:
         own = {name: each for name, each in self._machine.objects.items() if not is_ready_made(type(each))}
         capture = Capture(own, PlainValues)
-        with suppress(SnapshotFailed):  # A node keeps its log then, and loses nothing.
+        # A failed snapshot is no loss, because the node then keeps its log.
+        with suppress(SnapshotFailed):
             list(capture.parts())
         return next(iter(capture.losses), None)
 

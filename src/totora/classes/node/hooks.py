@@ -41,5 +41,6 @@ def _check_method(name: str, function: object, *, changes: bool) -> None:
     if changes or not is_generator(function):
         require_immediate(name, function)
     else:
-        # Other methods may iterate over this query, and a call that fails loses nothing.
+        # A query that is a generator gets only a warning: other methods may iterate over it, and a failed query loses
+        # nothing.
         warn_of_hook(f"{name} is a generator, so only `.direct` can call it: return a list, or remove @query")

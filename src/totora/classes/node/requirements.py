@@ -51,7 +51,7 @@ class Requirements(Observer):
         needed = self._objects.needed_version()
         if includes(summary.machine_version, needed):
             return
-        # During an upgrade, the state depends only on the rules that are in force.
+        # Require at most the log's current feature level, because the state cannot depend on a later one yet.
         version = library_version(min(library_of(needed), summary.rules))
         if not (is_held(state) or must_prepare(state, needed)):
             version |= program_of(needed)

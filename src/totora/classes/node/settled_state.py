@@ -24,9 +24,8 @@ async def between_commands(node: Node[Any, Any, Any, Any], read: Callable[[Objec
     result: asyncio.Future[T] = asyncio.get_running_loop().create_future()
 
     def call() -> None:
-        if (
-            applier.progress.applied_index < applier.progress.former_index
-        ):  # A repair has set the state back meanwhile.
+        if applier.progress.applied_index < applier.progress.former_index:
+            # A repair has meanwhile reset the state to an earlier entry, so wait until the node has caught up.
             applier.at(applier.progress.former_index, call)
         elif not result.done():
             try:

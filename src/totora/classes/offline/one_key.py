@@ -44,7 +44,8 @@ class Selection:
         self.parts: Final[list[bytes]] = []
         self.incomplete: Final[set[Name]] = set()
         parts = _joined(pieces)
-        for part in parts:  # The time and the kept results end with an empty part.
+        # A snapshot begins with the time and the kept results of calls. An empty part ends that section.
+        for part in parts:
             if not self._read(part):
                 break
         for name, group in groupby(parts, self._table_of):
@@ -89,9 +90,9 @@ def _joined(pieces: Iterable[UnreadPart]) -> Iterator[_Part]:
         if not is_continued(piece.beginning):
             yield part
             part = []
-        elif (
-            piece.size_bytes <= PIECE_BYTES
-        ):  # Tables have no such pieces, and a damaged mark would hide the next part.
+        elif piece.size_bytes <= PIECE_BYTES:
+            # No table has a continued chunk this small. Verify it, because a damaged continuation flag would hide the
+            # next part.
             piece.verify()
 
 
@@ -99,7 +100,8 @@ def _first_key(name: Name, attribute: RowAttribute, part: _Part) -> Any:
     assert attribute.keys is not None, "it is a table"
     start = len(head_of(*name))
     key = first_key(memoryview(part[0].beginning)[1 + start :])
-    if key is None:  # It is longer than the beginning.
+    if key is None:
+        # The first key does not fit into the bytes that were read so far, so read the whole part.
         (whole,) = parts_of(piece.read() for piece in part)
         key = first_key(memoryview(whole)[start:])
     return attribute.keys.decode(key or b"")

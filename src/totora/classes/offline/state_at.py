@@ -63,7 +63,8 @@ def execute(source: str | PathLike[str], whole: Objects, index: LogIndex | None)
 def open_replay(source: Path, whole: Objects, first: LogIndex) -> Generator[Replay]:
     """Bring the objects into their state after the entry `first`, and yield a `Replay` that can continue from there."""
     with marked():
-        whole.begin()  # The objects may have the state of an earlier replay, and no snapshot may replace it.
+        # Reset the objects. They may have the state of an earlier replay, and there may be no snapshot to replace it.
+        whole.begin()
     with open_past(source) as past:
         begin, _ = _range_in(past, first)
         pieces = past.snapshots[begin]() if begin else None
@@ -81,17 +82,19 @@ def execute_for_key(source: Path, whole: Objects, index: LogIndex | None, key_in
         begin, last = _range_in(past, index)
         selection = None
         if begin in past.unread:
-            # After damage, the second attempt chooses another file, or reports it.
+            # If this snapshot is damaged, the full read below chooses another file or reports the damage.
             with suppress(Damage, StorageError, OSError, ValueError):
                 selection = Selection(whole, past.unread[begin](), key_in)
         if selection is not None:
             with marked():
-                whole.begin()  # The first call notes the initial state, and a second one returns to it.
+                # This call of `begin` records the initial state, so that the call below can return to it.
+                whole.begin()
             if _executes_with(selection, past, whole, begin, last):
                 return last
     with open_past(source) as past:
         begin, last = _range_in(past, index)
-        if selection is not None and not begin:  # No snapshot replaces what the attempt has left.
+        # Reset the objects, because no snapshot will replace what the partial replay above has left in them.
+        if selection is not None and not begin:
             with marked():
                 whole.begin()
         _execute(past, whole, past.snapshots[begin]() if begin else None, begin, last)
@@ -117,7 +120,8 @@ def _executes_with(selection: Selection, past: Past, whole: Objects, begin: LogI
     stores = [store for name, store in whole.program.stores.items() if name in selection.incomplete]
     for store in stores:
         store.before_use = miss
-    selection.parts.reverse()  # Each is freed as soon as it is restored.
+    # The parts are popped from the reversed list, so that each is freed as soon as it is restored.
+    selection.parts.reverse()
     parts = (selection.parts.pop() for _ in range(len(selection.parts)))
     try:
         _execute(past, whole, (piece.data for piece in pieces_of(parts)), begin, last)
@@ -167,7 +171,7 @@ class Replay:
         self._begin_ns = past.times_ns.get(begin, 0)
         self._turns = _Turns()
         self._reader = _Reader(past.batches(begin + 1, last))
-        # Other objects than those of the log would be left empty, so each entry must decode.
+        # Each entry must decode. Otherwise objects that do not match the log would silently stay empty.
         around = Surroundings(cast(LogReader, self._reader), self._turns, _call, must_decode=lambda: True)
         self._applier = ObjectsApplier(local, around, Settings())
         self._applier.start(begin)

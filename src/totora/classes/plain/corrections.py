@@ -165,7 +165,8 @@ def correct(
         first = partial(_first_of_class, {})
         for path in paths:
             editor.edit(path, first)
-    for link in links if shared else ():  # Its target may have been replaced by that of another attribute.
+    # Set the links again, because a target may just have been replaced by an object shared with another attribute.
+    for link in links if shared else ():
         editor.link(link)
     for empty, members in unfilled.values():
         empty.update(members)
@@ -213,7 +214,7 @@ class _Editor:
 
     def edit(self, path: Path, change: Callable[[Any, Layout], Any]) -> bool:
         """Replace the value at a path. Returns False if this program has no such path."""
-        # TypeError: the members of a set were decoded as lists. The writer has reported that as a loss.
+        # A TypeError means that the members of a set were decoded as lists. The writer has reported that as a loss.
         with suppress(LookupError, TypeError):
             replica = self._objects[path[0]]
             attribute = state_of(type(replica)).stored[path[1]]

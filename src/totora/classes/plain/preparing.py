@@ -51,14 +51,15 @@ def prepare_restored(name: str, replica: Replicated, stored: Set[str], uncompare
 
     if encoded(original, sort_sets=False)[0] == encoded(prepared, sort_sets=False)[0]:
         return
-    # Sorting is slow, but equal sets may have different encodings.
+    # Equal sets may have different encodings, so compare again with sorted sets. That is slow, so it comes second.
     before, _ = encoded(original, sort_sets=True)
     after, capture = encoded(prepared, sort_sets=True)
     if before == after or not before:
         return
     touched = {attribute for attribute, _ in _by_attribute(before) ^ _by_attribute(after)} & stored
     changed, altered = _differences(objects, touched, before, after)
-    if uncompared is None:  # Programs of earlier releases converted their data in this way.
+    # Keep the changes, because programs of earlier releases used `prepare()` to convert their data.
+    if uncompared is None:
         own.uncompared, own.changed_by_prepare = changed, sorted(changed)
     elif not altered and _may_hold_positions(replica):
         own.changed_by_prepare = sorted(changed or touched)

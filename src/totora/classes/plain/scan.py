@@ -154,7 +154,8 @@ class Scan:
         first, first_label = self._seen[id(value)]
         if first is not None and path is not None:
             self.corrections.append(Shared(path, first))
-            # `__post_init__` runs before the corrections.
+            # A restore runs `__post_init__` before it makes shared objects one again. So an attribute that is computed
+            # there would keep a separate copy.
             for (records, name), ids in self._indexed.items():
                 if id(value) in ids and label.startswith(f"{records}."):
                     self._found.lost.add(path[:2])
@@ -217,7 +218,8 @@ class Scan:
             records = [each for each in chunk.values if _is_set(each, name, member)]
             if not records:
                 continue
-            # A record of a tree has placeholders, so its code must not run.
+            # In a value whose cycles were replaced by placeholders, a recursive record is not decoded, because its code
+            # must not see them.
             copies = None if self.originals and variant.is_recursive else self._decoded(records, variant)
             if copies is None or _computes_other(name, records, copies):
                 self._report_change(
@@ -231,7 +233,9 @@ class Scan:
             return min(map(str, set[Any]().union(*records) - names), default=None)
         found: set[str] = set[str]().union(*map(vars, records)) if hasattr(records[0], "__dict__") else set()
         others = {name for name in found - names if not _is_derived(kind, name)}
-        if self.originals and variant.is_recursive:  # In a tree, such a record runs no code.
+        # In a value with cycles, a recursive record is restored without its code, so all attributes but its fields are
+        # lost.
+        if self.originals and variant.is_recursive:
             return min(others, default=None)
         for name in sorted(others):
             ids = _indexed([getattr(record, name, None) for record in records])
@@ -268,9 +272,12 @@ class Scan:
     def _convert(self, chunk: _Chunk, indexes: Iterable[int]) -> None:
         for at in indexes:
             value = chunk.values[at]
-            if is_model(type(value)):  # Earlier releases keep the log of such a state, which is exact.
+            # Fail the snapshot, as earlier releases do for this model. The node then keeps its log, which restores the
+            # state exactly.
+            if is_model(type(value)):
                 raise SnapshotFailed(f"{chunk.label} {_described(value)}")
-            if isinstance(value, int | str) and is_wide(value):  # The JSON of a correction might not keep it.
+            # Corrections are stored as JSON, which might not keep a huge integer or a lone surrogate.
+            if isinstance(value, int | str) and is_wide(value):
                 raise wide_refused(chunk.label)
             correction = None if chunk.is_hashed else conversion(chunk.path(at), value, chunk.layout)
             if correction is None:
@@ -379,7 +386,7 @@ def _is_derived(kind: type, name: str) -> bool:
 def _differs(name: str, *groups: Sequence[Any]) -> bool:
     """Whether an attribute differs between records and their copies by more than corrections restore."""
     one, other = ([getattr(record, name, msgspec.UNSET) for record in group] for group in groups)
-    # A missing attribute decides at once. Each value may refer to a large owner.
+    # Look for a missing attribute first, because comparing the values is slow if each refers to a large owner.
     if any((a is msgspec.UNSET) != (b is msgspec.UNSET) for a, b in zip(one, other, strict=True)):
         return True
     try:

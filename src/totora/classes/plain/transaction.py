@@ -81,7 +81,9 @@ class _PlainCommand(EveryNodeTransaction):
 
     def __init__(self, owner: Owner, rules: int) -> None:
         super().__init__(owner, True, rules)
-        self.checks = Checks.FORMER  # Each new refusal would stop the node (`_stop_if_members_differ`).
+        # Values get the checks of earlier releases, because any further refusal would stop the node
+        # (`_stop_if_members_differ`).
+        self.checks = Checks.FORMER
         self._refusal: Exception | None = None
 
     @property
@@ -113,7 +115,8 @@ class _PlainCommand(EveryNodeTransaction):
         for each in group_of(replica).objects.values():
             if not _may_be_plain(each, self.rules):
                 for store in stores_of(each).values():
-                    self.drafts.pop(store, None)  # No earlier value may be stored after that command.
+                    # Drop the values read so far, so that they cannot overwrite what the nested command stores.
+                    self.drafts.pop(store, None)
         try:
             return EveryNodeTransaction(self.owner, True, self.rules).run(function)
         finally:

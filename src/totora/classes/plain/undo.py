@@ -82,7 +82,7 @@ class Undo:
         """Give the named attributes their former values, or all attributes if `names` is None."""
         names = list(self._values if names is None else names)
         changed = [each for name in names for each in self._saved[name] if not each.is_unchanged()]
-        # Fields are first, because the hashes of keys depend on them.
+        # Fields are restored before collections, because the hashes of keys depend on their fields.
         for each in sorted(changed, key=lambda each: isinstance(each, _Items)):
             each.apply()
         for name in names:

@@ -134,7 +134,7 @@ class Watched:
         self._package = self._kind.__module__.partition(".")[0]
         self._used = _used_by_commands(self._kind)
         self._first: dict[str, int | None] | None = None
-        """The checksums before the first command."""
+        """The checksums of the unsaved attributes before the first command."""
 
     def losses(self) -> list[str]:
         """A sentence for each attribute that commands may have changed, and that a restart would reset."""

@@ -56,9 +56,8 @@ def _with_logged_history(stored: Catalog, logged: Catalog) -> Catalog:
     The migrations of a version whose catalog the log does not have yet are kept, because only the directory knows them.
     """
     if logged.history is None:
-        return replace(
-            stored, history=None
-        )  # The directory may only have assumed that its migrations have run.
+        # Drop the directory's history too, because it may only have assumed that its migrations have run.
+        return replace(stored, history=None)
     if stored.history is None and stored.version > logged.version:
         return stored
     return replace(stored, history=logged.history.continued(stored.migrations, logged.version))

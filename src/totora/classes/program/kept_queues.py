@@ -148,7 +148,8 @@ class KeptQueues:
             self.undeclared = set()
             self._keep([])
             return
-        # The mark has discarded the object, so this node must stop before a snapshot replaces its entries.
+        # A wrong `Removed` or `Since` has discarded an object that the log still uses. This node must stop before a
+        # snapshot replaces that object's entries.
         for conflict in conflicts_of_marks(catalog, self._release):
             raise ConfigurationError(conflict.text)
         self.undeclared = self.own_parts - catalog.objects.keys()

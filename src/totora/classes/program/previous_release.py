@@ -112,14 +112,16 @@ class PreviousRelease:
         try:
             return fitting(row)
         except Unfit as unfit:
-            # Commands must be able to use a row that has such a value already, for example as its initial one.
+            # Accept the row if the stored one does not fit either, as an initial value may not. Otherwise no command
+            # could use it.
             if (former := draft.store.table.rows.get(key)) and not _fits(fitting, former):
                 return row
             raise self._refusal(draft.store.name_of(key) + unfit.path) from None
 
     def _fitting_for_rows(self, store: Any, version: int) -> Fitting | None:
         replica = self._objects.get(name := object_name(store.replica))
-        if replica is None or store not in stores_of(replica).values():  # A copy is not stored.
+        # The rows of a copied object are never stored, so they need no check.
+        if replica is None or store not in stores_of(replica).values():
             return None
         attribute = state_of(type(replica)).attributes[store.name]
         schema = attribute.schema if store.keys is None else attribute.schema.parameter(1)

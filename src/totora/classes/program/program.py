@@ -73,7 +73,7 @@ class Program:
         if holders:
             replicas.append(_leases_of(holders))
 
-        # The objects, and their data.
+        # Collect the objects and their data.
         self.timers: Final = Timers()
         self.keys: Final = Keys()
         self.records: Final = Records()
@@ -89,7 +89,7 @@ class Program:
         self.group: Final = Group(self.objects, self.database)
         self.adopt()
 
-        # The commands and queries of the objects.
+        # Collect the commands and queries of the objects.
         kinds = [
             CallType(each, method) for each in self.objects.values() for method in methods_of(type(each))
         ]
@@ -102,7 +102,7 @@ class Program:
         if not listed_commands:
             raise ConfigurationError(NOTHING_TO_REPLICATE)
 
-        # What decides whether the leader alone can execute the commands.
+        # The following attributes decide whether the leader alone can execute the commands.
         self.has_transactions: Final = any(isinstance(each, Transactional) for each in replicas)
         self.plain: Final = list(filter(is_plain, self.listed.values()))
         self.plain_classes: Final = sorted(
@@ -111,7 +111,7 @@ class Program:
         self._converted: Final = _first_without_plain_classes(replicas, self.plain)
         self.unique_indexes: Final = _unique_indexes(replicas)
 
-        # How this release describes itself, and compares itself with the log.
+        # Describe this release, so that it can be compared with the types in the log.
         baseline = max((each.version for each in given if isinstance(each, Baseline)), default=1)
         self._withdrawn: Final = {
             name: each.version for each in given if isinstance(each, Removed) for name in each.names
@@ -205,7 +205,8 @@ class Program:
     def _sent_since(self) -> dict[type, int]:
         """The version that must be in force before a caller sends a command of a transactional class."""
         version = library_version(Rule.TRANSACTIONS)
-        if self.unique_indexes:  # Only a leader that executes commands alone checks them.
+        # Unique indexes are checked only by a leader that executes commands alone, so they need that feature level.
+        if self.unique_indexes:
             version = joined(library_version(Rule.EFFECTS), self._converted)
         return {
             message: version
@@ -297,7 +298,7 @@ def _by_name(replicas: Iterable[Replicated]) -> dict[str, Replicated]:
 
 
 def _first_without_plain_classes(replicas: Sequence[Replicated], plain: Sequence[Replicated]) -> int:
-    """The version of the program that converts or removes the last plain class; 0: it declares none."""
+    """Return the program version that converts or removes the last plain class, or 0 if none is declared."""
     conversions = [each.__totora_converted__ for each in replicas]
     removed = [lifetime_of(each).removed for each in plain]
     return max(conversions + removed)

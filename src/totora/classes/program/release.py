@@ -84,7 +84,10 @@ class Release:
         return crc32(ascii((tables, runs_once, classes)).encode()) | 1
 
     def next_version(self, in_force: int) -> int:
-        """The version that a new mark must name: that of this release, unless it is in force already."""
+        """Return the version that a new declaration, such as `removed=`, must name.
+
+        It is the version of this release, unless that is in force already.
+        """
         return max(in_force + 1, self.catalog.version)
 
     def migrates(self, owner: str, version: int) -> bool:
@@ -92,7 +95,7 @@ class Release:
         return any(each > version for each in self.catalog.objects[owner].migrations)
 
     def removal_of(self, name: Name) -> int:
-        """The version that removes this attribute; 0: none does."""
+        """Return the program version that removes this attribute, or 0 if none does."""
         if name[0] not in self.objects:
             return self.catalog.withdrawn.get(name[0], 0)
         declared = state_of(type(self.objects[name[0]])).removed

@@ -52,9 +52,9 @@ from .release import Place, Release, narrowed
 
 
 class Findings:
-    """What reading the values of one name has shown.
+    """The problems that this release has found by decoding the stored values of one attribute.
 
-    rejected: the keys or positions of those that this release would not keep, each with the reason.
+    rejected: the keys or positions of the values that this release would not keep, each with the reason.
     unindexed: the keys of the rows in which decoding fills one of the indexed `fields`.
     """
 
@@ -91,7 +91,8 @@ class Usability:
     def conflicts(self) -> list[Conflict]:
         """Return the reasons why the release cannot use the data, if any. This is cheap unless the types change."""
         database = self._database
-        # With a catalog, a node keeps what it lacks, so the other members do not matter.
+        # Once the log has a catalog of types, a node keeps even data that its release does not declare. So it no longer
+        # matters whether other members have another release.
         is_edited = database.catalog is None and bool(database.agreed) and self.is_edited()
         if database.agreed is not self._compared or is_edited != self._was_edited:
             self._compared = database.agreed
@@ -126,7 +127,7 @@ class Usability:
         before = {
             (owner, stored): former[owner][stored].digest
             for owner, stored in self._database.agreed
-            # The types of removed objects stay agreed.
+            # The log still has the types of removed objects, so those are skipped.
             if owner in self._release.objects and stored != VALUES and stored in former.get(owner, {})
         }
         now = {name: place.attribute.schema.digest for name, place in self._release.places.items()}
@@ -227,7 +228,8 @@ class Usability:
             return
         comparison = SchemaComparison(agreed.schema, place.attribute.schema, Use.STATE)
         if comparison.conflicts or not place.has_form_of(agreed):
-            return  # The types refuse the release already.
+            # The types alone show that this release cannot use the data, so no value needs to be read.
+            return
         rounds = bool(comparison.rounded)
         runs_other_code = self.code_of(name) not in (0, agreed.code)
         if runs_other_code or rounds or narrowed(agreed.schema, place.attribute.schema):
@@ -246,7 +248,8 @@ class Usability:
     def _read_values(self, name: Name, known: Findings | None, *, rounds: bool) -> Steps[None]:
         found = self._begin_findings(name, known)
         reader = _Reader(self._database, name, self._release.places[name], found, rounds=rounds)
-        # Accepted values stay accepted. The change may have repaired a rejected one.
+        # Read the stored values again only if they are unchecked or one was rejected, which the change may have
+        # repaired.
         are_accepted = known is not None and not known.rejected
         yield from reader.read(() if are_accepted else None)
         self._database.observers[name] = lambda keys: self.unread.append(partial(reader.read, keys))

@@ -95,7 +95,8 @@ class Versions:
                 and running.rules < Rule.OWN_VERSION_ATTRIBUTE
                 and "_version" in vars(replica)
             ):
-                # With rules 0, the library stored the version in this attribute, even if the class used it as state.
+                # At feature level 0, totora stored the version in `_version`, even if the class used that attribute as
+                # state.
                 vars(replica)["_version"] = program_of(version)
         require_finished_hooks("use_version", results)
 
@@ -160,12 +161,16 @@ class Versions:
             if not isinstance(replica, Transactional):
                 results.append((replica, skip(next_number)))
             elif type(replica).skip_numbers is not Replicated.skip_numbers:
-                # Only an overridden hook gets a transaction, because that makes no rows count as equal any more.
+                # Only an overridden hook gets a transaction. After one, no rows count as having equal bytes on all
+                # replicas.
                 results.append((replica, atomic_transaction(replica).run(skip, (next_number,))))
         require_finished_hooks("skip_numbers", results)
 
     def why_not_back(self, version: int, rules: int, *, runs_once: bool) -> str | None:
-        """Why the release of the version in force may be unable to read the state, now or later; None: it can."""
+        """Explain why the release of the version in force may be unable to read the state, now or later.
+
+        Returns None if it can read the state.
+        """
         program = program_of(version) or 1
         for each in self._later:
             if program_of(lifetime_of(each).since) > program and self.is_used(each):
@@ -196,7 +201,7 @@ class Versions:
         That costs time after each write until the log requires the version. `Group.depend_on` does not, but a restore forgets it.
         """
         program = self._program
-        # Any command of a transactional class may have another effect under earlier rules.
+        # Any command of a transactional class may have another effect at an earlier feature level.
         yield library_version(Rule.OWN_VIEWS), program.has_transactions
         yield library_version(Rule.LOGGED_CATALOG), program.can_run_once(self._group.version)
         yield library_version(self._group.used_rules), True
@@ -209,7 +214,8 @@ class Versions:
             yield lifetime_of(each).since, self.is_used(each)
         for with_rules in self._with_rules:
             yield library_version(with_rules.needed_rules()), True
-            yield library_version(RULES), False  # The object does not tell which rules it may need later.
+            # The object does not tell which feature level it may need later, so assume the latest.
+            yield library_version(RULES), False
 
 
 def run_migration(replica: Replicated, name: str, version: int, *, is_tentative: bool) -> Steps[None]:

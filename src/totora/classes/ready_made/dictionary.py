@@ -151,7 +151,9 @@ class Dictionary(Replicated):
     def _review_changes(self) -> None:
         if self._changes_bytes > CHANGES_BYTES_MAX or len(self.changes) > CHANGES_MAX:
             self._forget()
-        else:  # This revision is in the half that `_forget` will keep, and has time to reach the watches.
+        else:
+            # Tell idle watches the current revision before the history is full. It is in the half that `_forget` will
+            # keep.
             self._idle.report_progress(self.revision, self.revision)
         self._plan_review()
 
@@ -204,7 +206,7 @@ class Dictionary(Replicated):
 
     @query
     def get(self, key: str) -> Item | None:
-        """The item of a key; None: the key does not exist."""
+        """Return the item of a key, or None if the key does not exist."""
         return self.items.get(key)
 
     @query

@@ -72,7 +72,7 @@ class Leases(Replicated):
         for lease in self._deadlines.take_due(age_ns):
             unfinished += self._ended(lease)
             yield 1
-        # This comes last, so that the same leases end as under earlier rules.
+        # The hooks are checked last, so that an error leaves the same leases ended as at earlier feature levels.
         require_finished_hooks("lease_ended", unfinished)
 
     def next_deadline(self) -> int | None:

@@ -222,7 +222,7 @@ class Queue(LeaseHolder):
 
     @query
     def job_of(self, lease: int) -> Job | None:
-        """The job of a lease; None: the lease has ended. Raises NotYet while there is no job for it."""
+        """Return the job of a lease, or None if the lease has ended. Raises NotYet while it waits for a job."""
         if lease in self.workers:
             raise not_yet(self, "there is no job", key=lease)
         return self._job_of(lease)

@@ -50,7 +50,10 @@ def _encoded(owner: str, program: int, checksums: Mapping[str, int]) -> bytes:
 
 
 def read_footer(last_part: bytes) -> tuple[int, dict[str, int]]:
-    """The program and the checksums. A snapshot without a footer has program 0 and no checksums."""
+    """Read from a snapshot's last part which program wrote it, and the checksums of its state.
+
+    A snapshot without a footer has program 0 and no checksums.
+    """
     _, stored, _ = read_part(last_part)
     return _DECODE(stored.removeprefix(_PREFIX)) if stored.startswith(_PREFIX) else (0, {})
 
@@ -103,7 +106,8 @@ def check_restored(
     if writer == program:
         return changed_since(objects, last_part) if runs_code else []
     if first_part is not None:
-        # Release 0.3.0 has added the values below a recursive field, which is now removed, to the other fields.
+        # Skip attributes whose recursive field was removed. Release 0.3.0 added the values below it to the checksums of
+        # the other fields.
         prefixes = tuple(label + end for label in formerly_recursive(first_part, objects) for end in ".[")
         saved = {name: checksum for name, checksum in saved.items() if not name.startswith(prefixes)}
     if not runs_code:

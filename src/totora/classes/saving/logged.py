@@ -64,7 +64,8 @@ def usability_in(release: Release, parts: Iterator[bytes], batches: Iterable[Bat
     for name in database.agreed:
         database.create(name)
     if database.catalog is None:
-        # The first catalog uses the types from the beginning of its copy, which may precede the snapshot.
+        # The log's first catalog of types uses those from when the leader began to copy its rows into the log. That may
+        # precede the snapshot, so its headers are read.
         headers = Headers()
         list(headers.read(islice(parts, _TYPE_PARTS), {}))
         if any(each.required for each in headers.agreed.values()):
@@ -86,7 +87,8 @@ def restore_values(program: Program, parts: Iterable[bytes]) -> Iterator[bytes]:
                 raise ConfigurationError(
                     f"{owner}.{stored} cannot be read from the snapshot: {error}"
                 ) from error
-        elif stored.isidentifier() or _is_live(program, owner):  # Other names belong to headers.
+        elif stored.isidentifier() or _is_live(program, owner):
+            # A part whose attribute name is no identifier is a header of the snapshot.
             yield part
     for name in database.agreed:
         database.changed(name)
@@ -107,7 +109,8 @@ def _empty(program: Program) -> None:
             # tables need no longer act as dictionaries.
             follow_conversion(replica, replica.__totora_converted__)
     for store in program.stores.values():
-        store.rows.derived = None  # Building an index at once is faster.
+        # Drop the indexes, because building them after the restore is faster than updating them for each row.
+        store.rows.derived = None
     for name in program.database.agreed:
         program.database.create(name)
 

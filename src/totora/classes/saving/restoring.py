@@ -128,6 +128,7 @@ def _restore_events(replica: Replicated, stored: str, value: msgspec.Raw) -> boo
         return False
     try:
         log.restore_encoded(replica, value)
-    except ValueError:  # The attribute reports that it had another type.
+    except ValueError:
+        # The stored value has another type. The ordinary restore of the attribute reports that.
         return False
     return True

@@ -103,7 +103,9 @@ class Saving:
             taken.losses.extend(self._watched[name].losses())
         taken.prepend(*uncompared_parts(objects))
         newest = program_of(program.signature.version)
-        if newest > in_force:  # Members with the version in force then skip the attributes that they lack.
+        # Record the writer's later version, so that members with the version in force skip the attributes that they
+        # lack.
+        if newest > in_force:
             taken.prepend(encode((next(iter(objects)), WRITER, newest)))
         if known:
             agreed = dict(program.database.agreed)
@@ -180,7 +182,8 @@ class Saving:
             if name in program.stored.commands:
                 continue
             if catalog is not None and (name in catalog.commands or program.timer_types.written(id, name)):
-                continue  # It waits for a release that has the command.
+                # The timer waits for a release that has its command.
+                continue
             raise ConfigurationError(
                 f"the snapshot has a timer for {name}, and the program has no such command: keep the command until its "
                 "timers have run or were cancelled"

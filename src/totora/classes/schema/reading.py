@@ -107,7 +107,8 @@ class _Completion(Rewriter):
             for field in record.fields:
                 if (record, field.name) in values:
                     yield field, values[record, field.name]
-                elif record.in_order and field.default:  # Each field gives the next one its position.
+                elif record.in_order and field.default:
+                    # A record that is encoded as an array needs every field, or the later ones would move.
                     yield field, default_of(field)
 
         changed = {record for record, _ in values}

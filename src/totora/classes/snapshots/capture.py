@@ -258,8 +258,8 @@ class Capture:
                     yield from self._capture_attribute(attribute, path, getattr(replica, attribute.name))
 
     def _capture_backlog(self, attribute: Attribute, path: Path, replica: Replicated) -> Iterator[None]:
-        # A small backlog is saved as an ordinary dictionary, to get the bytes of earlier releases. They save wide
-        # values only in so small a dictionary, and give it another header then.
+        # A small backlog is saved as an ordinary dictionary, to get the bytes of earlier releases. They save huge
+        # integers and lone surrogates only in so small a dictionary, and give it another header then.
         if len(items := getattr(replica, attribute.name)) <= PIECE_ITEMS:
             yield from self._capture_attribute(attribute, path, dict(items))
             return
@@ -275,13 +275,14 @@ class Capture:
             self.sums.setdefault(path, {}), self._strict_sums, self._former_sums.setdefault(path, {})
         )
         is_scanned = not is_encoded and (is_plain(replica) or bool(kept and log.may_keep_encoded))
-        # This must be checked before `HistoryCapture` copies the list.
+        # `are_unshared` counts references, so it must run before `HistoryCapture` copies the list.
         is_unshared = is_scanned and self._inspector().are_unshared(value[0])
         history = HistoryCapture(owner, attribute, value, totals, self._watch, is_ordered=self._is_ordered)
         if is_scanned:
             self._parts.append(self._each_decoded(attribute, path, log, history, is_unshared=is_unshared))
             return
-        if not is_encoded:  # Texts, or no events at all.
+        if not is_encoded:
+            # The events are texts, or there are none, so they need no scan.
             self._parts.append(history.of_decoded(log, self._on_wide, sort_sets=self._sort_sets))
             return
         self._found.has_models |= attribute.has_models
@@ -375,14 +376,15 @@ class Capture:
     def _capture_buckets(self, attribute: Attribute, path: Path, buckets: Buckets[Any]) -> Iterator[None]:
         is_builtin = is_ready_made(type(self.objects[path[0]]))
         if not buckets and not is_builtin:
-            # Without a part, it would get the initial value of the program that restores it.
+            # An empty attribute needs a part too, or a restore would give it the initial value of its class.
             yield from self._capture_value(attribute, path, {})
         elif attribute.has_mutable_items and not is_builtin:
-            # A command can change such a value in place, which does not copy its bucket.
+            # Encode mutable values now. A later command could change one in place, which does not copy its bucket.
             for bucket in buckets.frozen():
                 yield from self._capture_value(attribute, (*path, next(iter(bucket))), bucket)
         else:
-            # These values are scanned only after the last step.
+            # These values are scanned only after the last step, so their annotation must tell whether they have
+            # pydantic models.
             self._found.has_models |= any(is_model(each.kind) for each in attribute.layout.within())
             self._parts.append(self._each_bucket(attribute, path, buckets.frozen()))
 

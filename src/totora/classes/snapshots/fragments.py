@@ -32,7 +32,7 @@ def groups(items: Iterable[tuple[T, int]]) -> Iterator[list[T]]:
 
 
 def without_data(steps: Iterator[None]) -> Generator[Fragment, None, Any]:
-    """An empty fragment for each step. Returns the result of the steps."""
+    """Run the steps, yield an empty fragment for each, and return their result."""
     try:
         while True:
             next(steps)

@@ -97,7 +97,8 @@ class HistoryCapture:
                     self._totals,
                     max(0, start - skipped),
                 )
-            if start:  # What surrounds the events counts only once.
+            # Each group of events adds the checksum of the enclosing history. Subtract it for all groups but the first.
+            if start:
                 self._add(suffix, [], History(), around := Totals({}, {}, {}))
                 for sums, repeated in zip(self._totals, around, strict=True):
                     subtract_checksums(sums, repeated)

@@ -152,7 +152,8 @@ class _SnapshotCheck:
         if adapter.is_agreed:
             # Only members that execute a command themselves can have values that no other member needs.
             adapter.is_later = False
-            adapter.adapt(value)  # Only as a check, because all members keep the same bytes.
+            # The adapted value is discarded, because all members must keep the same bytes. The call only checks it.
+            adapter.adapt(value)
             return value
         adapted = adapter.adapt(value)
         if adapted != value:
@@ -296,7 +297,7 @@ def _accepts(now: Schema, former: Schema) -> bool:
 
 
 def catalog_of(part: bytes) -> tuple[Catalog, int] | None:
-    """The catalog and the version in a `schema_part`; None: it is another part."""
+    """Decode the types and the version from a snapshot's `schema_part`. Returns None for any other part."""
     stored = read_part(part)[1]
     return _catalog_in(stored) if stored.startswith(_PREFIX) else None
 

@@ -44,7 +44,8 @@ class TableCapture:
         self._codec: Final = store.codec
         self._base, checksums, _ = store.summed
         self.checksums: Final = {self._label: 0, **checksums}
-        # A method would form a cycle, which keeps both copies of the rows until the next garbage collection.
+        # `_update` is no method, because that reference cycle would keep both copies of the rows until the next garbage
+        # collection.
         update = partial(_update, self.checksums, self._label, attribute.layout, store, self._codec)
         self._added: Final = _Changed(partial(update, 1))
         self._removed: Final = _Changed(partial(update, -1))
@@ -124,7 +125,8 @@ def _update(
             raise
         except Exception as error:  # An edited `__post_init__` may raise anything.
             if (group := as_owner(store.replica).group) and group.database.agreed:
-                subtract_checksums(sums, {label: crc32(row)})  # All replicas have the bytes of a leader.
+                # The bytes of an unreadable row can stand for its value, because all replicas have them from a leader.
+                subtract_checksums(sums, {label: crc32(row)})
                 continue
             raise SnapshotFailed(
                 f"{store.name_of(key)} cannot be read: {type(error).__name__}: {error}"

@@ -238,7 +238,9 @@ class Database:
         table = self.tables.get(name)
         if view is not None and table is not None and view.is_table != table.is_table:
             view.rows = view.rows.emptied()
-            with suppress(ValueError):  # A release with another type does not use its views.
+            # The value may not fit this release's type. That does no harm, because such a release does not use its
+            # views.
+            with suppress(ValueError):
                 view.load(table.whole())
         if name in self.observers:
             self.observers[name](keys)
@@ -365,7 +367,8 @@ class Database:
         """
         name = change.owner, change.attribute
         if agreed is not None and not (agreed.is_table or agreed.is_split):
-            self._resume_copy(name)  # The leader sends no range after a write of the only row.
+            # This write serves as the copy of a single-row attribute, because the leader sends no row range after it.
+            self._resume_copy(name)
         if name in self._copies:
             _write(self._copies[name], change, agreed)
         if table is None:
@@ -373,7 +376,8 @@ class Database:
         keys = _write(table, change, agreed)
         if keys is None:  # This node has encoded the rows in its own form.
             self.equal_rows.forget(name)
-        elif not table.is_table:  # All nodes now have the leader's bytes of its only row.
+        elif not table.is_table:
+            # All nodes now have the leader's bytes of the attribute's only row.
             self.equal_rows.extend(name, ALL)
         return len(keys or change.rows)
 

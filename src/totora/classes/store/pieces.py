@@ -45,7 +45,8 @@ def split(value: memoryview) -> Iterator[tuple[int, bytes | memoryview]]:
         if size_bytes is None and len(window) == window_bytes:
             window_bytes *= 4
             continue
-        if size_bytes is None:  # This version of msgspec does not report the position.
+        if size_bytes is None:
+            # This version of msgspec does not report where the items end, so the rest becomes one piece.
             count, size_bytes = left, len(window)
         yield total - left, collection_head(is_mapping, count) + window[:size_bytes]
         at, left, window_bytes = at + size_bytes, left - count, WINDOW_BYTES
@@ -121,7 +122,7 @@ def collection_head(is_mapping: bool, count: int) -> bytes:
 
 
 def _size_bytes(window: memoryview, is_mapping: bool, count: int) -> int | None:
-    """The size of the first `count` items; None: they do not fit into the window."""
+    """Return the size of the first `count` items in bytes, or None if they do not fit into the window."""
     head = collection_head(is_mapping, count)
     try:
         _SKIP(head + window)
@@ -132,8 +133,9 @@ def _size_bytes(window: memoryview, is_mapping: bool, count: int) -> int | None:
 
 
 def _read_head(value: memoryview) -> tuple[bool, int, int] | None:
-    """Read the MessagePack header of a list or mapping: whether it is a mapping, the number of items, and the position of the
-    first one. None: the value is no collection.
+    """Read the MessagePack header of a list or mapping.
+
+    Returns whether it is a mapping, the number of items and the offset of the first, or None for any other value.
     """
     match value[0]:
         case 0xDC | 0xDE:

@@ -199,7 +199,8 @@ class Draft:
         """The value of a row. Raises KeyError."""
         value = self.values.get(key, _MISSING)
         if value is _MISSING:
-            # `values` has each added key, so this one was removed if `_exists` has it.
+            # `_exists` has the added and the removed keys. An added key would be in `values`, so this one can only be a
+            # removed one.
             row = None if key in self._exists else self.rows.get(key)
             if row is None:
                 raise KeyError(key)

@@ -99,7 +99,8 @@ class Watched:
                 for name, part in zip(fields_of(type(value)), parts, strict=True):
                     if part is not _DELETED:
                         set_field(value, name, part)
-        self._before.clear()  # The traceback of the failure would keep all values in memory.
+        # Clear the saved values, which the traceback of the failure would otherwise keep in memory.
+        self._before.clear()
 
 
 class MigrationWatch:
@@ -134,7 +135,8 @@ class MigrationWatch:
         for each in reversed(self.watched):
             require_unchanged(each, (), later)
             later |= each.ids
-        self.watched.clear()  # Otherwise all of them would still count as kept.
+        # Drop these references, or the values would still seem to be held by the user's program.
+        self.watched.clear()
 
 
 def undo(watched: Sequence[Watched]) -> None:

@@ -78,7 +78,8 @@ class LostChanges:
         return key not in self._found and len(self._found) < REPORTS_MAX
 
     def add(self, key: Hashable, change: LostChange) -> None:
-        is_first = self._found.setdefault(key, change) is change  # Queries run in several threads.
+        # `setdefault` checks and adds in one step, because queries report from several threads.
+        is_first = self._found.setdefault(key, change) is change
         if is_first:
             self.log(change)
             self.warn(change)
@@ -101,7 +102,8 @@ class _Call:
     def __init__(self, method: object, group: Reporting | None) -> None:
         self._method: Final = method
         self._reports = LostChanges()
-        if running_here() is None:  # No node runs it, as in a unit test.
+        if running_here() is None:
+            # No node runs this call, as in a unit test, so lost changes become warnings.
             self._reports.warn = _warn
             self._reports.check_thoroughly()
         elif group is not None:
@@ -148,7 +150,8 @@ class _Call:
         return True
 
     def _report_query(self, draft: Draft, kind: type, path: str) -> None:
-        path = re.sub(r"\[.*\]", "[...]", path, flags=re.DOTALL)  # Keys are data, which no log may have.
+        # Keys are hidden, because they are user data, which must not appear in log messages.
+        path = re.sub(r"\[.*\]", "[...]", path, flags=re.DOTALL)
         what = (kind.__name__ if path.startswith(".") else draft.store.label) + path
         if self._reports.wants((self._method, what)):
             cause = (
@@ -230,7 +233,8 @@ def _changed_since_decoding(
     return [
         key
         for key in suspects
-        if loaded[key] == loaded_again.get(key)  # Otherwise it is random, or a time.
+        # An attribute that differs between two decodings of one row, such as a time, proves no change.
+        if loaded[key] == loaded_again.get(key)
         and set(now[key]).difference(loaded[key], read_back.get(key, ()))
     ]
 

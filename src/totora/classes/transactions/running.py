@@ -218,7 +218,7 @@ def follows(rule: int) -> bool:
 
 
 def running_here() -> Running | None:
-    """The state machine that is executing in the current thread; None: there is none, so a user makes the call."""
+    """Return the state machine that is executing in this thread, or None if the call comes from outside of one."""
     for running in tuple(RUNNING):
         if running.is_here():
             return running

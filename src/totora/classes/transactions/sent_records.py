@@ -47,7 +47,7 @@ def _check_record(record: object, reports: LostChanges) -> None:
     if search is None:
         return
     codec, records_in = search
-    # Nothing has checked the record yet. Without an encoding, it may contain itself.
+    # Skip a record that cannot be encoded. Nothing has checked it yet, so it may contain itself.
     if records_in is not None and codec.content_of(record) is None:
         return
     for kind, name in lost_attributes(record, codec, records_in, reports):

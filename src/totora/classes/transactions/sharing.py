@@ -41,7 +41,7 @@ def require_unshared(encoded: Sequence[tuple[Draft, Encoded]], *, looks_inside: 
 
 def _are_flat_and_distinct(encoded: Sequence[tuple[Draft, Encoded]]) -> bool:
     """A quick test for the usual command: no row has records inside, and all are different objects."""
-    # Freeing a large set would stop all threads for longer, because its members are in no order.
+    # `ids` is a dictionary, because freeing a large set, whose members are in no order, stops all threads for longer.
     ids: dict[int, None] = {}
     count = 0
     for draft, _ in encoded:
@@ -78,7 +78,7 @@ _Plan: TypeAlias = dict[type, _Way]
 
 
 def record_finder(layout: Layout) -> Callable[[Any], list[Any]] | None:
-    """The function that lists the mutable records in a value of this layout; None: there cannot be any inside it."""
+    """Return a function that lists the mutable records in a value of this layout, or None if none can be inside."""
     plan = _plan_of(layout, {})
     return partial(_records_in, plan) if any(way.steps for way in plan.values()) else None
 

@@ -142,7 +142,7 @@ class Transaction:
     """Whether two rows must not share a record inside their values. They must never share the whole value."""
 
     is_confined: bool = True
-    """Whether only its own thread can use it, and its iterators end with it."""
+    """Whether the transaction can be used only by its own thread, and its iterators end with it."""
 
     new_draft: Callable[..., Draft] = Draft
 
@@ -162,12 +162,12 @@ class Transaction:
 
     @property
     def protected(self) -> KeptRecords | None:
-        """The records of earlier calls that the program still has, and that a command must not change; None: there are none."""
+        """The records of earlier calls that the program still holds and that a command must not change, or None."""
         return self.group.kept if HERE.call.may_keep and self.group is not None else None
 
     @property
     def keeps_to_version(self) -> bool:
-        """Whether it must refuse the additions of this program, because their version is not in force."""
+        """Whether the transaction must refuse values that need a program version which is not in force yet."""
         return self.group is not None and self.group.restrict is not None
 
     def run(self, function: Callable[..., R], values: tuple[Any, ...] = ()) -> R:
@@ -298,7 +298,7 @@ _INHERITED: Final[ContextVar[Transaction | None]] = ContextVar("transaction", de
 
 
 def current() -> Transaction | None:
-    """The transaction that this thread is executing; None: there is none. Raises CallInterrupted if the call has expired."""
+    """Return the transaction that this thread is executing, or None. Raises CallInterrupted if the call has expired."""
     call = HERE.call
     if call.is_expired:
         raise CallInterrupted
@@ -355,7 +355,7 @@ def within_call(items: Iterator[T]) -> Iterator[T]:
             if call.is_expired or not transaction.is_running:
                 return
 
-    # A generator would raise the error once, and look empty afterwards.
+    # The error comes from `check`, outside the generator, which would raise it only once and look empty afterwards.
     return chain(while_running(), map(itemgetter(1), zip(iter(check, False), items, strict=False)))
 
 

@@ -215,7 +215,8 @@ class Attribute:
         try:
             if sort_sets and not self.has_one_encoding:
                 value = in_order(value, encode_wide)
-            # Without the hook this refuses a model, which would be restored as a dictionary.
+            # msgspec's own encoder refuses a pydantic model that the annotation does not name. That is intended,
+            # because it would be restored as a dictionary.
             usual = encode if self.has_models else msgspec.msgpack.encode
             try:
                 if self.has_models:
@@ -274,7 +275,8 @@ class Attribute:
             may_reject = any(each.may_reject for each in self.layout.values())
             if isinstance(error, MemoryError) or not (may_reject or has_wide(data)):
                 raise
-            with suppress(ValueError, TypeError):  # The error of msgspec has the path.
+            # If the builder fails too, msgspec's error is raised, because it names the path of the value.
+            with suppress(ValueError, TypeError):
                 return Builder().value(data, self.layout)
             raise
 
@@ -505,7 +507,8 @@ They refer to the class, so even a cache with weak keys would keep it alive.
 
 def state_of(kind: type) -> StateAttributes:
     """The state of a class: all annotated attributes of the class and its bases, except constants. Raises ConfigurationError."""
-    state: StateAttributes | None = kind.__dict__.get(_STATE)  # An inherited value does not count.
+    # Each class has its own state, so the cached value of a base class must not be found.
+    state: StateAttributes | None = kind.__dict__.get(_STATE)
     if state is None:
         state = StateAttributes(kind, getattr(kind, "__totora_changes__", NOTHING_CHANGED))
         type.__setattr__(kind, _STATE, state)

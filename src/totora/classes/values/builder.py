@@ -53,7 +53,8 @@ class Builder:
             return _scalar(data, layout)
         if layout.is_untyped and dict in layout:
             with suppress(msgspec.DecodeError):
-                return _DECODE(data)  # Python would reach its recursion limit earlier than msgspec.
+                # Try msgspec first, because decoding in Python would reach the recursion limit earlier.
+                return _DECODE(data)
         is_mapping, items = found
         for variant in layout.values():
             if variant.is_collection and is_mapping == (variant.kind is dict):

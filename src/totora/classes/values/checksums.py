@@ -129,7 +129,7 @@ def add_checksums(
 def _roots(name: str, layout: Layout) -> Iterator[_Place]:
     shape = _recursive_shape(layout)
     for fields in sorted({"", ", ".join(key_fields(layout))}):
-        # The checksums with the fields of keys have them in their names, because an edit may add one.
+        # A checksum that covers the fields of keys lists them in its name, because a later release may add a field.
         label = f"{name}[{fields}]" if fields else name
         yield _Place(label, label, label, {}, 0, None if shape is None else f"{label}...@{shape:08x}")
 
@@ -217,7 +217,8 @@ def _add_chunk(sums: _Sums, column: _Column, values: list[Any], seeds: list[int]
 
 def _encoded(values: Sequence[Any], variant: Variant | None) -> Iterable[bytes]:
     """Return the bytes to hash for each of these values of one class, without the values inside them."""
-    if variant is None:  # A missing field, or what `__post_init__` has made of one.
+    if variant is None:
+        # The field is missing, or `__post_init__` has given it a class that its annotation does not name.
         return repeat(b"")
     if variant.branches or variant.record is not None:
         return repeat(_ENCODE([variant.tag]))

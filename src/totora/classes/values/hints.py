@@ -126,7 +126,8 @@ def too_deep(label: str, value: Any) -> str:
     stack: list[Iterator[tuple[str, Any]]] = [iter([(label, value)])]
     while stack:
         step, value = next(stack[-1], ("", None))
-        step = "[...]" if step.startswith(("[", "{")) else step  # Keys are data, which stays out of the log.
+        # Keys are hidden, because they are user data, which must not appear in log messages.
+        step = "[...]" if step.startswith(("[", "{")) else step
         if not step:
             stack.pop()
             if above:

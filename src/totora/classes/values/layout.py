@@ -87,7 +87,7 @@ class Variant:
 
     @property
     def is_collection(self) -> bool:
-        """Whether it has any number of items, and no fields."""
+        """Whether this variant has any number of items and no fields, like a list."""
         return bool(self.branches) and self.branches[0].stored is None
 
     @property

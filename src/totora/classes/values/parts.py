@@ -66,7 +66,7 @@ class Part:
             slot: data for slot, data in self.items.items() if slot not in self.lacked and slot != UNSET_KEY
         }
         for field in self.record.fields if self.record else ():
-            # A default may be stored or omitted.
+            # A field with its default is left out, because equal records may either store or omit it.
             if field.name in items and field.name not in self.inner and has_default(field, items[field.name]):
                 del items[field.name]
         return self.label, {
@@ -213,7 +213,9 @@ def _defaults_of(kind: Any) -> dict[str, object]:
 def _replace(parent: Any, key: Any, part: Part) -> None:
     if isinstance(parent, dict | list):
         parent[key] = part.value
-    elif isinstance(parent, tuple):  # Deletions stay unseen, so each key may have been deleted.
+    elif isinstance(parent, tuple):
+        # An item of a tuple cannot be replaced by a dictionary that reports deletions. So assume that any key was
+        # deleted.
         part.delete()
     else:
         set_field(parent, key, part.value)

@@ -117,7 +117,8 @@ class RowCodec:
             return row if self.reading is None else self.reading.written(row)
         except Unfit as unfit:
             raise Unstorable(Difference(unfit.path, LEFT_OUT)) from None
-        except RecursionError as error:  # The depth is allowed, so other replicas may have enough room.
+        except RecursionError as error:
+            # The value's depth is within the limit, so other replicas may have enough stack. Only this node may fail.
             raise LocalFailure("the stack is too small for a row: raise sys.setrecursionlimit") from error
 
     def is_same(self, value: Any, row: bytes) -> bool:
@@ -138,7 +139,7 @@ class RowCodec:
         return bool(found) and is_changed(self.from_stored(row), found[0], self._layout)
 
     def changed_path(self, value: Any, row: bytes) -> str | None:
-        """Where a value was changed since it was decoded from this row, such as `.tags`; None: it was not."""
+        """Return the path, such as `.tags`, at which a value has changed since it was decoded from `row`, or None."""
         paths: list[str] = []
 
         def compare() -> None:
@@ -147,7 +148,8 @@ class RowCodec:
             # A default or a `__post_init__` may give another value each time.
             if content == self.content_of(value) or content != self.content_of(self.decode(row)):
                 return
-            paths.append("")  # The comparison may fail, because nothing has checked the types in the value.
+            # The empty path is the fallback if the comparison fails, since nothing has checked the types in the value.
+            paths.append("")
             if difference := self._check.difference(value, stored):
                 paths.append(difference.path)
 
@@ -178,14 +180,15 @@ class RowCodec:
 
     def content_of(self, value: Any, assign: SetField = set_field) -> bytes | None:
         """Encode a value with sorted sets, to detect later changes. Returns None if it cannot be encoded."""
-        found: list[bytes] = []  # A command may hold any value until it returns.
+        # The encoding may fail, because a command may put any value into a record until it returns.
+        found: list[bytes] = []
         failure_of(
             lambda: found.append(encode_written(in_order(value, assign=assign) if self._has_sets else value))
         )
         return found[0] if found else None
 
     def with_sorted_sets(self, row: bytes) -> bytes:
-        """An equal row that does not depend on the hash seed."""
+        """Return the row with its sets sorted, so that its bytes do not depend on the hash seed."""
         return self._to_stored(encode(in_order(self.decode(row))))
 
 

@@ -62,8 +62,10 @@ def outline(value: Any) -> tuple[Any, ...]:
         return kind, *map(outline, [getattr(value, name, msgspec.UNSET) for name in names])
     if (text := as_text(value)) is not value:
         return kind, outline(text)
-    # Equality would fail for NaN, and for records without fields that are compared by identity.
+    # Other values are compared by their encoding. `==` would fail for NaN, and for records without fields that are
+    # compared by identity.
     try:
         return kind, msgspec.msgpack.encode(value)
-    except TypeError:  # UNSET, or an object from the code of a record.
+    except TypeError:
+        # UNSET has no encoding, and an object that a record's code has created may have none. Only their class counts.
         return (kind,)

@@ -44,7 +44,8 @@ class _Comparable(Builder):
     def value(self, data: Any, layout: Layout) -> Any:
         with suppress(ValueError, ArithmeticError):
             value = super().value(data, layout)
-            if isinstance(value, Hashable) and value == value:  # NaN does not equal itself
+            # NaN does not equal itself, so it is compared by its bytes.
+            if isinstance(value, Hashable) and value == value:
                 return value
         return bytes(data)
 

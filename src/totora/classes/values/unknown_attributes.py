@@ -151,7 +151,8 @@ def _content_of(value: Any, skipped: set[int], depth: int = 0) -> Hashable:
     if issubclass(kind, _SCALARS):
         return cast(Hashable, value)
     if issubclass(kind, float) or kind.__module__ in _MODULES_OF_SCALARS:
-        return repr(value)  # Unlike NaN, it is equal to itself.
+        # The text is compared, because NaN would not equal itself.
+        return repr(value)
     if id(value) in skipped or depth >= _CONTENT_DEPTH_MAX:
         return kind, None
     parts: Iterable[Any]
@@ -194,7 +195,7 @@ def _members_without_annotation(kind: type) -> Iterator[tuple[type, str, Any]]:
         return
     fields = fields_of(kind)
     for base in kind.__mro__:
-        # Reading `__annotations__` may add it to the class.
+        # Iterate over a copy, because reading `__annotations__` may add that attribute to the class.
         for name, member in vars(base).copy().items():
             if not name.startswith("_") and name not in fields and not _is_class_variable(base, name):
                 yield kind, name, member

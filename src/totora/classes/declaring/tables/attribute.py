@@ -257,7 +257,8 @@ def require_valid_indexes(kind: type) -> None:
                     refusal = error
                 else:
                     continue
-                # This raises a problem of the records themselves, which is reported before one of the index.
+                # Creating the attribute raises an error if the record type itself is invalid. That error takes
+                # precedence over the one about the index.
                 RowAttribute(kind, table, hint, table)
                 raise refusal
 

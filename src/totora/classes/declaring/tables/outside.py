@@ -53,7 +53,8 @@ class Attached:
             self._reads.pop(key, None)
             self._attach(key, self._store.codec.decode(row))
         elif not self._has_reported and not read.is_held() and self._is_changed(read):
-            # In 0.4.0 each read gave a copy. The program has dropped the changed one, so no later assignment stored it.
+            # Report a value that was changed in place and then dropped without an assignment. Release 0.4.0 discarded
+            # such a change, because each read gave a copy.
             self._has_reported = True
             self._on_change(self._store.name_of(key))
         return self._reads[key].value
@@ -72,7 +73,7 @@ class Attached:
             del self._reads[key]
 
     def _store_change(self, key: Any) -> None:
-        # It is removed first, so that a value that cannot be stored fails only once.
+        # The value leaves `_reads` before it is encoded, so that one that cannot be stored fails only once.
         store, read = self._store, self._reads.pop(key)
         if store.table.rows.get(key) is not read.row:
             return

@@ -118,7 +118,8 @@ class Store:
         try:
             row = self.codec.encode(value, checks)
         except Unstorable as refused:
-            # A row of earlier rules may hold a value that this check refuses. A command may still read it.
+            # A row written at an earlier feature level may hold a value that this check refuses. A command that leaves
+            # it unchanged must not fail.
             stored = self.rows.get(key) if checks is Checks.AS_WRITTEN else None
             if stored and self.codec.is_same(value, stored):
                 return stored
@@ -221,7 +222,8 @@ class Store:
             self.before_use()
         if self.first_rows is None:
             self.settled()
-            if running_here() is not None:  # A constructor or a unit test may still be a part of the set-up.
+            # Only a call on a node ends the object's set-up. A constructor or a unit test may still be a part of it.
+            if running_here() is not None:
                 self.end_set_up()
         rows = self.table.rows
         version = HERE.call.rows
@@ -238,7 +240,9 @@ class Store:
         """The draft for one use without a transaction: by a query of a plain class, in the set-up, or on the local
         replica.
         """
-        if IS_CONVERTING.get():  # The transaction has ended, so the table would lack its changes.
+        if IS_CONVERTING.get():
+            # The table is being encoded inside another value. The transaction has ended by then, so the table would
+            # lack its changes.
             raise TypeError("a table cannot be inside a value: store its copy()")
         refuse_helper(self._metadata, self.label)
         if self.before_use is not None:
@@ -277,7 +281,8 @@ class Store:
         transaction = current()
         if transaction is not None and transaction.writes:
             return transaction.drafts.get(self) or self._first_draft(transaction)
-        writing(f"an assignment to {self.label}")  # It raises an error in a query.
+        # `writing` raises ConfigurationError if the current call is a query.
+        writing(f"an assignment to {self.label}")
         draft = self._outside()
         if running_here() is not None or self._metadata.binding.is_in_use:
             raise ConfigurationError(f"only a command can change {self.label}: call a method with @command")

@@ -170,7 +170,8 @@ class TableView(Mapping[K, V]):
         keys = reversed(self._within(None, last)) if reverse else iter(self._within(last, None))
         following = (key for key in keys if key != last)
         draft = self._store.draft()
-        get = self._store.get if current() is None else draft.get  # The keys need no check.
+        # These keys come from the table itself, so a transaction can skip the key check in `store.get`.
+        get = self._store.get if current() is None else draft.get
         return {key: get(key) for key in islice(following, min(limit, draft.count))}
 
 

@@ -50,7 +50,7 @@ class ObjectsApplier(Applier):
         if step is None:
             self.progress.stage = stage.then
         elif type(step) is Task and self._tasks is not None:
-            # It has no time limit, because the entry is committed, and cannot fail.
+            # The task has no time limit, because its entry is committed and must be applied.
             on_end = partial(self._task_ended, stage)
             stage.awaits_task = not self._tasks.run(step, self.progress.applied_index, on_end)
 

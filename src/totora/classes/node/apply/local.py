@@ -189,7 +189,8 @@ class LocalObjects(LocalMachine):
     @property
     def is_known_usable(self) -> bool:
         database = self.objects.database
-        # Without a catalog, the answer depends on the peers. With observers, it depends on the stored values.
+        # The last check of the types is not always enough. Before the log records a catalog of types, usability also
+        # depends on the peers. While the database has observers, it also depends on the stored values.
         if database.catalog is None or database.observers:
             return False
         return database.agreed is self._usable_types
@@ -205,7 +206,7 @@ class LocalObjects(LocalMachine):
     def watch_completeness(self) -> Callable[[], bool]:
         own = [each for each in self.objects.objects.values() if not is_ready_made(type(each))]
         if own and all(each.__totora_transactional__ for each in own):
-            # The rows are the state by definition, and a replay would not be allowed to give another one.
+            # The state of transactional objects is by definition their rows, so a snapshot of them is always complete.
             return lambda: True
         return Completeness(self.objects.objects, self.signature.classes).holds
 

@@ -114,7 +114,8 @@ class _ObjectReading:
     def run(self, job: Callable[[], None]) -> None:
         if self._version is not None:
             self._version.show_to(HERE.call)
-        self._execution = execution = Execution()  # It belongs to the thread that creates it.
+        # The `Execution` is created only here, because it belongs to the thread that creates it.
+        self._execution = execution = Execution()
         execution.group = self._objects.group
         execution.read_time = self._read_time
         with execution:

@@ -21,7 +21,8 @@ class ObjectsTime(MachineTime):
 
     def __init__(self, machine: Any) -> None:
         super().__init__(machine)
-        objects: Objects = getattr(machine, "machine", machine)  # The simulator wraps them.
+        # The simulator wraps the objects in another state machine, whose attribute `machine` has them.
+        objects: Objects = getattr(machine, "machine", machine)
         self._kept = objects.program.kept
         self._has_own_deadlines = _has_own_deadlines(objects)
         self._reported, self._begin_term = int, machine.begin_term
@@ -33,7 +34,8 @@ class ObjectsTime(MachineTime):
 
     @property
     def may_have_deadlines(self) -> bool:
-        # The objects of the release are fixed. Kept queues and their leases come and go with the catalog.
+        # The objects of this release are fixed. But the node also runs queues that only other releases declare, and
+        # those come and go with their leases.
         return self._has_own_deadlines or self._kept.has_queues
 
     def watch(self, on_deadlines: Callable[[], None]) -> None:

@@ -59,7 +59,7 @@ class Appender:
 
     @property
     def can_step(self) -> bool:
-        """Whether it is busy, and need not wait for a commit."""
+        """Whether effects are being appended, and their next chunk need not wait for a commit."""
         return self.appending is not None and not self.appending.pieces.must_wait
 
     def begin(self, parts: Sequence[Part], basis: Basis) -> None:
@@ -85,7 +85,8 @@ class Appender:
             return True
         pieces = appending.pieces.take()
         if is_last_piece(pieces[-1]):
-            self.appending = None  # This comes first, because the core's responses may call us again.
+            # Clear `appending` before the append, because the Raft core's responses may call the appender again.
+            self.appending = None
             if appending.parts:
                 return self._append_with_calls(appending, pieces)
         return self._append_pieces(appending, pieces)

@@ -41,7 +41,8 @@ class Bypass:
         """Whether the proposal may be appended now, if no earlier one of its client waits. Then call `mark`."""
         if not work.names <= self._commands or self._may_use_new_object(work):
             return False
-        # Any entry but a marked renewal would void the pieces of effects that the appender has begun to append.
+        # Another entry between two chunks of effects would invalidate them. The only exception is a lease renewal that
+        # `mark` has flagged.
         if all(map(is_renewal, work.calls)):
             return self._may_mark_renewals() or not self._appender.is_busy
         # A call that may be late goes through a job, which can give it the error Overloaded.
@@ -60,7 +61,9 @@ class Bypass:
         has_applied_earlier_terms = self._local.time.term == self._raft.current_term
         if self._program.database.catalog or has_applied_earlier_terms:
             new_objects = kept.undeclared
-        else:  # An entry that is not applied yet may begin a catalog that lacks any of them.
+        else:
+            # An entry that is not applied yet may record the log's first list of objects, which may lack any queue of
+            # this release.
             new_objects = kept.own_parts
         return bool(new_objects) and any(name.rpartition(".")[0] in new_objects for name in work.names)
 

@@ -120,10 +120,10 @@ class Executor(Observer):
         summary = self._raft.log.summary
         if self.runs_once:
             return summary.rules >= Rule.EFFECTS and self._can_run_once(summary.machine_version)
-        # execute_on="all" begins only when the catalog has ended.
+        # Even with execute_on="all", the leader alone executes commands while the log still has a catalog of types.
         if self.objects.database.catalog is not None:
             return True
-        # An entry that is not applied yet may begin a catalog.
+        # An entry that is not applied yet may record such a catalog.
         context = self._context
         is_behind = context.progress.is_restoring or context.local.time.term < self._raft.current_term
         return is_behind and library_of(summary.machine_version) >= Rule.LOGGED_CATALOG
@@ -175,7 +175,8 @@ class Executor(Observer):
     def add(self, proposals: list[Proposed]) -> None:
         """Queue these proposals, unless they are retries or need no execution."""
         if not isinstance(self._raft.role, Leader):
-            self._engine.append(ProposedTogether(proposals))  # The core refuses them.
+            # This node does not lead, so the Raft core refuses the proposals.
+            self._engine.append(ProposedTogether(proposals))
             return
         waiting = self._waiting
         now = self._context.clock.now_ns()
@@ -183,17 +184,18 @@ class Executor(Observer):
             self._next_report_ns = now + REPORT_NS
         for_core: list[Proposed] = []
         for proposal in proposals:
-            if not proposal.arrived_ns:  # Otherwise it is a retry that has waited here for its original.
+            # A retry that has waited here for its original already has an arrival time, and keeps it.
+            if not proposal.arrived_ns:
                 proposal.arrived_ns = now
                 if waiting.calls:
                     self._order.heard(proposal.session & HOLDER_MASK, now)
             if waiting.calls and is_appended(self._raft, proposal):
-                # A retry of calls in the log. The core responds with their index, and that need not wait for other
-                # calls. If none waits, `_take_group` finds it.
+                # This proposal repeats calls that are in the log. The Raft core responds with their index, which need
+                # not wait for other calls. If no call waits, `_take_group` detects the retry.
                 for_core.append(proposal)
                 continue
             if waiting.calls and waiting.has_original(proposal):
-                # A retry of calls that are queued or running. It comes here again when they are appended.
+                # This proposal repeats calls that are queued or running. It is added again once they are appended.
                 waiting.add_retry(proposal)
                 continue
             work = Work(proposal)
@@ -306,7 +308,8 @@ class Executor(Observer):
             self._refuse_all("transfer")  # The senders try again in a moment.
             return False
         if not self._executes_calls():
-            # A member has returned with an earlier release, before the log required these rules.
+            # A member has gone back to an earlier release before the log required execution at the leader. So the
+            # waiting calls are appended for every node to execute.
             self._engine.append(ProposedTogether(self._take_all()))
             return False
         if isinstance(self._stage, Executing) and self._is_turn_over(self._stage):
@@ -318,7 +321,8 @@ class Executor(Observer):
             if self._ranges.poll():
                 return self._begin_ranges(stage)
             if leader.uncommitted_bytes > UNCOMMITTED_BYTES_MAX:
-                return False  # The core sets no limit for calls that are executed already.
+                # Wait for commits here, because the Raft core does not limit calls that are executed already.
+                return False
             stage = self._take_group(stage)
             if stage is None:
                 return False
@@ -332,7 +336,8 @@ class Executor(Observer):
                 self._stage = executing = stage.execute(group)
                 return executing
             if (work := self._order.take_next()) is not None:
-                # It is a retry, it has a gap before it, its session has ended, or its condition has failed.
+                # This proposal must not be executed: it is a retry, an earlier one is missing, its session has ended,
+                # or its condition has failed.
                 self._leave_to_core(work)
         return None
 
@@ -380,7 +385,8 @@ class Executor(Observer):
         if self._appender.appending is not None:
             is_complete = self._append_step()
             if is_complete:
-                self._append_bypassing()  # These proposals could not come between the pieces.
+                # Append the proposals that only waited because they must not come between two chunks of effects.
+                self._append_bypassing()
         elif isinstance(self._stage, Executing):
             has_begun = self._begin_appending(self._stage)
             if has_begun:
@@ -389,7 +395,8 @@ class Executor(Observer):
     def _append_step(self) -> bool:
         """Append the next pieces of effects. Returns whether the appender is free again."""
         if not self._appender.step():
-            self._drop_state()  # It has the effects of a call that the core has refused.
+            # The leader's state includes the effects of a call that the Raft core has refused, so it is invalid.
+            self._drop_state()
         if self._appender.appending is not None:
             return False
         if retries := self._waiting.forget_parts():
@@ -432,7 +439,8 @@ class Executor(Observer):
             self._append_bypassing()
         if self.is_busy or now - self._runner.began_ns < REPORT_NS:
             for proposal in self._waiting.last_attempts(self._stage.group):
-                self._engine.refuse(proposal, "executing")  # Only a report: the proposal goes on waiting.
+                # Despite the name `refuse`, this only informs the sender. The proposal stays queued.
+                self._engine.refuse(proposal, "executing")
 
     # -- the leader's state
 
@@ -455,7 +463,8 @@ class Executor(Observer):
             return None
         stage = self._stage
         if isinstance(stage, CatchingUp):
-            # Until the log requires these rules, a member could go back to a release that cannot apply effects.
+            # Until the log requires the feature level for effects, a member could go back to a release that cannot
+            # apply them.
             requires_effects = library_of(self._raft.log.summary.machine_version) >= Rule.EFFECTS
             if requires_effects and progress.applied_index >= stage.last_index:
                 stage = self._stage = stage.begin(self._new_recorder())
@@ -466,7 +475,7 @@ class Executor(Observer):
         if isinstance(stage, Ready):
             return stage.recorder.state.is_uncertain or stage.is_too_large(self._renew_bytes)
         if isinstance(stage, Executing):
-            # A proposal that has begun its turn ends it on the same state.
+            # The state is replaced only before a proposal begins its time slice, never in the middle of one.
             first = stage.group[0]
             return stage.recorder.state.is_uncertain and len(first.items) == first.turn_start
         return False
@@ -524,7 +533,8 @@ class Executor(Observer):
 
     def _take_all(self) -> list[Proposed]:
         self._drop_state()
-        # If the core has just got the parts, there is nothing to cancel, and they get their responses from the core.
+        # If the appender has just passed its calls to the Raft core, nothing is cancelled, and the core responds to
+        # them.
         cancelled = self._appender.cancel()
         return self._waiting.take_all(with_parts=bool(cancelled))
 

@@ -74,7 +74,7 @@ class Job:
         self._awake_ns = 0
         self._offset_ns = 0
 
-        # The current call:
+        # The following attributes describe the call that is being executed.
         self._work = works[0]
         self._position = 0
         self._began_ns = began_ns
@@ -115,7 +115,7 @@ class Job:
                 if current.is_expired:
                     return  # The job is abandoned, and its state is dropped.
                 self._end_call(item, items)
-                # A call that has hit the time limit has used up the turn of its client.
+                # A call that has hit the time limit has used up the time slice of its client.
                 if self._awake_ns >= until_ns or position in work.failures:
                     return
 
@@ -201,7 +201,8 @@ class Job:
 
     def _warn(self, *values: object, **fields: object) -> None:
         for details in values:
-            if isinstance(details, dict) and "exc_info" in details:  # The event loop formats this error.
+            # The event loop formats this error for the log, and must not run code of the user for that.
+            if isinstance(details, dict) and "exc_info" in details:
                 details["exc_info"] = passive_error(details["exc_info"])
         self.warnings.append(partial(_warn_with, values, fields))
 

@@ -183,7 +183,8 @@ class LeaderMigration:
             return
         pieces = outgoing.take()
         before = log.summary.machine_version
-        self._is_soon = True  # The core's effects may lead back to `review`.
+        # Set the flag first, because the Raft core may call `review` again while it handles the proposal.
+        self._is_soon = True
         self._context.engine.upgrade(MigrationProposed(outgoing.after, pieces, is_last_piece(pieces[-1])))
         outgoing.after = log.last_index
         if program_of(log.summary.machine_version) > program_of(before):

@@ -191,7 +191,7 @@ class RangeWriter:
             yield CatalogAgreed(b"")
 
     def _poll_numbers(self) -> bool:
-        """Whether numbers must be skipped after a restore.
+        """Whether the hook `skip_numbers` of an object must still run after a restore from a backup.
 
         A hook that needs another release is tried once in each epoch.
         """
@@ -205,7 +205,8 @@ class RangeWriter:
 
     def _next_changes(self) -> list[Change]:
         changes = list(self._changes_if(*self._shared()))
-        if ValueStored in map(type, changes):  # A new object may have to learn of a restore.
+        # A new object may have to skip numbers after a restore from a backup, so check that again.
+        if ValueStored in map(type, changes):
             self._skipped_in = None
             return changes
         if not self._poll_numbers():

@@ -98,9 +98,11 @@ class Runner:
         summary = raft.log.summary
         header = (
             *(0, 0, Kind.ENTRIES, summary.rules),
-            *(0, 0, 1),  # no versions ahead, no body, one entry
+            # The batch has no versions ahead, no body, and one entry.
+            *(0, 0, 1),
             *(raft.current_term, raft.log.last_index + 1),
-            *(0, 0),  # no session
+            # The batch belongs to no session.
+            *(0, 0),
             *(now + leader.epoch_ns, summary.machine_version, leader.correction_s),
         )
         # Jobs may have the same time and index, and must still draw different random numbers.
@@ -109,7 +111,8 @@ class Runner:
 
     def _run_here(self, job: Job) -> None:
         began_ns = self._clock.awake_ns()
-        long_calls = self._context.applier.long_calls  # It names the job if that blocks the event loop.
+        # `long_calls` gets the job, so that it can name the command if that blocks the event loop.
+        long_calls = self._context.applier.long_calls
         long_calls.turns += 1
         long_calls.job = job
         try:

@@ -17,7 +17,8 @@ class ShortCommands:
         self._unread: Final = {
             name: kind for kind in objects.command_types if roles[name := kind.message.__name__] is Role.USER
         }
-        # The leader does not execute these calls. A timer, an idempotency key or an import may lead to any code.
+        # Calls with these roles are short, because the leader only appends them. Timers, calls with an idempotency key
+        # and imports are not included, because they may run any code.
         self._short: Final = {name for name, role in roles.items() if role in (Role.JOB, Role.OTHER)}
 
     def include(self, names: set[str]) -> bool:

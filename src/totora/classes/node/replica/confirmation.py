@@ -25,12 +25,16 @@ class Confirmation:
         self._is_given = False
 
     def restart(self) -> None:
-        """Start over, so that only a comparison after the present end of the log counts."""
+        """Discard the confirmation, so that only a comparison at or after the log's present last entry counts."""
         self._index, self._until_ns, self._is_given = self._context.raft.log.last_index, 0, False
 
     @property
     def is_given(self) -> bool:
-        """Whether a majority has agreed, and no difference of this node is known."""
+        """Whether the leader's state is confirmed.
+
+        That needs a comparison in which all members took part and a majority agreed, unless this node has no peers. The
+        result is False while a difference is unresolved, or while this node verifies its state.
+        """
         return (self._is_given or not self._context.raft.link_peers) and not self._auditor.may_differ
 
     def ask(self) -> None:
@@ -41,8 +45,8 @@ class Confirmation:
         elif auditor.majority.agrees_with_majority(self._index):
             self._is_given = True
         elif now >= self._until_ns:
-            # The last attempt has timed out. In an idle cluster, the last entry may be a comparison point that was
-            # skipped.
+            # Begin a comparison. If an earlier attempt has timed out, force a new comparison point, because the last
+            # entry of an idle cluster may be one that was skipped.
             if self._until_ns:
                 self._writer.request_new_point()
             self._until_ns = now + ATTEMPT_INTERVALS * self._checkpoints.interval_ns

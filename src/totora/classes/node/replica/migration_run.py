@@ -1,4 +1,4 @@
-"""`MigrationRun`: runs the migrations of a `TentativeMigration` in a thread, and ends them when their time is over."""
+"""`MigrationRun`: runs the migrations of a `TentativeMigration` in a thread, and abandons them at the time limit."""
 
 from __future__ import annotations
 
@@ -20,23 +20,27 @@ from ...declaring.replicated import is_plain
 from ...transactions.running import CurrentCall
 
 SLICE_NS: Final = 50_000_000
-"""How long migrations run at a time. After the current step, the worker for snapshots then does its other jobs."""
+"""The length of one time slice of the migrations.
+
+A slice ends only between two steps, so it may take longer. The snapshot worker does its other jobs between slices.
+"""
 
 STUCK_NS: Final = 5_000_000_000
-"""A node stops if an abandoned migration goes on for this time, and could still change plain objects."""
+"""How long an abandoned migration may keep running before the node stops, unless it cannot change the state."""
 
 
 class MigrationRun:
     """Runs migrations on the node's real state, in a thread and in time slices.
 
     The worker for snapshots waits for each slice, so that it never restores a state that a migration still changes.
+    It stops waiting for an abandoned migration that can no longer change the state.
 
     A node that stops closes its threads, which frees the worker whether or not the migration ends.
 
     is_wanted: if this turns false, the migrations are abandoned.
-    timed_out: called with the error at the time limit, if the migrations are still wanted. They are then abandoned.
-    ended: called when the state is free again. Its first argument is False if the migrations were abandoned. The second
-        is their error, or None.
+    timed_out: called with the error at the time limit, if the migrations are still wanted. They are abandoned first.
+    ended: called when the migrations no longer use the state. Its first argument is False if they were abandoned. The
+        second is their MigrationFailed, or None. Any other error stops the node instead.
     """
 
     def __init__(
@@ -126,7 +130,10 @@ class MigrationRun:
             )
 
     def _is_harmless(self) -> bool:
-        """Whether the abandoned thread is in a transaction, which cannot commit, and the user has no plain objects."""
+        """Whether the abandoned migration can no longer change the state, so that its thread may be left running.
+
+        That holds if it is in a transaction, which cannot commit now, and the user has no objects of plain classes.
+        """
         scope = self._call.scope
         assert isinstance(scope, CurrentCall), "`LocalObjects` has made it"
         transaction = scope.transaction

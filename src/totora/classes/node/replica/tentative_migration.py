@@ -1,10 +1,11 @@
 """`TentativeMigration`: the leader tries the migrations of a version before it logs that version.
 
 It saves a checkpoint in memory, runs the migrations, and appends the entry that raises the version. If that entry is
-committed, it keeps the migrated state. Otherwise it restores the checkpoint.
+committed, it keeps the migrated state. If the migrations fail or the leadership ends first, it restores the checkpoint.
+If no exact checkpoint can be saved, the entry is appended without a trial.
 
-Meanwhile the applier executes no entries and answers no queries (see its `lend`). So no caller and no file gets a state
-that is not the result of a prefix of the log, and a crash leaves nothing behind.
+Meanwhile the applier executes no entries and answers no queries (`Applier.lend`). So no caller and no file gets a state
+that is not the result of a prefix of the log, and a crash leaves no migrated data behind.
 
 The migrations run in a thread (`migration_run`). On the event loop, a long one would delay the heartbeats and cause an
 election, and the same would happen to each next leader.
@@ -39,7 +40,7 @@ class TentativeMigration:
         speaks against the version. The second argument says why there is no exact checkpoint, if the migrations have
         not run.
     is_wanted: whether the leader still waits for the outcome.
-    is_over: the applier has the state machine again.
+    is_over: whether the attempt has ended, because the applier has the state again or a snapshot replaces it.
     """
 
     def __init__(
@@ -58,8 +59,9 @@ class TentativeMigration:
 
     def start(self) -> None:
         self._applier.lend(self._replaced)
-        self._gate.calls.parked.wake_all()  # Otherwise the worker would wake them, while the event loop uses them.
-        # Only the parts are read again, so the file needs no summary of the log.
+        # Wake the waiting queries now. Otherwise another thread would wake them while the event loop uses them.
+        self._gate.calls.parked.wake_all()
+        # Only the state is read back from this checkpoint, so its summary of the log is left empty.
         create = partial(self._files.begin, self._progress.applied_index, self._batch.term, b"")
         job = SaveJob(create, lambda job: self._soon(self._saved, job), must_be_exact=True, is_temporary=True)
         try:
@@ -92,7 +94,7 @@ class TentativeMigration:
         return not self.is_over and self._is_wanted()
 
     def _timed_out(self, failure: MigrationFailed) -> None:
-        """Append the failure at once, so that the other members can continue even if the migration never ends here."""
+        """Pass a timeout to `decide` at once, so that other members can continue even if the migration never ends."""
         self._decide(failure, None)
 
     def _migrated(self, checkpoint: Snapshot, is_complete: bool, failure: MigrationFailed | None) -> None:
@@ -102,8 +104,9 @@ class TentativeMigration:
             self._restore(checkpoint)
 
     def review(self) -> None:
-        """Keep the migrated state if its entry is committed, and take it back if another leader may replace that
-        entry.
+        """Keep the migrated state once the entry that raises the version is committed.
+
+        If this node loses its leadership first, restore the checkpoint, because another leader may replace that entry.
         """
         raft, batch, checkpoint = self._context.raft, self._batch, self._appended_after
         if checkpoint is None or self.is_over:
@@ -137,7 +140,7 @@ class TentativeMigration:
         self._applier.take_back()
 
     def _replaced(self) -> None:
-        """End the attempt, because the state of another member replaces this node's.
+        """End the attempt, because a snapshot replaces this node's state.
 
         If the worker already has the job of restoring the checkpoint, it does that first.
         """

@@ -134,7 +134,8 @@ class Admission:
         calls = _calls_in(message)
         matches: dict[str, CallMatch] = {}
         for position, whole in enumerate(calls):
-            call = inner_call(whole)  # without its idempotency key
+            # `whole` may wrap the call together with an idempotency key.
+            call = inner_call(whole)
             name = name_of(call)
             if name not in caller.calls:
                 continue  # The execution reports an unknown command.

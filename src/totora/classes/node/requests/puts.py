@@ -210,7 +210,8 @@ class Puts:
         method = name.rpartition(".")[2]
         known = caller.values.get(owner)
         if known is None or method not in _CALLS:
-            return call  # It stores no value.
+            # The call stores no value, so there is nothing to check.
+            return call
         if owner in self._own and self._is_behind:
             raise Unavailable(_NOT_APPLIED)
         self._await_additions(owner, known, left_ns)
@@ -332,7 +333,8 @@ class Puts:
                 continue
             for value in (self._stored(owner, key)[0], *(each.value for each in self._pending(owner, key))):
                 used: list[str] = []
-                with suppress(*_INVALID):  # The value may have any type.
+                # Another release may have stored a value of any type, which need not fit this schema.
+                with suppress(*_INVALID):
                     parts = Parts(stored, stored, lacked).of(value) if value else ()
                     used += (part.name_of(field) for part in parts for field in part.used)
                 if used:
@@ -426,5 +428,6 @@ def _is_expected(known: Schema, old: bytes, value: bytes | None) -> bool:
         return value == old
     try:
         return is_read_alike(known, known.kind, old, value) and reads(own := msgpack.encode(known), own, old)
-    except _INVALID:  # The value may have any type.
+    except _INVALID:
+        # Another release may have stored a value of any type, which need not fit `known`.
         return False

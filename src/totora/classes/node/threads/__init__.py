@@ -1,4 +1,4 @@
-"""Gives threads to code of the user.
+"""Runs the user's code in threads, so that it cannot block the event loop.
 
 - `local_results`: decodes results for callers in the node's process.
 - `local_values`: decodes stored values for callers in the node's process.

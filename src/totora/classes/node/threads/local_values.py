@@ -138,7 +138,8 @@ class LocalValues:
             ended, _ = await asyncio.wait(ends, timeout=limit_ns / 1e9, return_when=asyncio.FIRST_COMPLETED)
             if not ended:
                 raise Unavailable(f"{decoding.name} has not finished")
-        if self._has_stopped:  # Nothing would watch its thread.
+        if self._has_stopped:
+            # A stopped node starts no decoding, because nothing would supervise its thread.
             raise NodeStopped(self._supervisor.stop_cause)
         self._add(decoding)
         value: R = await decoding.future
@@ -176,7 +177,8 @@ class LocalValues:
                 first.job is not None or _count_threads(self._running[owner]) < THREADS_MAX
             ):
                 del waiting[first]
-                self._waiting[owner] = self._waiting.pop(owner)  # The other objects come first next time.
+                # Move this object to the end, so that the decodings of other objects come first next time.
+                self._waiting[owner] = self._waiting.pop(owner)
                 return first
         return None
 

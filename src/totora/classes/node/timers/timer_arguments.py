@@ -63,7 +63,8 @@ class _Check:
             # If memory is short, the command fails when it decodes the same arguments.
             with suppress(MemoryError):
                 problem = problem_in(timer.id, timer.command, timer.call)
-            if HERE.call.is_expired:  # The problem may be the interruption itself.
+            if HERE.call.is_expired:
+                # The check was abandoned. Its verdict is dropped, because it may only describe that interruption.
                 return
             self.verdicts[timer] = problem
 
@@ -120,7 +121,8 @@ class TimerArguments:
         timers = self._to_check(due)
         verdicts = self._verdicts
         self._verdicts = {}
-        # More timers have become due during a long check. If it waited for those, steady load would let none fire.
+        # Return the checked timers, even if more have become due during a long check. If they waited for the new ones,
+        # no timer would fire under steady load.
         if verdicts and (first := self._covered_by(verdicts, timers, due)):
             return first
         if timers:

@@ -46,7 +46,7 @@ ENTRIES_MIN: Final = 16
 
 WAIT_MIN_NS: Final = 1_000_000
 WAIT_MAX_NS: Final = 1_000_000_000
-"""The time is read again at least this often, because the clocks may be corrected."""
+"""The longest wait for a timer before the time is read again, because the clocks may be corrected."""
 
 RETRY_NS: Final = 100_000_000
 
@@ -125,7 +125,8 @@ class TimerRunner(Observer):
     def stop(self) -> None:
         """Stop firing timers, because the node stops."""
         self._is_stopped = True
-        self._program.group.on_timer = ignore  # The objects may outlive the node.
+        # Remove the callback, because the objects may outlive the node.
+        self._program.group.on_timer = ignore
         self._stop_waiting()
 
     def _stop_waiting(self) -> None:
@@ -170,7 +171,8 @@ class TimerRunner(Observer):
             if isinstance(key, str):  # Cancelling by command would delete its healthy timers too.
                 remedy = f"list them with `totora timers --command {key}` and cancel those that hang by ID"
                 of_commands.append(f"the timers for {key} are {rest} {remedy}")
-            elif key in self.timers.dues:  # A command may have cancelled it.
+            elif key in self.timers.dues:
+                # A paused timer is shown only if it still exists, because a command may have cancelled it.
                 remedy = f"run `totora timers --cancel {key}`"
                 of_timers.append(f"the repeating timer {key} for {record.command} is {rest} {remedy}")
         return (*of_commands, *of_timers)[:PAUSES_SHOWN_MAX]
@@ -184,7 +186,7 @@ class TimerRunner(Observer):
         if self._arguments.is_busy:
             self._wait_for_check()
             return
-        # The entries that were sent last are one batch.
+        # The last round of timers is one batch, so it is enough to compare the index of its first entry.
         is_executed = max(progress.command_index, progress.restored_index) >= self._sent_index
         is_current = is_executed and local.time.term == raft.current_term
         has_state = not (progress.is_restoring or progress.is_unusable)
@@ -204,7 +206,8 @@ class TimerRunner(Observer):
             return
         self._full_round = None
         self._awaited_ns = due_ns
-        if self.held.has_hidden:  # An operator may end a pause at any time.
+        # Poll while timers are held back, because an operator may end their pause at any time.
+        if self.held.has_hidden:
             self._wait(RETRY_NS if due_ns is None else max(WAIT_MIN_NS, min(due_ns - now_ns, RETRY_NS)))
         elif due_ns is not None:
             self._wait(max(WAIT_MIN_NS, min(due_ns - now_ns, WAIT_MAX_NS)))
@@ -222,7 +225,7 @@ class TimerRunner(Observer):
         self._awaited_ns = self.timers.earliest()
 
     def _count_max(self) -> int:
-        """The size of the next round.
+        """Return the maximum number of timers that the next proposal may fire.
 
         Rounds wait behind all other commands, so they must grow with the number of those.
         """
@@ -263,7 +266,7 @@ class TimerRunner(Observer):
             self._wait(WAIT_MIN_NS)
             return
         payloads = [msgspec.msgpack.encode((f"{TIMERS}.fire", id, name)) for id, name in due]
-        # Half of a batch leaves room for its header.
+        # The entries fill at most half of a batch, which leaves room for its header.
         room = self.context.settings.batch_limit_bytes // 2 // (max(map(len, payloads)) + LENGTH_BYTES)
         count = max(1, min(count, room, len(due)))
         full_round = _Round(self.context.raft.log.last_index + count, len(self.timers.dues) - count)
@@ -330,7 +333,9 @@ class TimerRunner(Observer):
             if id in self._rejected and releases.yields:
                 continue  # The other release has already had its chance.
             call, others = self.timers.calls[id], releases.others
-            if id in self._refused:  # An earlier release lacks the field too, and would hand the timer back.
+            # This release lacks a field that the timer could lose. Only members with more stored fields qualify,
+            # because an earlier release would hand the leadership back.
+            if id in self._refused:
                 others = {
                     peer: each
                     for peer, each in others.items()
@@ -344,4 +349,5 @@ class TimerRunner(Observer):
             self._sent_index = outcome.first_index
         if not self._is_stopped:
             self._stop_waiting()
-            self._wait(RETRY_NS)  # Usually `applied` comes earlier.
+            # This wake-up is only a fallback. Usually `applied` checks the timers earlier.
+            self._wait(RETRY_NS)

@@ -53,7 +53,7 @@ _MEMBERS: Final = (Method, Call, property, classmethod, staticmethod, MemberDesc
 _COLLECTIONS: Final = (list, tuple, set, frozenset)
 _MAPPINGS: Final = (dict, MappingProxyType)
 _HOOKS: Final = frozenset(("prepare", "forget", "__post_init__", "__attrs_attrs__", "__setattr__"))
-"""A restore runs code of the user in classes with these members."""
+"""The names of the members through which a class runs code of the user during a restore."""
 
 _INDIRECT: Final = frozenset(("setattr", "__setattr__", "__dict__", "vars", "globals", "environ", "modules"))
 
@@ -183,7 +183,7 @@ def _unsaved(kind: type, members: Mapping[str, object]) -> Iterator[object]:
     """The members of a class or its instance that are not part of the state."""
     saved = {"_abc_impl", "_field_defaults", "model_config", *getattr(kind, "_fields", ())}
     saved.update(state_of(kind).attributes if issubclass(kind, Replicated) else ())
-    # These are class attributes before pydantic 2.10.
+    # Before pydantic 2.10, a model keeps the descriptions of its fields in these two class attributes.
     saved.update(("model_fields", "model_computed_fields") if is_model(kind) else ())
     return (value for name, value in members.items() if name not in saved and not is_reserved(name))
 
@@ -192,9 +192,8 @@ def _has_no_data(value: Any) -> bool:
     kind: type = type(value)
     if kind in (tuple, frozenset):
         return all(map(_has_no_data, value))
-    if issubclass(
-        kind, Declaration
-    ):  # It keeps its data in a saved attribute, unless the user has extended it.
+    if issubclass(kind, Declaration):
+        # A declaration keeps its data in a saved attribute, unless the user has subclassed it.
         return is_library(kind.__module__)
     if kind is GenericAlias:
         return _has_no_data(value.__origin__)

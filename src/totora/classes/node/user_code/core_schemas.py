@@ -65,7 +65,7 @@ _KEYS_OF_NODES: Final = {
     "named-tuple-field": f"{_FIELD} name",
     "definitions": "schema definitions",
     "definition-ref": "schema_ref",
-    # These two are how pydantic implements `use_enum_values`. See `_only_takes_value`.
+    # pydantic implements `use_enum_values` with the next two kinds of nodes. See `_only_takes_value`.
     "function-after": "schema function",
     "no-info": "function",
 }
@@ -102,7 +102,8 @@ def values_in_schema(node: Any) -> Iterator[object]:
         raise Unproven
     known_keys = (*_COMMON_KEYS, *_KEYS_OF_NODES[node["type"]].split())
     for key, value in node.items():
-        if key == "metadata":  # Only the generator of JSON schemas reads it.
+        # Metadata runs no code here, because only the generator of JSON schemas reads it.
+        if key == "metadata":
             continue
         if key in _ONLY_IF_EMPTY and not value:
             continue
@@ -123,13 +124,15 @@ def _nodes_under(kind: str, key: str, value: Any) -> list[object] | None:
     """The schema nodes under a key of a node of this kind, or None if that key holds a plain value."""
     if key in _ONE_NODE or key == "function":
         return [value]
-    if key not in _NODES or (kind, key) == ("dataclass", "fields"):  # A dataclass has only the names there.
+    # The "fields" of a dataclass node are only names, not schema nodes.
+    if key not in _NODES or (kind, key) == ("dataclass", "fields"):
         return None
     if key == "items_schema" and kind != "tuple":
         return [value]
     if isinstance(value, Mapping):  # The keys are names of fields, or tags.
         return list(value.values())
-    return [each[0] if type(each) is tuple else each for each in value]  # A choice may have a label.
+    # A choice of a union may be a pair of a schema node and a label.
+    return [each[0] if type(each) is tuple else each for each in value]
 
 
 def _only_takes_value(function: Any) -> bool:

@@ -152,7 +152,8 @@ def _facts_about(classes: list[type], kinds: list[type], names: Sequence[str] = 
         elif inner := [*wrapped_by(value), *enclosed_in(value)]:
             waiting += inner
         elif hasattr(kind, "__attrs_attrs__") and not is_of_user(kind.__module__, packages):
-            waiting += kind, *(getattr(value, field.name) for field in value.__attrs_attrs__)  # A validator.
+            # The value is an attrs instance from a library, such as a validator. Its class and fields describe it.
+            waiting += kind, *(getattr(value, field.name) for field in value.__attrs_attrs__)
         else:
             yield None
         seen[id(value)] = value

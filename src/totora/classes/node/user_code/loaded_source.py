@@ -33,12 +33,12 @@ def definition_of(function: FunctionType) -> ast.FunctionDef:
 def _first_statement(function: FunctionType) -> ast.stmt:
     """The statement that the file now has at the first line of the function."""
     code = function.__code__
-    # `inspect.getsource` would look at all modules.
+    # The lines come from `linecache`, because `inspect.getsource` would look at all loaded modules.
     lines = linecache.getlines(code.co_filename, function.__globals__)[code.co_firstlineno - 1 :]
     source = "".join(inspect.getblock(lines))
     if not source[:1].isspace():
         return ast.parse(source).body[0]
-    # Removing the indentation would also change texts of several lines.
+    # Indented source is parsed inside an `if`, because removing its indentation would change multi-line strings.
     block = ast.parse(f"if True:\n{source}").body[0]
     assert isinstance(block, ast.If)
     return block.body[0]
@@ -49,7 +49,7 @@ def _compiled(definition: ast.FunctionDef, closure: tuple[str, ...]) -> CodeType
     module = ast.parse(f"def outer({', '.join(closure)}): pass")
     outer = module.body[0]
     assert isinstance(outer, ast.FunctionDef)
-    # Otherwise its own name would be a variable of the outer function.
+    # The function's name is declared global, or it would be compiled as a variable of the outer function.
     own_name = [] if definition.name in closure else ast.parse(f"global {definition.name}").body
     outer.body = [*own_name, definition]
     codes = codes_in(compile(module, "<source>", "exec", dont_inherit=True))

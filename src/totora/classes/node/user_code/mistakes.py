@@ -50,7 +50,7 @@ if TYPE_CHECKING:
 
 BUDGET_S: Final = 2.0
 SHARE: Final = 0.1
-"""The checks may use `BUDGET_S` of processor time, and then this share of the time. Other calls are not checked."""
+"""The share of the time that checks for mistakes may use beyond `BUDGET_S`. Further calls run unchecked."""
 
 FIRST_CALLS: Final = 3
 """This many first calls of each method are checked even if others have used up the processor time for checks."""
@@ -91,7 +91,9 @@ def warning_of_mistakes(objects: Objects, execute_on: str | None) -> Generator[N
         mistake = mistake._replace(cause=escaped(mistake.cause), file=escaped(mistake.file))
         try:
             warnings.warn_explicit(mistake.cause, RuntimeWarning, mistake.file, mistake.line, mistake.module)
-        except RuntimeWarning:  # It must not become the outcome of the command.
+        except RuntimeWarning:
+            # A filter has made the warning an error. It is raised later, so that it does not become the command's
+            # outcome.
             if len(errors) < ERRORS_MAX:
                 errors[f"{mistake.file}:{mistake.line}: {mistake.cause}"] = None
 
@@ -120,8 +122,10 @@ def checked_objects(node: NodeId, replicas: Iterable[Listed], execute_on: str | 
 
     objects = Objects(replicas, needs_marks=False)
     objects.wrap_calls(_Checks(objects, log, execute_on).wrap)
-    objects.group.lost_changes.check_thoroughly()  # Any node logs what it finds.
-    WATCHERS.append(objects.group.lost_changes)  # The process ends with its node.
+    # Lost changes need no reporter here, because every node logs those that it finds.
+    objects.group.lost_changes.check_thoroughly()
+    # The watcher is never removed, because the process ends with its node.
+    WATCHERS.append(objects.group.lost_changes)
     return objects
 
 
@@ -143,7 +147,9 @@ class _Checks:
             from ....state.determinism.interception import intercepted
 
             with intercepted(lambda source, frame: None):
-                pass  # The first search of all modules is slow. A command would be reported for that.
+                # The first interception searches all modules. Do that now, or the first command would be reported as
+                # slow.
+                pass
 
     def wrap(self, kind: CallType) -> Callable[..., Any]:
         calls, run = count(1), kind.run
@@ -180,7 +186,8 @@ class _Checks:
             return run(*values)
         finally:
             changed, view = self._changed_since(before), HERE.call.view
-            if changed and not (view is not None and view.is_outdated):  # Commands ran meanwhile.
+            # If the view is outdated, commands ran during the query, and they may have made the changes.
+            if changed and not (view is not None and view.is_outdated):
                 self._note(_mistake_in(kind, _changing_query(kind.message.__name__, changed)))
 
     def _run_command(self, kind: CallType, run: Callable[..., Any], values: tuple[Any, ...]) -> Any:
@@ -214,7 +221,8 @@ class _Checks:
         try:
             with intercepted(listen, self._owners):
                 return run(*values)
-        except LocalFailure:  # The node stops, and discards its state.
+        except LocalFailure:
+            # A partial change does no harm after this error, because the node stops and discards its state.
             raise
         except Exception as error:
             line = _users_line(reversed(list(walk_tb(error.__traceback__))))
@@ -231,7 +239,8 @@ class _Checks:
     def _state(self) -> Iterator[tuple[tuple[str, Attribute], bytes]]:
         """The encoded attributes of all plain objects, because a command may change other objects."""
         for replica in self._replicas:
-            if replica.__totora_transactional__:  # Its changes are undone.
+            # A transactional object needs no comparison, because a failed command leaves it unchanged.
+            if replica.__totora_transactional__:
                 continue
             for name, attribute in state_of(type(replica)).attributes.items():
                 with suppress(Exception):  # Snapshots report values that cannot be encoded.

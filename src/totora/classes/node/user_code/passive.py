@@ -214,7 +214,7 @@ class Proof:
         elif issubclass(kind, enum.Enum):
             self.values.append(kind)
         elif issubclass(kind, BaseException):
-            # This also finds its cause, and the attributes of built-in errors, such as the name of a file.
+            # `get_referents` also finds the error's cause, and attributes of built-in errors such as a file name.
             self.values.extend((kind, *gc.get_referents(value)))
         else:
             self._check_class(kind)  # The class is checked first, because reading a field could run its code.
@@ -231,11 +231,12 @@ class Proof:
         self._check_class_variables(kind, other_bases)
         self._existing_names.update(fields_of(kind), *map(vars, bases))
         if (schema := inspect.getattr_static(kind, "__pydantic_core_schema__", None)) is not None:
-            # A plugin of pydantic wraps the validator.
+            # A validator of another class was wrapped by a pydantic plugin, which could run any code.
             require(type(kind.__pydantic_validator__) is sys.modules["pydantic_core"].SchemaValidator)
             self.values.extend(values_in_schema(schema))
         if issubclass(kind, BaseException):
-            self.values.extend(default_factories(kind))  # It may be a dataclass.
+            # An exception class may be a dataclass, whose default factories run code.
+            self.values.extend(default_factories(kind))
         elif issubclass(kind, enum.Enum):
             self.values.extend(member._value_ for member in kind.__members__.values())
         else:
@@ -293,7 +294,8 @@ def _is_settled(value: object) -> bool:
     None or a container may get a client or a function later.
     """
     kind: type = type(value)
-    if kind is tuple:  # It cannot change, but an empty one stands for a later value, like None.
+    # A tuple cannot change. But an empty one, like None, may be a placeholder for a later value.
+    if kind is tuple:
         return bool(value)
     return value is not None and (_is_among(kind, CONSTANTS) or issubclass(kind, enum.Enum))
 

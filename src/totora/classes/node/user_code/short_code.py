@@ -170,11 +170,12 @@ class _ShortCode:
                 self._add_attribute(attribute)
             case ast.Call(ast.Name(name), arguments, keywords):
                 if (called := _global(function, name)) is not_yet:
-                    # Only here may the object itself be a value. Any other expression could run code.
+                    # `self` may be passed as a value only as the first argument of `not_yet`. Any other expression
+                    # there could run code.
                     require(arguments and isinstance(arguments[0], ast.Name) and arguments[0].id == own)
                     return (*arguments[1:], *keywords)
                 require(any(called is each for each in _FUNCTIONS) or self._is_class(called))
-                # A second argument of `str` names a codec.
+                # A second argument of `str` names a codec, which could run any code.
                 require(called is not str or len(arguments) + len(keywords) < 2)
                 return (*arguments, *keywords)
             case ast.Call(called) if not isinstance(called, ast.Attribute):
@@ -184,13 +185,15 @@ class _ShortCode:
             case ast.Name(name):
                 is_local = name in function.__code__.co_varnames
                 require(name != own and (is_local or self._is_settled(_global(function, name))))
-            case ast.Pow() | ast.LShift():  # A small operand can make them take hours.
+            # `**` and `<<` can take hours even with small operands.
+            case ast.Pow() | ast.LShift():
                 raise Unproven
             case ast.keyword(None):  # `**` may hide any arguments.
                 raise Unproven
             case ast.List() | ast.Set() | ast.Dict() if self._writes:
                 raise Unproven
-            case ast.ExceptHandler(name=name) if name == own:  # The name would no longer mean the object.
+            # After `except ... as self`, that name would no longer mean the replicated object.
+            case ast.ExceptHandler(name=name) if name == own:
                 raise Unproven
             case ast.AnnAssign(target, _, value):  # A function does not evaluate the annotation.
                 return (target,) if value is None else (target, value)

@@ -179,7 +179,7 @@ class ValueFieldReused(Struct, frozen=True):
     field: str
 
 
-# -- marks that name the wrong version
+# -- declarations that name the wrong version
 
 
 class ObjectRemovedTooEarly(Struct, frozen=True):

@@ -45,7 +45,7 @@ class ReleaseDiff:
             yield from self._reused_leases()
             yield from self._reused_value_fields()
         yield from upgrade_conflicts(self._logged, self._release.catalog)
-        # The catalog has no objects if it only stands in for a log that has none yet.
+        # If the log has not recorded its objects yet, `_logged` is an empty stand-in, and these checks do not apply.
         if self._has_code_of_version and self._logged.objects:
             if self._must_respect_removals:
                 yield from self._reused_ready_made_objects()
@@ -153,13 +153,14 @@ class ReleaseDiff:
                 is_last_program=False,
             )
             yield from map(kinds.UpgradeConflict, upgrade.removal_conflicts(required))
-        # Without marks, no other release runs, so an object may stay in the program under any version.
+        # If changes need no version declarations, no other release runs. An object of any version then counts as
+        # present.
         compared = self._present if self._present.needs_marks else whole
         for name in sorted(self._names_in(self._logged, not_in=compared) - required):
             record, _, field = name.rpartition(".")
             is_removed_later = self._present.withdrawn.get(name, 0) > self._version
             if name not in self._logged.commands and self._is_class_of_values(record):
-                # Callers decode jobs and values, so `Removed` does not suffice, and their class needs the mark.
+                # Callers decode jobs and values, so `Removed` does not suffice. Their class must declare the removal.
                 yield kinds.ValueFieldMissing(record, field)
             elif not is_removed_later:
                 yield kinds.AdditionMissing(name)
@@ -221,7 +222,8 @@ class ReleaseDiff:
 
     def _edits_of_values(self, owner: str) -> Iterator[kinds.Edit]:
         if owner in queues_in(self._logged):
-            return  # A job waits for a worker that can read it.
+            # The type of a queue needs no check, because a job waits for a worker that can read it.
+            return
         agreed = self._agreed[owner, VALUES].schema
         for values in self._release.catalog.objects[owner].values:
             for difference in unreadable_values(agreed, values.schema, self._version, is_set=values.is_set):

@@ -122,7 +122,8 @@ def unreadable_values(agreed: Schema, now: Schema, version: int, *, is_set: bool
     differences = narrowed(agreed, now)
     comparison = SchemaComparison(agreed, now, Use.STATE, version + 1)
     for pair in comparison.record_pairs:
-        # Elsewhere, decoding ignores a field that the class lacks.
+        # Only set members, keys and classes that forbid unknown fields need every field. Other classes ignore those
+        # that they lack.
         needs_all_fields = is_set or pair.stays_hashed or pair.now.is_closed
         if needs_all_fields:
             differences += filter(None, comparison.dropped.get(pair.former, {}).values())

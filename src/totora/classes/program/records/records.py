@@ -44,7 +44,9 @@ decode_undo: Final = msgspec.msgpack.Decoder(tuple[int, list[Name], list[Returne
 
 
 class Described(msgspec.Struct, frozen=True):
-    """A source as a node has it. types, waits_for, is_unused: see `Source`.
+    """A node's description of one table or object that can be exported and imported.
+
+    `Source` explains the fields `types`, `waits_for` and `is_unused`.
 
     type_in_force: the encoded schema that new values must fit while the version of the node is not in force; empty: none.
     """
@@ -57,10 +59,14 @@ class Described(msgspec.Struct, frozen=True):
 
 
 class Description(msgspec.Struct, frozen=True):
-    """version: of the program, in force. latest: that of this node. sources: those that exist in `version`.
+    """A node's description of all that can be exported and imported.
 
+    version: the program version that is in force.
+    latest: the program version of this node.
+    sources: the tables and objects that exist in `version`.
     lacked: `lacked_data` for the release of this node.
-    has_catalog: the database has one, so the leader executes the commands. Before 0.7.0, it is always False.
+    has_catalog: whether the log has recorded its objects and types, so that the leader executes the commands.
+        Before 0.7.0, it is always False.
     """
 
     version: int
@@ -174,7 +180,8 @@ class Records(Replicated):
         page = self.exports.page(id, number)
         if piece is None or not page:
             return page
-        position, (key, value, ttl_ns) = page[-1]  # A long value ends its page.
+        # Only the last value can need slicing, because a long value ends its page.
+        position, (key, value, ttl_ns) = page[-1]
         part = value[piece * PIECE_BYTES : (piece + 1) * PIECE_BYTES]
         return (*(() if piece else page[:-1]), (position, (key, part, ttl_ns)))
 
@@ -202,7 +209,7 @@ class Records(Replicated):
 
     @query
     def ttls_ns(self, name: Name, keys: tuple[bytes, ...]) -> tuple[int, ...]:
-        """The time until each of these records expires; 0: never."""
+        """Return the time until each of these records expires, or 0 for one that never does."""
         (source,) = self._find((name,))
         return tuple(map(source.ttl_ns, keys))
 

@@ -101,11 +101,14 @@ class Source(ABC):
 
     @property
     def is_unused(self) -> bool:
-        """Whether it is an attribute with its initial value. A release may add one without a new version."""
+        """Whether this source is an attribute that still has its initial value.
+
+        A release may add such an attribute without a new version.
+        """
         return False
 
     def waits_for(self, version: int, latest: int) -> str | None:
-        """Why an import must wait until the latest version of the program is in force; None: it need not."""
+        """Explain why an import must wait until the latest program version is in force, or return None."""
         if max(self.schema.removals, default=0) > version:
             return "a field was removed that the previous version still needs"
         return None
@@ -155,7 +158,7 @@ class Source(ABC):
     # -- records
 
     def ttl_ns(self, key: bytes) -> int:
-        """The time until this record expires; 0: never."""
+        """Return the time until this record expires, or 0 if it never does."""
         return 0
 
     def returned(self, record: ReturnedRecord) -> Callable[[], object]:
@@ -286,7 +289,8 @@ class RowSource(Source):
         return partial(self._put, *self.new_row(record, version))
 
     def _put(self, key: Any, row: bytes) -> None:
-        group_of(self.store.replica).database.equal_rows.end()  # This node has encoded the row.
+        # This node has encoded the row itself, so its bytes may differ from those of other replicas.
+        group_of(self.store.replica).database.equal_rows.end()
         self.store.rows.put(key, row)
 
     def new_row(self, record: Record, version: int) -> tuple[Any, bytes]:

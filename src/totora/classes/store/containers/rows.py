@@ -146,7 +146,8 @@ class Rows:
         chunk.rows.insert(at, row)
         self.count += 1
         if len(chunk.keys) > CHUNK_MAX:
-            # Ascending keys leave full chunks behind, because each chunk has a fixed cost in a snapshot.
+            # A key after all others begins a new chunk instead of halving the last one. So ascending keys fill their
+            # chunks, each of which has a fixed cost in a snapshot.
             is_last = at == CHUNK_MAX and index == len(self._bounds)
             first_count = at if is_last else len(chunk.keys) // 2
             self._bounds.insert(index, chunk.keys[first_count])

@@ -19,7 +19,8 @@ def untrack_key(key: object, is_inner: bool = False) -> None:
     """
     if type(key) is tuple:
         if not is_inner and {int, str}.issuperset(map(type, key)):
-            return  # The first collection that meets it untracks it, which is faster than `ctypes`.
+            # The next garbage collection untracks such a tuple by itself, which is faster than `ctypes`.
+            return
         for item in filter(is_tracked, key):
             untrack_key(item, is_inner=True)
         if not any(map(is_tracked, key)):
@@ -43,7 +44,8 @@ def _interpreter_function() -> Callable[[object], object]:
     If it cannot be loaded, return a function without an effect, so that objects stay tracked.
     """
     try:
-        import ctypes  # Imported here because some builds of Python lack it.
+        # `ctypes` is imported here, because some builds of Python lack it.
+        import ctypes
 
         return ctypes.PYFUNCTYPE(None, ctypes.py_object)(("PyObject_GC_UnTrack", ctypes.pythonapi))
     except Exception:  # Loading a library can fail in many ways, and rows work without it.

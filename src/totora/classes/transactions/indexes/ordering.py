@@ -95,7 +95,8 @@ def pack_all(pack: Pack, values: list[Any]) -> list[bytes]:
     Texts, integers and UUIDs are usually packed without a call of Python code, which would dominate the time for
     building indexes at a start.
     """
-    with suppress(TypeError, AttributeError):  # A value is None.
+    # The fast paths raise these errors if a value is None. The last line then packs each value separately.
+    with suppress(TypeError, AttributeError):
         if pack is _text and "\0" not in "".join(values):
             return list(map(b"\1%b\0\0".__mod__, map(str.encode, values)))
         if pack is _integer:

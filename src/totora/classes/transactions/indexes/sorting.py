@@ -55,7 +55,8 @@ class Sorter:
                 piece[1].extend(keys[start:end])
             result.update(*_sorted(*piece))
             yield len(piece[0])
-        while self._runs:  # Freeing them at once would take long too.
+        # The runs are freed one per step, because freeing all at once would block other threads for long.
+        while self._runs:
             yield len(self._runs.pop()[0])
         return result
 

@@ -39,7 +39,7 @@ def encode_in_order(codec: EntryCodec[Any], value: Any, depth_max: int = DEPTH_M
     encoded = codec.encode(value)
     if isinstance(value, str | bytes):
         return encoded
-    # Whether `in_order` has enough stack would depend on the version of Python.
+    # Check the depth first. Otherwise the version of Python would decide whether `in_order` has enough stack.
     if is_too_deep(encoded, depth_max):
         raise InvalidRequest(
             f"the value has more than {DEPTH_MAX} levels: refer to other records by their keys"
@@ -91,7 +91,7 @@ class _RowComparison:
         self._layout: Final = layout
 
     def of_row(self, written: Any, read: Any) -> Difference | None:
-        """The first difference between two whole rows; None: there is none."""
+        """Return the first difference between a written row and its decoded copy, or None."""
         if (fields := self._flat.get(type(written))) is not None:
             try:
                 if fields(written) == fields(read):

@@ -117,9 +117,10 @@ class Check(NamedTuple):
         finish = self.finish
         try:
             encoded = self.encode(value)
-            if self.is_exact(value):  # The usual case, which needs no decoding.
+            # Usually the classes of the value prove that it is read back unchanged, so it needs no decoding.
+            if self.is_exact(value):
                 return encoded if finish is None else finish(encoded, value)
-            # Each level needs a byte, so a short value needs no search.
+            # Each level of nesting needs at least one byte, so a short encoding cannot be too deep.
             if len(encoded) > self.depth_max and is_too_deep(encoded, self.depth_max):
                 found = self._without_encoding(value)
             else:
@@ -171,7 +172,7 @@ class Check(NamedTuple):
         return _TOO_DEEP if isinstance(error, RecursionError) else _described(error)
 
     def _rejecting(self, value: Any, kind: type, level: int) -> str | None:
-        """The path of the innermost record whose decoding raises this kind of error; None: there is none."""
+        """Return the path of the innermost record whose decoding raises this kind of error, or None."""
         if level < PATH_STEPS_MAX:
             for step, inner in _steps(value):
                 path = self._rejecting(inner, kind, level + 1)
