@@ -30,31 +30,31 @@ _ATTRIBUTE: Final = "_totora_reason"
 class Reason(StrEnum):
     """The cases that some code or script treats specially. Other processes read the values, so these never change."""
 
-    # Why a request has failed.
+    # These reasons say why a request has failed.
     NOT_A_VOTER = "not_a_voter"  # The target of a transfer cannot lead, so a retry does not help.
     STAYS_A_LEARNER = "stays_a_learner"  # A new member has not caught up.
     NO_LATER_VERSION = "no_later_version"  # No member knows a later version than the others.
     STATEMENT_TIMEOUT = "statement_timeout"  # A SQL read has reached `Settings.command_timeout_s`.
     QUERY_TIMEOUT = "query_timeout"  # A running query has reached the timeout of its caller.
 
-    # Why a connection was refused.
+    # These reasons say why a connection was refused.
     OTHER_CLUSTER = "other_cluster"
     OTHER_ENTRY_TYPE = "other_entry_type"
     EMPTY_MEMBER = "empty_member"  # The refusing node has no data, although the dialler has it as a member.
 
-    # What a sentence in a status is about.
+    # These reasons say what a sentence in a node's status is about.
     WAITS_TO_BE_ADDED = "waits_to_be_added"
     NO_LEADER = "no_leader"
     NO_MAJORITY = "no_majority"  # The states differ, and an operator must choose one.
     NO_VOTE_IN_COMPARISONS = "no_vote_in_comparisons"
     FINISHED_CALL = "finished_call"  # A slow call has ended, so it is no longer a problem.
 
-    # Why `totora health` or `totora status --can-stop` fails. The scripts in deploy/ read these.
+    # These reasons say why `totora health` or `totora status --can-stop` fails. The scripts in deploy/ read them.
     BUSY = "busy"  # A node does work that grows with its data, and that ends by itself.
     RESTARTING = "restarting"  # `totora run` is restarting its command.
     LAST_ORIGINAL = "last_original"  # All other voters have computed their rows with another SQLite.
 
-    # Errors that stay within one process.
+    # These reasons belong to errors that are never sent to another process.
     OTHER_STORED_TYPE = "other_stored_type"  # A data directory has entries of another type.
     NO_CLUSTER = "no_cluster"  # A service has no addresses of nodes.
     NOT_JSON = "not_json"

@@ -14,7 +14,8 @@ from typing import TYPE_CHECKING, Any, Protocol, cast
 
 from ..types import Address, NodeId
 
-if TYPE_CHECKING:  # Each command needs only some of these modules.
+# These modules are not imported at run time here, because each command needs only some of them.
+if TYPE_CHECKING:
     from ..offline.points import Wanted
     from .inspection.entries import LogDecoder
     from .support.callee import Callee

@@ -55,7 +55,8 @@ class Readiness:
             if (why := self._why_cut_off()) is not None:
                 return Explanation(why)
         assert self._index is not None
-        for _ in range(round(ASK_S / POLL_INTERVAL_S)):  # An idle follower executes entries a little later.
+        # Poll for a moment, because an idle follower executes committed entries a little later than the leader.
+        for _ in range(round(ASK_S / POLL_INTERVAL_S)):
             if self._problem() is None:
                 return None
             await asyncio.sleep(POLL_INTERVAL_S)
@@ -73,7 +74,9 @@ class Readiness:
 
     def _problem(self) -> Explanation | None:
         status = self._node.status()
-        if status.member is None:  # It gets no more entries, so the last answer of a leader says nothing.
+        # A node that is no member gets no more entries, so having reached the last known commit index does not make it
+        # ready.
+        if status.member is None:
             return Explanation(status.why or "this node is not a member of the cluster")
         if status.unusable:
             return Explanation(status.unusable)

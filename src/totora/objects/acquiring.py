@@ -135,12 +135,14 @@ class Acquisition(Generic[H]):
         try:
             await _wait(clock, sent, until_ns if self.is_reversible else FAR_NS)
             if not sent.done():
-                await self.result_of.using(timeout_s=0)(0)  # Its error says why there is no answer.
+                # This query is sent only for its error, which says why the cluster does not answer.
+                await self.result_of.using(timeout_s=0)(0)
                 raise Unavailable(f"the request for {self.what} got no answer in time")
             lease, result = sent.result()
             if not lease:
                 return None
-            # The request may have waited behind a slow command. This process cannot tell when its lease began.
+            # After a slow answer, the lease is renewed at once, because this process cannot tell when it began. The
+            # request may have waited behind a slow command.
             if (now_ns := clock.now_ns()) - since_ns > self.ttl_ns // 2:
                 since_ns = now_ns if await self.keeper.confirm(lease, self.ttl_ns) else since_ns
             held = Held(self.keeper, clock, lease, self.ttl_ns, since_ns, self.what)
@@ -151,7 +153,8 @@ class Acquisition(Generic[H]):
                 result = await self.convert(lease, result)
             held._lease.owners = current_owner(), cast(_OwnedOptions, self.options).get("caller")
             return self.handle(held, result)
-        except BaseException as error:  # Also GeneratorExit, if nobody awaits this call.
+        except BaseException as error:
+            # The lease is also given back after GeneratorExit, which is raised if nobody awaits this call any longer.
             if not sent.get_loop().is_closed():
                 if held is not None:
                     self.keeper.forget(held._lease)

@@ -46,7 +46,8 @@ class Barriers(ReadyMade[Machine]):
             result_of=self.machine.is_through,
             handle=lambda held, _: held.release(),  # The release starts at the call, before it is awaited.
             retries=False,
-            is_reversible=False,  # A late arrival could open the barrier.
+            # An arrival cannot be taken back, because even one that comes after the timeout could open the barrier.
+            is_reversible=False,
         )
         released = await acquisition.run(options.get("timeout_s") if timeout_s is None else timeout_s)
         assert released is not None, "it was waited for"

@@ -40,7 +40,8 @@ class Events(EventLog, Generic[E]):
     history: at least so many of the latest events are kept, or 64 MiB of them if that is less. A release may change it.
     """
 
-    @overload  # For type checkers that do not know `TypeForm`.
+    # This overload is for type checkers that do not know `TypeForm`.
+    @overload
     def __init__(self, event_type: type[E], *, history: int = HISTORY) -> None: ...
 
     @overload

@@ -26,7 +26,8 @@ Page: TypeAlias = tuple[int, tuple[bytes, ...]]
 
 def feed_of(replica: Replicated, log: EventLog) -> Feed:
     """Return the feed for these events of an object. Call this only on the event loop of its node or client."""
-    # In the simulator, one caller stands for all nodes. Each start of a node has its own clock.
+    # Feeds are keyed by the clock, which is new for each start of a node. The caller would not do, because in the
+    # simulator one caller stands for all nodes.
     own, key = binding_of(replica), (attached_caller(replica).clock, log)
     if key not in own.feeds:
         own.feeds[key] = Feed(object_name(replica), state_of(type(replica)).attributes[log.attribute].stored)
@@ -60,7 +61,7 @@ class Feed:
         if 0 < (count := self._last - position) <= len(self._recent) and position:
             return position + 1, tuple(islice(reversed(self._recent), count))[::-1]
         query = self._queries.get(position)
-        # The callback of a query that has just ended may not have run yet.
+        # A query that has just failed may still be in `_queries`, because its callback has not run yet. It is replaced.
         if query is None or (query.done() and not _has_page(query)):
             page = _reader(replica).page(*self._names, position)
             query = self._queries[position] = asyncio.ensure_future(page)

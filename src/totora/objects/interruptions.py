@@ -1,4 +1,6 @@
-"""Keeps an exception within totora's own code from leaving a lease renewed.
+"""Gives a lease back if an exception, such as KeyboardInterrupt, interrupts totora's own code for it.
+
+Otherwise the lease would still be renewed, although nobody would release it.
 
 A signal handler can raise an exception between any two steps of the main thread, also before the first line of a
 function. See docs/design/timers.md#leases-for-locks-elections-and-jobs.
@@ -87,9 +89,8 @@ class _Ending(Request[P, A_co]):
             raise
 
     def _failed(self, error: BaseException | None) -> None:
-        if error is not None and not isinstance(
-            error, TypeError
-        ):  # A call with wrong arguments has no effect.
+        # A TypeError leaves the lease as it is, because a call with wrong arguments has no effect.
+        if error is not None and not isinstance(error, TypeError):
             cast(Interruptible, self._owner)._interrupted(error, may_repeat=True)
 
 
@@ -131,7 +132,8 @@ class Handover:
         if outcome is None or not outcome.done() or outcome.cancelled() or outcome.exception() is not None:
             return
         if isinstance(handle := outcome.result(), Abandonable):
-            with suppress(RuntimeError):  # The loop is closed.
+            # If the event loop is already closed, nothing renews the lease, and it expires by itself.
+            with suppress(RuntimeError):
                 outcome.get_loop().call_soon_threadsafe(handle._abandon)
 
 

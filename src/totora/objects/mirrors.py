@@ -359,7 +359,10 @@ class _Follower:
                 return copy
 
     async def _catch_up(self, copy: _Copy) -> None:
-        """Apply the changes up to the revision that the first answer names. Later changes might never end."""
+        """Bring the copy up to the dictionary's revision at the first query.
+
+        Later changes are not awaited, because a busy dictionary might never stop changing.
+        """
         asked_ns, goal = self.clock.now_ns(), None
         while goal is None or copy.revision < goal:
             latest, reached, changes = await self._ask("changes_now", copy.revision, self._prefix)
@@ -376,7 +379,8 @@ class _Follower:
 
     def _wait_for_change(self, revision: int) -> None:
         def answered(change: asyncio.Future[Any]) -> None:
-            # After other errors the pause applies, so that an overloaded node gets no more requests.
+            # Only an answer, a timeout or a stopped node ends the pause early. After other errors, an overloaded node
+            # must get no further requests.
             if not change.cancelled() and isinstance(change.exception(), NotYet | NodeStopped | None):
                 self._wake()
 

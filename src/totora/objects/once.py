@@ -103,9 +103,8 @@ class Once:
         self._lock: Final = locks.lock(PREFIX + name, ttl_s=ttl_s)
         self._replica: Final = locks.machine
         self._records: Final = records
-        records._values.encode(
-            socket.gethostname()
-        )  # If `records` cannot store text, fail now and not after the job.
+        # If `records` cannot store text, fail now and not after the job.
+        records._values.encode(socket.gethostname())
 
     def __repr__(self) -> str:
         return f"<Once {self.name!r} per {self._per_s} s>"
@@ -131,14 +130,16 @@ class Once:
                 return False
             async with run.held:
                 await _await_job(job(run))
-                if run.held._lease.is_inherited:  # The job continues in the parent.
+                # If the job has forked, only the parent process records its success.
+                if run.held._lease.is_inherited:
                     return False
                 recording = asyncio.ensure_future(self._record(run))
                 await asyncio.shield(recording)
         except LeaseLost:
             if recording is None:
                 raise
-            await recording  # It may still be in time to prevent a second run.
+            # Although the lock is lost, the record of the success may still be in time to prevent a second run.
+            await recording
         except BaseException as error:
             if run is not None:
                 run.held._interrupted(error)
@@ -165,7 +166,8 @@ class Once:
                 _require_finished(
                     job(run), "the job is asynchronous: use `await once.run(job)` instead of `wait`"
                 )
-                if run.held._lease.is_inherited:  # The job continues in the parent.
+                # If the job has forked, only the parent process records its success.
+                if run.held._lease.is_inherited:
                     return False
                 wait_for(self._replica, "once", partial(self._record, run))
                 is_recorded = True
@@ -215,9 +217,12 @@ class Once:
 
     async def _acquire(self, timeout_ns: int) -> Held | None:
         """Wait for the lock. Returns None if another host still has it after the timeout."""
-        if not timeout_ns:  # No answer of the cluster would be in time.
+        # With a timeout of 0, `acquire` would give up before the cluster could answer.
+        if not timeout_ns:
             return await self._lock.try_acquire()
-        try:  # Unlike `suppress`, it runs no code after the lock is acquired.
+        # `try` is used because `suppress` would run code after the lock is acquired, where an interrupt could lose its
+        # handle.
+        try:
             return await self._lock.acquire(timeout_s=timeout_ns / 1e9)
         except NotYet:
             return None

@@ -192,7 +192,8 @@ class Backup:
             for part in parts_of(within, saved):
                 self.fraction_read = within.offset / saved.size_bytes
                 yield part
-                del part  # A large one is freed before the next is read.
+                # A part may be large, so it is freed before the next one is read.
+                del part
         self.fraction_read = None
 
     def checkpoint(self) -> Iterator[bytes]:

@@ -25,7 +25,7 @@ class Line:
         self._keywords[missing.keyword] = {**known, missing.key: value} if missing.key else value
 
     def __str__(self) -> str:
-        # A version of 0 or 1 is the default of its keyword.
+        # Keywords with their default are left out: an empty dictionary, or the version 0 or 1.
         keywords = (
             f"{name}={literal(value)}" for name, value in self._keywords.items() if value not in ({}, 0, 1)
         )

@@ -144,7 +144,7 @@ async def _run_shielded(cleanup: Awaitable[None]) -> None:
 
 
 def _is_ours(error: RaftError) -> bool:
-    """Whether the file cannot be written here, so that no other node helps."""
+    """Whether an error comes from writing the local backup file, so that trying another node would not help."""
     return isinstance(error, ConfigurationError) or (
         isinstance(error, StorageError) and isinstance(error.__cause__, OSError)
     )
@@ -174,7 +174,9 @@ class _Copy:
     async def carry_out(self, needs: int) -> BackupContents:
         try:
             welcome = await self._connection.open(self._timeout_ns)
-            if welcome.rules < Rule.COMPARED_BACKUPS and needs == Agreement.EQUAL:  # It would save in vain.
+            # A node of an earlier release cannot compare its data with that of others, so it is refused before it saves
+            # its state in vain.
+            if welcome.rules < Rule.COMPARED_BACKUPS and needs == Agreement.EQUAL:
                 raise Unconfirmed("it runs an earlier totora", Agreement.UNCOMPARED)
             why = ""
             for _ in range(RESTARTS_MAX):
@@ -197,7 +199,8 @@ class _Copy:
         if started.agreement:
             return started
         is_on_disk = started.starts_at_checkpoint or bool(started.warning)
-        if request.history and started.checkpoint and not is_on_disk:  # Only an answer without it shows that.
+        # An earlier release shows whether its machine is on disk only in the answer to a request without `history`.
+        if request.history and started.checkpoint and not is_on_disk:
             later = await self._ask(BackupStarted, replace(request, request_id=self._next(), history=False))
             is_on_disk = later.starts_at_checkpoint
             started = replace(later, snapshot=started.snapshot, starts_at_checkpoint=False)

@@ -134,7 +134,8 @@ class Frozen:
                 writer.write_batch(batch)
             writer.finish()
         finally:
-            writer.abandon()  # It keeps a finished file.
+            # `abandon` removes the file only if it was not finished.
+            writer.abandon()
 
     def damages(self) -> Generator[StorageError]:
         """Read everything and yield the first damage of each snapshot and segment."""

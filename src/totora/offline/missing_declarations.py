@@ -66,7 +66,9 @@ def find_conflicts(
     upgrade = Upgrade(former, own, version)
     conflicts = list(upgrade.conflicts())
     if objects is not None:
-        with suppress(ConfigurationError):  # The start has reported why this state is of no use.
+        # If the saved state cannot be read, the trial start has already reported why, and the conflicts found so far
+        # are used.
+        with suppress(ConfigurationError):
             conflicts = objects.conflicts(found, former, own, upgrade)
     # A missing `converted` declaration alone does not keep a node from starting.
     if all([each.keyword for each in conflict.missing] == ["converted"] for conflict in conflicts):

@@ -56,7 +56,9 @@ def find_point(source: Path, wanted: Wanted | None) -> Point:
             )
         index, time_ns = first, past.times_ns.get(first, 0)
         for batch in past.batches(first, past.last_index):
-            if batch.first_index == past.first_index and time_ns:  # A snapshot lacks the correction.
+            # The time in a snapshot is that of the leader's clock, so the first batch's correction to UTC is added to
+            # it.
+            if batch.first_index == past.first_index and time_ns:
                 time_ns += batch.utc_ns - batch.leader_time_ns
             if batch.first_index > first and is_after(batch, wanted):
                 break

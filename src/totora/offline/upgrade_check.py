@@ -142,12 +142,14 @@ def check_upgrade(
         try:
             warnings = _run(_try_start(node))
         except ConfigurationError as error:
-            if not isinstance(error, ReplayMismatch):  # A start reports only its first conflict.
+            # A node reports only the first incompatible change when it starts, so look for all of them here.
+            if not isinstance(error, ReplayMismatch):
                 with frozen(RealDisk(str(copy), read_only=True), random.SystemRandom()) as found:
                     if conflicts := find_conflicts(str(source), found, node._codec, checked):
                         raise conflicts from None
             message = str(error).replace(str(copy), str(source))
-            if isinstance(error, ReplayMismatch):  # The log of the copy has skipped indexes.
+            # The error must name the last index of the original data, because the log of the copy has skipped indexes.
+            if isinstance(error, ReplayMismatch):
                 message = message.replace(f"accept_replay={error.index}", f"accept_replay={index}")
                 error.index = index
             error.args = (message,)
@@ -192,7 +194,9 @@ def replayed_copy(
     """
     with temporary_directory("totora-replay-") as folder:
         copy = Path(folder, "data")
-        if index is not None and source.is_dir():  # Only a restore can leave out entries.
+        # A data directory is first turned into a backup, because only a restore can leave out the entries after
+        # `index`.
+        if index is not None and source.is_dir():
             with frozen(RealDisk(str(source), read_only=True), random.SystemRandom()) as found:
                 found.back_up(RealDisk(folder), "backup", index)
             source = Path(folder, "backup")
@@ -265,7 +269,9 @@ def _unchecked(found: Frozen, local: LocalMachine | None, objects: CheckedObject
     entries = [each for each in map(checksum_entry_in, recovered.tail) if each and each.program]
     if local is None or local.program in (LIBRARY_ONLY, entries[-1].program if entries else None):
         return None
-    if not local.is_in_memory:  # Only the start can tell whether its data lacks commands.
+    # Only the start shows whether a machine on disk executes commands again. If it does not, `check_upgrade` drops this
+    # reason.
+    if not local.is_in_memory:
         return _EXECUTED_AGAIN
     if local.takes_snapshots and not local.signature.has_objects and not _restores_exactly(found, local):
         return (
@@ -302,7 +308,8 @@ def _restores_exactly(found: Frozen, local: LocalMachine) -> bool:
     states = found.states()
     try:
         return not states or local.state.restores_exactly(states[max(states)])
-    except Exception:  # The start reports the errors of the state machine.
+    except Exception:
+        # The trial start, which follows this check, reports the errors of the state machine.
         return False
 
 

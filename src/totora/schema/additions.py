@@ -38,7 +38,9 @@ def queues_in(catalog: Catalog) -> list[str]:
 
 
 def addable_objects(catalog: Catalog) -> set[str]:
-    """The objects that a node can keep without their code."""
+    """Return the names of the objects that a release may add without a new version, because a node can store their data
+    without having their code.
+    """
     classes = (name for name, each in catalog.objects.items() if each.is_transactional)
     return {LEASES, *classes}.union(*map(parts_of_queue, queues_in(catalog)))
 
@@ -85,7 +87,8 @@ def with_added_fields(base: Schema, extended: Schema) -> Schema:
     indexes = [pair.former_index for pair in pairs]
     added: dict[int, list[Field]] = {}
     for pair in pairs:
-        # If a class was split, the new fields belong to only some of its values.
+        # If one stored class has become several, its new fields are left out, because they belong to only some of its
+        # values.
         is_split = indexes.count(pair.former_index) > 1
         fields = _new_fields_with_defaults(pair)
         if fields and not is_split:
@@ -94,7 +97,9 @@ def with_added_fields(base: Schema, extended: Schema) -> Schema:
 
 
 def has_other_classes(stored: Schema, now: Schema) -> bool:
-    """Whether a type adds fields to a stored one, or splits, merges, closes or opens its classes."""
+    """Whether a type adds fields to a stored one, splits or merges its classes, or changes whether they refuse unknown
+    fields.
+    """
     comparison = SchemaComparison(stored, now, Use.STATE)
     pairs = comparison.record_pairs
     splits = len({pair.former_index for pair in pairs}) < len(pairs)
@@ -137,7 +142,7 @@ class _CutDefaults(Rewriter):
 
 
 class Additions:
-    """The objects, commands and fields that a catalog has beyond a base catalog, in the version in force.
+    """The objects, commands and fields that one program has beyond a base program, in the version in force.
 
     Attributes are not covered. With the log's catalog as the base, this is what a release adds. In the other direction,
     it is what the release lacks.
@@ -167,7 +172,8 @@ class Additions:
         owner = name.rpartition(".")[0]
         if owner not in self._addable or 0 < command.removed <= self._version:
             return command
-        # A new object is named instead of its commands. The leases come and go with the queues.
+        # For a new object, `names` gets the object and not each command. The object for leases is not listed, because
+        # it is added and removed with the queues.
         if owner not in self._base.objects or owner == LEASES:
             return None
         if command.is_builtin or not command.exists_in(self._version):
@@ -185,7 +191,7 @@ class Additions:
             self.names.add(name)
         if known is None or not known.values:
             return types
-        # A field that stored values may have is no addition.
+        # A field does not count as added if stored values may already have it.
         stored = reduce(with_added_fields, (each.schema for each in (known.values[-1], *known.unlogged)))
         values = (self._cut_values(each, stored, each is types.values[-1]) for each in types.values)
         return replace(types, values=tuple(values))
@@ -195,7 +201,9 @@ class Additions:
 
         `is_compared` is cleared, because only the leader encodes a job, so replicas need not get the same bytes.
         """
-        if values.is_set:  # A release that lacks a field could not tell the members apart.
+        # The members of a set cannot gain a field in this way, because a release that lacks it could not tell them
+        # apart.
+        if values.is_set:
             return values
         schema = self._cut_fields(values.schema, base, self.names if is_current else set(), is_stored=True)
         return replace(values, schema=schema, is_compared=False)
@@ -205,7 +213,8 @@ class Additions:
     ) -> Schema:
         records = list(schema.records)
         for pair in _extended_records(base, schema, is_stored=is_stored):
-            # Several pairs may have this record, so an earlier one may have cut it already.
+            # The record is taken from `records`, because an earlier pair with the same record may have removed fields
+            # from it already.
             record = records[pair.now_index]
             cut = [field for field in _new_fields_with_defaults(pair) if field.since <= self._version]
             removed = dict(pair.former.removed)
@@ -216,5 +225,5 @@ class Additions:
 
 
 def shared_parts(former: Catalog, now: Catalog, version: int) -> tuple[Catalog, Catalog]:
-    """Both catalogs, each without what the other lacks."""
+    """Return the stored types of two programs, each without the objects, commands and fields that only it adds."""
     return Additions(former, now, version).rest, Additions(now, former, version).rest

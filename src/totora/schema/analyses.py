@@ -54,7 +54,7 @@ def once_per_type(analyse: Callable[[Any], R]) -> Callable[[Any], R]:
 
     @wraps(analyse)
     def result_for(hint: Any) -> R:
-        # Some callers ask for each value, so a class gets its key without a call.
+        # A plain class skips the call of `_key_of` for speed, because some callers run this for every value.
         key = id(hint) if issubclass(type(hint), type) else _key_of(hint, [])
         if (kept := table.get(key)) is not None:
             result, parts = kept
@@ -95,7 +95,8 @@ def _key_of(hint: Any, parts: list[Any]) -> Hashable:
     `list[A]` and `A | B` are new objects each time, so their key consists of their parts. All other annotations count
     by identity. `typing` reuses those that it creates, such as `Literal[1]`.
     """
-    if hint is None or hint is ...:  # These exist for ever, and have no weak references.
+    # `None` and `...` are left out of `parts`, because they are never collected and allow no weak references.
+    if hint is None or hint is ...:
         return id(hint)
     origin = get_origin(hint)
     if type(hint) is GenericAlias or origin is Union or origin is UnionType:

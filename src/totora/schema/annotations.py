@@ -97,7 +97,8 @@ def _require_safe(hint: Any, seen: list[Any]) -> None:
     members: list[Member] = []
     try:
         members += members_of(hint)
-    except NameError:  # The value of an alias is evaluated only now, and msgspec reports the name.
+    except NameError:
+        # A type alias is evaluated lazily, and may use a name that is not defined yet. msgspec reports that name later.
         mark_provisional()
     if any(map(_is_fixed_tuple, members)) and any(
         each.is_limited for each in members if each.kind is not tuple

@@ -131,7 +131,8 @@ class ObjectTypes(msgspec.Struct, frozen=True, omit_defaults=True):
         return not any(each.conflict or each.dropped or each.lost or each.rounded for each in comparisons)
 
     def after(self, former: ObjectTypes, *, is_logged: bool = False) -> ObjectTypes:
-        """These types, with what must be remembered of the former ones.
+        """Return the types to store for this object, including what must be remembered of its types in the former
+        program.
 
         The first types of the attributes stay, because they describe snapshots of earlier releases of totora.
         Later snapshots describe themselves.
@@ -210,7 +211,7 @@ class Catalog(msgspec.Struct, frozen=True, omit_defaults=True):
         return completed.continued(self.migrations, in_force).with_removals(removals, in_force)
 
     def objects_in(self, version: int) -> dict[str, ObjectTypes]:
-        """The objects, without those that a later version adds."""
+        """Return the types of the program's objects by name, without the objects that are added after `version`."""
         added = {
             name.rpartition(".")[0] for name, each in self.commands.items() if includes(version, each.since)
         }

@@ -205,7 +205,8 @@ class SchemaComparison:
                 return False
         added = [new for new in members_of(now) if new not in successors]
         if None in successors:
-            # A state may lose a member of a union. Together with a new member, that is another type.
+            # The type of a saved state may lose a member of a union. If it also gains one, it counts as a different
+            # type.
             return self._use is Use.STATE and not added
         return self._use is not Use.ENTRIES or self._may_add_members(former, now, added, path)
 
@@ -276,7 +277,8 @@ class SchemaComparison:
             else:
                 self.conflicts.append(found)
         if not set(former.values) <= set(now.values):
-            return self._use is Use.STATE or bool(lost)  # A lost member is a conflict already.
+            # A removed enum member was reported as a conflict above, so the type is not reported a second time.
+            return self._use is Use.STATE or bool(lost)
         if self._use is Use.ENTRIES and former.values != now.values:
             self.conflicts.append(self._unmarked_constants(former, now, path))
         return True
@@ -314,7 +316,8 @@ class SchemaComparison:
         if self._use in (Use.DECODED, Use.RESTORED):
             self._compare_decoding(former, now, path)
             return
-        # Members with the former program decode the entries of the new one.
+        # For log entries, defaults that the new program omits count too, because members with the former program decode
+        # those entries.
         omits_defaults = former.omits_defaults or (now.omits_defaults and self._use is Use.ENTRIES)
         kept = self._kept.setdefault(former, set())
         gone = list[Field]()
@@ -326,7 +329,8 @@ class SchemaComparison:
                 )
             elif old is not None:
                 gone.append(old)
-        # Schemas of release 0.2.0 have no labels. Their nested records may have the field names of others.
+        # Schemas of totora 0.2.0 have no class names, and their nested records may have the field names of other
+        # records. So those names are not compared.
         if former.label or former.tag is not None or former is self._former.root:
             self._record_conflict(partial(self._compare_names, former, now, path))
         self._compare_unpaired(former, now, gone, path)
@@ -415,7 +419,8 @@ class SchemaComparison:
 
     def _may_be_missing(self, field: Field, omits_defaults: bool) -> bool:
         """Whether stored values of the former type may leave out this field."""
-        # A snapshot is written again as a whole. Other values may be older than the field.
+        # A stored value may be older than the field, and so lack it. That cannot happen in a snapshot, which is written
+        # again as a whole.
         may_be_older = field.since > 1 and self._use is not Use.STATE
         return field.optional and (omits_defaults or field.default is None or may_be_older)
 
@@ -424,14 +429,14 @@ class SchemaComparison:
     ) -> None:
         if former.default:
             self.former_defaults.setdefault(record, set()).add(former)
-        # Schemas of release 0.2.0 have neither labels nor defaults.
+        # Schemas of totora 0.2.0 have neither class names (`label`) nor defaults, so there is nothing to compare.
         if not (record.label and former.optional and now.optional):
             return
         change = f"had the default {format_default(former.default)} and now has {format_default(now.default)}"
         self.defaults[path] = Difference(
             path, change, "write the former one as a constant, because stored values leave this field out"
         )
-        # A snapshot has the defaults of its writer, which the restore fills in.
+        # A snapshot records the defaults of the program that wrote it, and a restore fills those in.
         is_filled_in = self._use is Use.STATE and bool(former.default)
         if may_be_missing and not is_filled_in:
             raise self.defaults[path]
@@ -484,7 +489,8 @@ class SchemaComparison:
         choices = " or ".join(f"@evolved({remedy})" for remedy in remedies)
         remedy = f"write {choices} above {now.label}" if choices else None
         found = Difference(_joined(path, field), "was removed", remedy, *missing[:1])
-        # Any new field without a mark may be this one under another name, whatever its type.
+        # The data is not dropped if there is a new field without `added=`, which may be this field under another name,
+        # whatever its type.
         if self._use is not Use.STATE or unmarked:
             raise found
         self.dropped.setdefault(former, {})[field.name] = found

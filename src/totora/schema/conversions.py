@@ -95,7 +95,8 @@ def _pairs(one: Any, other: Any) -> Iterable[tuple[Any, Any]]:
     if isinstance(one, _COLLECTIONS) and isinstance(other, list | tuple):
         return zip(one, other, strict=False)
     if isinstance(one, _COLLECTIONS) and isinstance(other, set | frozenset):
-        # The order is lost, so only a class that has disappeared can be found.
+        # The items of a set cannot be paired by position, so only those whose class is missing from the copy are
+        # returned.
         kinds = set(map(type, other))
         return zip((item for item in one if type(item) not in kinds), other, strict=False)
     if isinstance(one, dict) and isinstance(other, dict) and len(one) == len(other):

@@ -15,7 +15,7 @@ from ..types import Number
 from .schema import Compound, Kind, Schema
 
 VERSIONS_MAX: Final = 2
-"""The number of versions whose marks have a digest of their own: the latest ones. A handshake has no room for more."""
+"""How many of the latest versions have their own digest of declarations. A handshake has no room for more."""
 
 _DIGEST_BYTES: Final = 4
 
@@ -70,7 +70,7 @@ class Declarations(msgspec.Struct, frozen=True, array_like=True):
 
 
 def facts_of(schema: Schema, place: tuple[str, ...]) -> Iterator[Fact]:
-    """The encoding, the names and the marks of a stored type.
+    """Yield what a stored type declares: its encoding, its names, and the versions in which its parts change.
 
     Defaults do not count, because a process may compute them.
     """

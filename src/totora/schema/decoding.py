@@ -48,12 +48,14 @@ def reader_of(hint: Any) -> Callable[[Any], Any]:
     find = msgspec.msgpack.Decoder(fields, dec_hook=_custom).decode
 
     def read(data: Any) -> Any:
-        try:  # `map` would end silently if the code of a model raised StopIteration.
+        try:
+            # Comprehensions are used, because `map` would end silently if the code of a model raised StopIteration.
             if origin is dict:
                 return {key: build(each) for key, each in find(data).items()}
             return build(find(data)) if model is hint else [build(each) for each in find(data)]
         except (TypeError, ValueError):
-            pass  # The usual way gives the text of the error, which replicas may compare.
+            # The ordinary decoder below raises the error again with its usual text, which replicas may compare.
+            pass
         return decode(data)
 
     return read
@@ -127,11 +129,13 @@ def _mark(model: Any) -> Any:
     Raises ValueError if a value in a field with `Any` would arrive changed.
     """
     kind, data = model.__class__, field_values(model)
-    if not is_model(kind):  # It is a date or time of freezegun.
+    # Apart from models, `field_values` accepts only the dates and times of freezegun, which need no check.
+    if not is_model(kind):
         return data
     for name, decode in _untyped_fields(kind).items():
         value, copy = vars(model)[name], decode(encode(data[name]))
-        if copy != value and repr(copy) != repr(value):  # NaN does not equal itself.
+        # The values are also compared by their `repr`, because NaN does not equal itself.
+        if copy != value and repr(copy) != repr(value):
             raise ValueError(
                 f"`{kind.__name__}.{name}` would arrive changed, because `Any` keeps only the types of JSON: "
                 "name the type in the annotation, or convert the value with pydantic_core.to_jsonable_python"
@@ -188,8 +192,11 @@ def _others_decoder(union: ModelUnion, hook: _Hook) -> Callable[[bytes], Any]:
 def _restore(model: Any, data: Any, hook: _Hook) -> Any:
     decoder, build = _fields_decoder(model, hook)
     try:
-        found = decoder.decode(_ENCODE(data))  # msgspec has decoded them without their types.
-    except msgspec.ValidationError as error:  # msgspec adds the outer path only to other errors.
+        # msgspec has decoded the model's fields without their types, so they are encoded and decoded again with them.
+        found = decoder.decode(_ENCODE(data))
+    except msgspec.ValidationError as error:
+        # The error becomes a ValueError, because msgspec does not add the path of the enclosing value to a
+        # ValidationError.
         raise ValueError(str(error).replace(" - at `$", f" in `{model.__name__}")) from None
     return build(found)
 
@@ -218,6 +225,8 @@ def _default(model: Any, name: str) -> Any:
         raise ValueError(f"Object missing required field `{name}`")
     default = field.default_factory() if field.default_factory else field.get_default()
     if field.validate_default or model.model_config.get("validate_default"):
-        with suppress(TypeError, ValueError):  # Only a validator of the user may be able to convert it.
+        # The default stays as it is if it does not fit the field's type, since it may need a validator of the user to
+        # convert it.
+        with suppress(TypeError, ValueError):
             return _fields_decoder(model, _custom)[0].decode(encode({name: as_text(default)}))[name]
     return default

@@ -44,7 +44,8 @@ def is_constant(factory: Any) -> bool:
     """Whether a factory always returns the same value. Others are never called, because they may have side effects."""
     if factory is msgspec.NODEFAULT or getattr(factory, "__origin__", factory) in _EMPTY:
         return True
-    if isinstance(factory, FunctionType):  # Such as `lambda: ["read"]`, which refers to nothing else.
+    # A function counts as constant if it uses no names or variables, as in `lambda: ["read"]`.
+    if isinstance(factory, FunctionType):
         code = factory.__code__
         is_nested = any(isinstance(each, type(code)) for each in code.co_consts)
         return not (code.co_names or code.co_freevars or code.co_varnames or is_nested)

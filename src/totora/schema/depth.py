@@ -36,8 +36,10 @@ _OTHER_BYTES: Final = bytes(byte for byte in range(256) if byte not in _CONTAINE
 _COUNT_BYTES: Final = {0xDC: 2, 0xDD: 4, 0xDE: 2, 0xDF: 4}
 _LENGTH_BYTES: Final = {0xC4: 1, 0xC5: 2, 0xC6: 4, 0xC7: 1, 0xC8: 2, 0xC9: 4, 0xD9: 1, 0xDA: 2, 0xDB: 4}
 _FIXED_BYTES: Final = (
-    {0xA0 + length: length for length in range(32)}  # short texts
-    | {0xC7: 1, 0xC8: 1, 0xC9: 1}  # the type of an extension
+    # The first byte of a short string contains its length.
+    {0xA0 + length: length for length in range(32)}
+    # An extension of variable length has one byte for its type.
+    | {0xC7: 1, 0xC8: 1, 0xC9: 1}
     | dict(zip(range(0xCA, 0xD9), (4, 8, 1, 2, 4, 8, 1, 2, 4, 8, 2, 3, 5, 9, 17), strict=True))
 )
 """The size of the fixed part of a MessagePack item after its first byte, by that byte.
@@ -66,9 +68,9 @@ def _exceeds(data: bytes, depth_max: int) -> bool:
         left = depth_max - level
         if value[0] not in _CONTAINERS or (left and _has_only_floats(value)):
             continue
-        if (
-            len(value.translate(None, _OTHER_BYTES)) <= left
-        ):  # Each level needs a byte that begins an array or a map.
+        # Each level of nesting needs a byte that begins an array or a map, so a value with few such bytes cannot be too
+        # deep.
+        if len(value.translate(None, _OTHER_BYTES)) <= left:
             continue
         items = _items_of(value) if level < min(_SPLIT_LEVELS, depth_max) else None
         if items is None:
@@ -112,7 +114,8 @@ def _header(data: bytes, position: int) -> tuple[int, int]:
 
 def _scan(data: bytes, depth_max: int) -> bool:
     """Whether an encoded value has more than `depth_max` levels, found in one pass over all items without recursion."""
-    outer: list[int] = []  # For each open container: the items that follow it in its parent.
+    # For each array or map that the scan is inside of, `outer` has the number of items that follow it in its parent.
+    outer: list[int] = []
     position, remaining = 0, 1
     while position < len(data):
         first = data[position]

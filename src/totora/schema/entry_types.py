@@ -194,7 +194,8 @@ class EntryTypes:
         named = first if len(first) <= COMMANDS_NAMED_MAX else []
         short = b"".join(digest[:SHORT_BYTES] for digest in named)
         forms = encode_forms(self.values)
-        # The frame of a handshake has no more room, so migrations get what the commands and values leave.
+        # A handshake has a limited size, so the digests of migrations get only the bytes that commands and values leave
+        # unused.
         free_bytes = COMMANDS_NAMED_MAX * SHORT_BYTES + FORMS_BYTES_MAX - len(short) - len(forms)
         migrations = digests_of(self.catalog.migrations, self.baseline, free_bytes)
         return CommandDigests(_joined(first), _joined(latest), short, forms, *self._recent(), migrations)
@@ -223,7 +224,7 @@ class EntryTypes:
         return added
 
     def values_at(self, version: int) -> dict[str, Form]:
-        """`values`, without the objects that a later version adds."""
+        """Return the encoded form of each object's values, without the objects that are added after `version`."""
         return {name: form for name, form in self.values.items() if self._added.get(name, 1) <= version}
 
     def first_difference(self, other: CommandDigests, first: int, last: int) -> int:
@@ -302,7 +303,8 @@ class EntryTypes:
         """
         own = self.summary
         if own is not None and own.versions and other.versions:
-            # A node that is far behind has a version in force that the digests, or the programs, no longer have.
+            # A node that lags far behind may have a version in force that is older than the digests reach. Then the
+            # oldest version that both still describe is compared.
             version = max(in_force, own.versions[-1], other.versions[-1])
             if own.differs_at(other, version) is False:
                 return None
@@ -325,7 +327,8 @@ class EntryTypes:
             differ_later = same_version and own.latest != other.latest
             return ", though both say that they are of the same version" if differ_later else None
         if not own.short or not other.short:
-            return ""  # The handshake has too many commands to name one.
+            # The differing command cannot be named, because a program with very many commands sends no digest for each.
+            return ""
         return self._differing_command(other)
 
     def _differing_command(self, other: CommandDigests) -> str:
@@ -404,7 +407,7 @@ class EntryTypes:
             return None
         text, _, path = problem.partition(" - at `$")
         if (position := _POSITION.match(path)) is not None and (number := int(position[1])) > 0:
-            # The tag is at position 0.
+            # A call is an array that begins with the command's tag, so position 1 is its first argument.
             text = f"`{record.fields[number - 1].attribute}{position[2]}`: {text}"
         return f"{tag}: {text}"
 

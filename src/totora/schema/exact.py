@@ -40,7 +40,7 @@ Any other class raises KeyError, which ends the whole test.
 """
 
 _Measured: TypeAlias = frozenset[type]
-"""The classes whose lengths are added to the size."""
+"""The classes, such as `str`, whose values add their `len` to the estimate of an encoded size."""
 
 _FEW_PAIRS: Final = 6
 """Up to this size, one loop over a dictionary is faster than a `map` for each class and each length."""
@@ -168,7 +168,7 @@ def _accepted(info: mi.Type, inner: Callable[[mi.Type], _Classes], measured: _Me
 
 
 def _members(kind: Any) -> dict[int, Any]:
-    """The members that decode to themselves, by their `id`.
+    """Return the members of an enum that are encoded and decoded to themselves, by their `id`.
 
     An enum can redefine its values, its lookup and its `==`.
     """

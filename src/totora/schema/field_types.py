@@ -24,7 +24,9 @@ class StandIn(type):
     hint: Any
 
     def __instancecheck__(cls, value: object) -> bool:
-        return True  # msgspec checks what the hook returns.
+        # Every value passes, because msgspec checks with `isinstance` that the result of a `dec_hook` has this stand-in
+        # type.
+        return True
 
     def __repr__(cls) -> str:
         return repr(cls.hint)
@@ -90,7 +92,9 @@ def _enum_value(hint: Any) -> Any:
     if not isinstance(hint, EnumType):
         return hint
     kind: Any = hint
-    if not issubclass(hint, str | int):  # A default stays a member, which would not equal its value.
+    # Despite `use_enum_values`, pydantic leaves a default as an enum member. Only the members of a str or int enum
+    # equal their values.
+    if not issubclass(hint, str | int):
         raise TypeError(f"make {kind.__name__} a StrEnum or an IntEnum, or remove use_enum_values")
     return Scalar(kind.__name__, (), {"hint": kind, "parse": lambda value: kind(value).value})
 

@@ -283,7 +283,8 @@ def is_read_alike(schema: Schema, kind: Kind, one: bytes, other: bytes) -> bool:
         return False
     header = one[: ARRAYS.get(one[0]) or MAPS[one[0]]]
     if isinstance(member, Compound) and not other.startswith(header):
-        return False  # It has another length, and splitting it may take long.
+        # Collections with different headers have different lengths, so the slow comparison of their items is skipped.
+        return False
     kinds = [each.kind for each in member.fields] if isinstance(member, Record) else member.of
     first, second = (_parts_read(schema, member, each) for each in (one, other))
     return len(first) == len(second) and all(
@@ -366,7 +367,7 @@ def _is_same_class(one: Record, other: Record) -> bool:
 
 
 def pairs_of(own: Record, other: Record) -> list[tuple[Field, Field | None]]:
-    """Each field of a record, with the one that reads it in the other."""
+    """Pair each field of the record `own` with the field of `other` that decodes it, or with None if there is none."""
     if own.in_order:
         by_position = dict(enumerate(other.fields))
         return [(field, by_position.get(position)) for position, field in enumerate(own.fields)]
@@ -423,7 +424,8 @@ def _accepts(kind: Kind, data: bytes, source: Kind) -> bool:
         with suppress(ValueError):
             value = _DECODE(data)
             if scalar.kind in _SCALARS:
-                if _decoder_of(scalar).decode(data) == value or type(value) is not int:  # A float may round.
+                # An integer must decode to an equal value, because a large one is rounded when it is read as a float.
+                if _decoder_of(scalar).decode(data) == value or type(value) is not int:
                     return True
             elif scalar.kind == "values":
                 if _is_one_of(scalar, value):

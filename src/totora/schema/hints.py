@@ -45,7 +45,8 @@ def custom_types(hint: Any) -> list[type]:
     It accepts any class as a type, and fails only when it encodes or decodes a value. An invalid annotation, which
     msgspec refuses itself, contains none.
     """
-    if not _has_custom_types(hint):  # This answer can be cached, unlike a list of classes.
+    # `_has_custom_types` is asked first, because its answer can be cached, unlike a list of classes.
+    if not _has_custom_types(hint):
         return []
     return list(dict.fromkeys(info.cls for info in types_in(hint) if isinstance(info, mi.CustomType)))
 

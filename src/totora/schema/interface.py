@@ -110,7 +110,8 @@ class CallMatch:
         self.lacked: set[tuple[str, str]] = set()
         self.dropped: set[tuple[str, str]] = set()
         try:
-            # Without a description, only too many arguments can be found.
+            # If the caller has not described its call, the node's own types stand in for it. That detects only surplus
+            # arguments.
             if own.arguments != ANY and (theirs is None or theirs.arguments != own.arguments):
                 self._match_arguments((theirs or own).arguments, own, in_force, purpose)
             if theirs is not None and theirs.result not in (own.result, ANY):

@@ -69,7 +69,8 @@ def _parts(place: Place, given: Any, written: Any) -> Iterator[_Part]:
 def _parts_of_records(record: Record, given: Any, written: Any) -> Iterator[_Part]:
     written_fields = record.by_name(written)
     for name, inner in record.by_name(given).items():
-        if name not in record.places:  # The tag, or the list of unset fields.
+        # A key that is no field holds the record's tag or the list of its unset fields, and is not compared.
+        if name not in record.places:
             continue
         if name not in written_fields:
             raise _changed(written)
@@ -95,7 +96,8 @@ def _parts_of_maps(place: Place, given: list[Any], written: Any) -> Iterator[_Pa
         raise ValueError(f"{_changed(written)}, and no equal keys")
     positions = {_canonical(place.of_keys, key): position for position, (key, _) in enumerate(pairs)}
     matches = [positions.pop(_canonical(place.of_keys, key), None) for key, _ in given]
-    # The other keys were changed, or have computed fields. Decoding keeps their order.
+    # Keys without a match were changed by decoding, or have computed fields. They are paired by their order, which
+    # decoding keeps.
     others = iter(sorted(set(range(len(pairs))).difference(matches)))
     for (key, value), position in zip(given, matches, strict=True):
         written_key, written_value = pairs[next(others) if position is None else position]
@@ -114,7 +116,7 @@ class _Members:
 
     def require_same(self, given: list[Any]) -> None:
         """Check that the given members are the written ones. They may be given in any order, and more than once."""
-        # Several members may have the same candidates, which are counted once.
+        # Several given members may match the same list of written members. Each such list is read only once.
         groups = {id(positions): positions for positions in map(self._positions_of, given)}
         found = {position for positions in groups.values() for position in positions}
         if len(found) != len(self._written):
@@ -123,9 +125,11 @@ class _Members:
     def _positions_of(self, member: Any) -> list[int]:
         if positions := self._candidates(member, _NO_FIELDS):
             return positions
-        # Decoding may have computed the fields that are left out, in place of their defaults.
+        # Search again without the fields that the member leaves out, because decoding may have computed other values
+        # than their defaults.
         positions = self._candidates(member, frozenset(_left_out(self._place, member)))
-        # The lookup has ignored such a field in all records within the member, also in those that have it.
+        # Each candidate is compared in full, because that search has also ignored those fields in nested records that
+        # do give them.
         for position in positions[:_SEARCHES_MAX]:
             with suppress(ValueError, Invalid):
                 require_same(self._place, member, self._written[position])
@@ -172,7 +176,8 @@ def _canonical_scalar(place: Place, data: Any) -> Hashable:
     if type(value) is int and mi.FloatType in place.kinds and mi.IntType not in place.kinds:
         value = float(value)
     if place.parse_text is not None:
-        with suppress(ValueError):  # It belongs to another member of the union.
+        # A value that the parser refuses belongs to another member of the union, and stays as it is.
+        with suppress(ValueError):
             value = place.parse_text(value)
     is_nan = value.is_nan() if isinstance(value, Decimal) else value != value
     scalar: Hashable = ("NaN", str(value)) if is_nan else value

@@ -83,7 +83,8 @@ def dump(data: Any, encode: Callable[[Any], bytes] = msgspec.json.encode) -> byt
         return encode(data)
     except ValueError:
         if isinstance(data, str):
-            return json.dumps(data).encode()  # This escapes a lone surrogate.
+            # Unlike msgspec, `json.dumps` accepts a lone surrogate, and escapes it.
+            return json.dumps(data).encode()
         if isinstance(data, int):
             return encode({"$int": hex(data)})
         if isinstance(data, dict):
@@ -120,7 +121,10 @@ def write_untyped(value: Any) -> Any:
 
 
 def read_marked(mark: str, data: Any) -> Any:
-    """The value of an object whose only key is one of the `MARKS`. Raises ValueError."""
+    """Decode a JSON object that stands for a value which JSON lacks, such as `{"$float": "NaN"}`.
+
+    `mark` is the object's only key, and `data` is its value. Raises ValueError.
+    """
     with suppress(ValueError):
         match mark, data:
             case "$float", str() if data in _NOT_FINITE:

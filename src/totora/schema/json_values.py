@@ -125,7 +125,8 @@ def _checked(convert: _Convert, data: Any) -> Any:
         raise ValueError("it is nested too deeply") from None
     except (MemoryError, ValueError):
         raise
-    except Exception as error:  # `__post_init__` may raise anything.
+    except Exception as error:
+        # Decoding runs the user's `__post_init__`, which may raise any error.
         raise ValueError(f"{type(error).__name__}: {error}") from error
 
 

@@ -77,7 +77,8 @@ def check_zone(value: Any, path: str) -> None:
     """
     try:
         offset = value.tzinfo.utcoffset(None)
-    except Exception:  # A user's class may not accept None.
+    except Exception:
+        # A user's subclass of `tzinfo` may not accept None in place of a datetime.
         offset = None
     if hasattr(value, "astimezone"):
         if offset is None or offset:
@@ -85,7 +86,8 @@ def check_zone(value: Any, path: str) -> None:
                 f"{_quoted(path)}is in time zone {value.tzinfo}, and would arrive in UTC: pass it with "
                 ".astimezone(datetime.UTC)"
             )
-    elif offset is None:  # A fixed offset is not lost.
+    elif offset is None:
+        # Encoding keeps the fixed offset of a `time`, so only a zone without one is refused.
         raise ValueError(
             f"{_quoted(path)}is in time zone {value.tzinfo}, and would arrive without it: pass a time without a zone"
         )

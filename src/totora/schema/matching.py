@@ -48,7 +48,7 @@ class Purpose(enum.Enum):
     """What the values are. This decides which of the writer's fields the reader may lack."""
 
     CALL = enum.auto()
-    """The values are the arguments of a call, so the reader may lack no field that was added without a mark.
+    """The values are the arguments of a call, so the reader must have each field that was added without a version.
 
     Even a default may mean something that the reader's code does not do.
     """
@@ -75,12 +75,12 @@ class InForce(NamedTuple):
         return {name for each in records for name, since in each.removed if since <= self.version}
 
     def stored(self, name: str, *records: Record) -> list[Field]:
-        """The stored fields with this name in the classes of these records."""
+        """Return the fields called `name` that the cluster's rows store for the classes of these records."""
         labels = {each.label for each in records}
         return [field for label, field in self.fields if field.name == name and label in labels]
 
     def may_store(self, field: Field, *records: Record) -> bool:
-        """Whether rows may have a value in this marked field of these records.
+        """Whether the cluster's rows may have a value for a field that was added to these records with a version.
 
         If its version is in force, an earlier leader may have stored one in entries that are not applied here yet.
         """
@@ -144,7 +144,8 @@ class Matching(Fitting):
         found = [by_name.get(field.name) for field in other.fields]
         if not own.in_order or None not in found:
             return found
-        # Both releases may have renamed a field, while only one declares that.
+        # The remaining fields are matched by their attribute names, because both releases may have renamed a field
+        # while only one declares that.
         rest = {field.attribute: field for field in own.fields if field.attribute and field not in found}
         return [each or rest.get(field.attribute) for each, field in zip(found, other.fields, strict=True)]
 
@@ -164,7 +165,7 @@ class Matching(Fitting):
             (self.conflicts if is_certain or writer == "None" else self.risks).append(text)
 
     def _reads(self, writer: Kind, reader: Kind, name: str) -> bool:
-        """Whether this member of a union is the one for the values of the writer's member.
+        """Whether the union member `reader` is the one that decodes the values of the union member `writer`.
 
         If so, compare their parts.
         """
@@ -286,7 +287,8 @@ class Matching(Fitting):
                         )
                 elif not self._may_ignore(own, other, field, value):
                     raise Mismatch(_only_one_has(own, field))
-            for name in values.keys() - removed:  # The writer has not described itself.
+            # The value has fields beyond the writer's schema if the writer has sent no description of its own types.
+            for name in values.keys() - removed:
                 raise Mismatch(_only_one_has(own, Field(name, "any")))
         return found
 
@@ -326,7 +328,10 @@ def reads(writer: bytes, reader: bytes, value: bytes) -> bool:
 
 
 def _would_compute(writer: Record, written: Field, read: Field) -> bool:
-    """Whether the reader would invent a field that a value lacks. Parameters and omitted defaults have no factories."""
+    """Whether the reader would fill a missing field from a default factory, and so invent a value.
+
+    The parameters of calls, and the defaults that the writer omits, have no such factories.
+    """
     is_omitted = writer.omits_defaults and written.default == COMPUTED
     return read.default == COMPUTED and not (is_omitted or writer.is_call)
 

@@ -170,7 +170,8 @@ class MigrationHistory(msgspec.Struct, frozen=True):
         kept: list[Migration] = []
         for each in self.migrations:
             if _is_discarded(each.removed, in_force):
-                # A restore may return to before the removal. An object that is added again does not inherit these.
+                # The migrations of a removed object are kept, because a restore may return to before the removal. An
+                # object that is added again does not inherit them.
                 kept.append(each)
             elif each.owner in removals:
                 kept.append(replace(each, removed=removals[each.owner]))
@@ -246,8 +247,10 @@ class MigrationHistory(msgspec.Struct, frozen=True):
 
     def _has_groups(self, digests: MigrationDigests, unknown_until: int, in_force: int) -> bool:
         if in_force < digests.first_version:
-            return True  # The first groups may include pending migrations.
-        # The first groups may also include migrations from before this history began.
+            # The peer's first groups combine all versions up to `first_version`. They cannot be compared yet, because
+            # they may include pending migrations.
+            return True
+        # The peer's first groups are skipped if they may include migrations from before this history began.
         after = max(unknown_until, digests.first_version) if unknown_until else digests.baseline
         theirs = sum(
             each.total

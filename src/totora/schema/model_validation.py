@@ -92,7 +92,7 @@ def _has_unset_default(value: Any, name: str) -> bool:
 
 def _validated(model: Any, inputs: dict[str, Any], as_dictionaries: bool) -> Any:
     """The model that pydantic makes of these values of its fields. Raises ValueError, also if it has ignored one."""
-    # A validator may change its input in place, which would hide the difference.
+    # The inputs are copied, because a validator may change them in place, which would hide that it has changed a value.
     data, options = _arguments(model, copied(inputs), as_dictionaries)
     try:
         result = (
@@ -174,7 +174,8 @@ def _input_paths(model: Any, given: Collection[str]) -> dict[str, _Path]:
     """Where to put the value of each given field. Raises _Overlap if the model would read one for another field too."""
     paths = {name: _lookups(model, name)[0] for name in given}
     for name in model.model_fields:
-        # A field that has a value at its first place looks no further.
+        # pydantic finds a given field under its first alias. For a missing field it tries all aliases, so each of them
+        # may overlap.
         lookups = [paths[name]] if name in paths else _lookups(model, name)
         others = [path for other, path in paths.items() if other != name]
         if any(one[: len(other)] == other[: len(one)] for one, other in product(lookups, others)):

@@ -58,7 +58,8 @@ def _can_restore() -> bool:
 def model_hints(model: Any) -> dict[str, Any]:
     """The type of each field of a model. Raises TypeError if the fields do not describe all of its data."""
     name, version = model.__name__, sys.modules["pydantic"].VERSION
-    if pydantic_version() < (2, 6):  # A restored model might not equal the original.
+    # Before pydantic 2.6, a restored model might not equal the original.
+    if pydantic_version() < (2, 6):
         raise TypeError(f"{name} needs pydantic 2.6 or newer, not {version}")
     if not _can_restore():
         raise TypeError(
@@ -74,11 +75,12 @@ def model_hints(model: Any) -> dict[str, Any]:
         raise TypeError(f"{name}.{min(private)} is a private attribute: make it a field with exclude=True")
     if model.model_config.get("extra") == "allow":
         raise TypeError(f"{name} has extra='allow': remove it, and add a field `extra: dict[str, JsonValue]`")
-    if model.model_config.get("table"):  # Its instances need the state that SQLAlchemy adds.
+    # The instances of a SQLModel table need state that SQLAlchemy adds, and that is not stored with their fields.
+    if model.model_config.get("table"):
         raise TypeError(f"{name} is a table of SQLModel: use a model without table=True")
     hints, use_enum_values = {}, model.model_config.get("use_enum_values", False)
     for field, info in model.model_fields.items():
-        # pydantic accepts `note: str = None`.
+        # A field whose default is None must allow None, because pydantic accepts `note: str = None`.
         hint = union_of(info.annotation, None) if info.default is None else info.annotation
         try:
             hints[field] = field_type(hint, use_enum_values=use_enum_values)
@@ -105,7 +107,8 @@ def field_values(value: Any) -> Any:
     if not is_model(kind):
         if (time := real_time(value)) is not None:
             return time
-        msgspec.msgpack.encode(value)  # Raises the usual error, whose text replicas may compare.
+        # This call raises msgspec's usual error for an unsupported type, whose text replicas may compare.
+        msgspec.msgpack.encode(value)
     names, texts, values = model_hints(kind), _text_fields(kind), vars(value)
     if value.model_extra:
         raise TypeError(f"{kind.__name__} has the extra field {min(value.model_extra)!r}")

@@ -15,7 +15,7 @@ New = TypeVar("New")
 def probable_renames(
     gone: Sequence[Gone], new: Iterable[New], *tests: Callable[[Gone, New], bool]
 ) -> dict[Gone, New]:
-    """Pair what is gone with what is new. Each is in at most one pair.
+    """Pair removed fields or attributes with the new ones that they probably became. Each is in at most one pair.
 
     tests: whether two are alike, the strictest test first. So a vague match never takes the partner of an exact one.
     """

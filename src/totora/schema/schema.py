@@ -209,7 +209,9 @@ class Schema(msgspec.Struct, frozen=True, omit_defaults=True, dict=True):
         return replace(kind, of=tuple(of))
 
     def with_fields(self, fields: Mapping[int, Sequence[Field]], source: Schema) -> Schema:
-        """This type, in which the records with these indexes also have fields of another one."""
+        """Return this schema with fields of the schema `source` appended. `fields` has them by the index of their
+        record.
+        """
         records = list(self.records)
         shift = len(self.records).__add__
         for index, added in fields.items():
@@ -313,7 +315,9 @@ def _merged(root: Kind, records: Sequence[Record]) -> Schema:
 
 
 def _reachable(root: Kind, records: Sequence[Record], groups: Sequence[int]) -> Schema:
-    """The schema with the records that `root` contains, one of each group."""
+    """Return a schema with only the records that `root` contains. Records with the same number in
+    `groups` are merged.
+    """
     numbers: dict[int, int] = {}
     kept: list[int] = []
 

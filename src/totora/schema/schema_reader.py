@@ -132,7 +132,7 @@ class _Reader:
                 raise TypeError(model_problem(info.cls) or f"it contains {info.cls!r}")
             case _:
                 limits = _limits(info)
-        # Keys belong to a dict, or to the frozendict of later Python versions.
+        # Any type with a `key_type` counts as a dict, which includes the frozendict of later Python versions.
         if collection := "dict" if hasattr(info, "key_type") else _COLLECTIONS.get(type(info)):
             return Compound(collection, tuple(map(self.read, children(info))), limits)
         name = _SIMPLE.get(type(info))
@@ -167,7 +167,7 @@ class _Reader:
         return Field(name, self.read(info.type), not info.required, info.name, default_of(info), since, key)
 
     def _union(self, info: mi.UnionType) -> Kind:
-        """The members, sorted by `_rank`.
+        """Describe a union, with its members sorted by `_rank`.
 
         The order is unique, because msgspec does not allow members with the same encoding.
         """
@@ -182,7 +182,7 @@ class _Reader:
 
 
 def _layout(info: RecordInfo) -> Record:
-    """A record without its fields."""
+    """Describe how a record is encoded, without its fields, which the caller adds."""
     if isinstance(info, mi.StructType):
         return Record(
             in_order=info.array_like,
@@ -255,5 +255,5 @@ def _number(value: object) -> object:
 
 
 def _values(values: Iterable[object]) -> Compound:
-    """The values, sorted, because their order in the program does not matter."""
+    """Describe a fixed set of values, as in a `Literal`. They are sorted, because their order does not matter."""
     return Compound("values", values=tuple(sorted({_ENCODE(value).decode() for value in values})))

@@ -43,7 +43,8 @@ def encode_small(value: object) -> bytes:
     Raises BufferError beyond SMALL_BYTES_MAX, and the errors of msgspec.
     """
     buffer = bytearray(SMALL_BYTES_MAX)
-    view = memoryview(buffer)  # Python refuses to enlarge a buffer while it has a view.
+    # The view enforces the size limit, because Python raises BufferError instead of enlarging a buffer that has a view.
+    view = memoryview(buffer)
     _ENCODE_INTO(value, buffer)
     del view
     return bytes(buffer)

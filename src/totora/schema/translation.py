@@ -30,7 +30,7 @@ _DECODE: Final = msgspec.msgpack.Decoder().decode
 _ITEMS: Final = msgspec.msgpack.Decoder(list[msgspec.Raw]).decode
 _FIELDS: Final = msgspec.msgpack.Decoder(dict[str, msgspec.Raw]).decode
 
-# The first bytes of arrays and maps in MessagePack, with the size of each header.
+# These tables give the size of the header of a MessagePack array or map, by its first byte.
 ARRAYS: Final = dict.fromkeys(range(0x90, 0xA0), 1) | {0xDC: 3, 0xDD: 5}
 MAPS: Final = dict.fromkeys(range(0x80, 0x90), 1) | {0xDE: 3, 0xDF: 5}
 
@@ -148,7 +148,7 @@ def array_of(items: Iterable[bytes]) -> bytes:
 
 
 class _Translation(Rewriter):
-    """Selects renamed fields, and what later versions than `version` have added."""
+    """The base of the rewriters for types with renamed fields, or with parts that were added after `version`."""
 
     def __init__(self, schema: Schema, version: int = PROGRAM_VERSION_MAX) -> None:
         self._version = version
@@ -286,7 +286,10 @@ class WithoutRemovedFields(Rewriter):
 
 
 def is_default(field: Field, value: bytes) -> bool:
-    """Whether a value may be left out. 0, 0.0 and False are equal, but some types tell them apart."""
+    """Whether an encoded value is the default of its field, so that it may be left out.
+
+    Bytes are compared where possible, because 0, 0.0 and False are equal in Python, but some types tell them apart.
+    """
     if field.default and value[0] in ARRAYS and field.default[0] in ARRAYS and _has_set(field.kind):
         return set(map(bytes, _ITEMS(value))) == set(map(bytes, _ITEMS(field.default)))
     is_reordered = value[0] in MAPS and len(value) == len(field.default or b"")

@@ -82,7 +82,8 @@ class Upgrade:
                 yield from self._values(name, types.values, self._now.objects[name].values)
 
     def removal_conflicts(self, names: Container[str]) -> Iterator[Conflict]:
-        """Yield all conflicts between catalogs that lack the commands of ready-made objects.
+        """Yield all conflicts between two programs whose descriptions (`Catalog`) omit the commands of ready-made
+        objects.
 
         names: the objects that the new program must still have.
         """
@@ -104,7 +105,8 @@ class Upgrade:
                 yield from self._arguments(name)
         for name, types in self._former.objects.items():
             values = self._now.objects.get(name, types).values
-            history = *types.values[:-1], *values  # This shows which fields stored values may lack.
+            # The earlier value types are included, because they show which fields stored values may lack.
+            history = *types.values[:-1], *values
             if any(any(self._values(name, each, types.values)) for each in (values, history)):
                 yield from self._values(name, types.values, values)
 
@@ -121,7 +123,7 @@ class Upgrade:
         return not any(self._values(former, stored, self._now.objects[now].values))
 
     def _is_in_force(self, catalog: Catalog, name: str) -> bool:
-        """Whether a catalog has this command, and the version that added it is in force."""
+        """Whether the program that `catalog` describes has this command, and the version that added it is in force."""
         return name in catalog.commands and includes(self._version, catalog.commands[name].since)
 
     def _digest(self, command: Command) -> bytes:
@@ -219,9 +221,11 @@ class Upgrade:
     def _new(self, name: str) -> Iterator[Conflict]:
         command = self._now.commands[name]
         if 0 < command.removed <= self._former.baseline:
-            return  # The former program had deleted it, and this one goes back to before that.
+            # The command is not new: the former program had deleted it, and this program is a rollback to before that.
+            return
         if command.is_builtin and library_of(command.since):
-            # The command comes with a feature level, which a restore may require of the data of an earlier release.
+            # A built-in command needs no declaration by the user. It comes with a feature level, which a restore may
+            # require of the data of an earlier release.
             return
         owner = name.rpartition(".")[0]
         had_owner = any(self._is_in_force(self._former, each) for each in _commands_of(self._former, owner))
@@ -245,7 +249,8 @@ class Upgrade:
 
     def _new_command(self, name: str) -> Conflict:
         remedy = f"mark it with @command(since={self.next_version})"
-        if name == "SqlDatabase.transact_sql":  # The user cannot mark an inherited command.
+        # The user cannot put `since=` on this inherited command, so it goes into the header of the class.
+        if name == "SqlDatabase.transact_sql":
             remedy = f"derive your class from (SqlDatabase, since={self.next_version})"
         return Conflict(
             f"{name or 'the entry type'} is new: {remedy}",
@@ -285,7 +290,8 @@ class Upgrade:
             "in force"
         )
         if owner not in self._former.objects:
-            # Another number would run it again on the other objects of its class.
+            # The advice is `Since`, because renumbering the migration would run it again on the other objects of its
+            # class.
             return Conflict(
                 f"{problem}: write Since({self.next_version}, ...) around the new object",
                 (Missing("objects", owner, "Since"),),
@@ -329,7 +335,8 @@ class Upgrade:
         """
         known = self._former.objects
         if not known:
-            return []  # Release 0.2.0 has stored no objects.
+            # Data of totora 0.2.0 does not list its objects, so none of them can be recognized as new.
+            return []
         if any(known[name].migrations for name in self._missing_objects()):
             return []  # The new object may be a missing one under another name.
         due = (each for each in self._now.migrations if each.must_have_run(self._in_force))
@@ -389,7 +396,8 @@ class Upgrade:
     def _value_differences(self, stored: tuple[ValueType, ...], now: ValueType) -> Iterator[Difference]:
         if not self._now.needs_marks:
             now = replace(now, is_compared=False)
-        # What a later program has marked does not count, so a node that has only run that program can go back too.
+        # Additions of later versions are left out of the stored types, so that a node which has only ever run a later
+        # program can be rolled back too.
         known = max(now.version, self._program)
         comparisons = [
             SchemaComparison(

@@ -86,7 +86,8 @@ def is_wide(value: Any, usual: Callable[[Any], bytes] = encode) -> bool:
     """Whether a value is or contains an integer beyond 64 bits or a text with a lone surrogate."""
     try:
         return _usual_or_none(usual, value) is None
-    except TypeError:  # Such as UNSET, which has no encoding outside its record.
+    except TypeError:
+        # Some values, such as msgspec's UNSET, cannot be encoded outside of their record.
         return False
 
 
@@ -114,7 +115,8 @@ def exceeds_floats(number: int) -> bool:
 
 def may_be_wide(data: Any) -> bool:
     """Whether encoded data may contain a wide value. Only a negative answer is certain."""
-    return _MARK in bytes(data)  # Even with the copy, this is several times faster than a regular expression.
+    # Searching a copy as `bytes` is several times faster than using a regular expression on the original buffer.
+    return _MARK in bytes(data)
 
 
 def decode_wide(data: Any) -> int | str | None:

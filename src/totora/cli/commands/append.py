@@ -128,7 +128,8 @@ class _Appending:
         finally:
             sending.cancel()
             watching.cancel()
-            await self._client.stop()  # gives every request an outcome
+            # Stopping the client ends every pending request, so the wait below cannot hang.
+            await self._client.stop()
             await self._at_most(0)
             self._seconds = time.monotonic() - self._began_s
             await asyncio.wait([sending, watching])
@@ -151,7 +152,8 @@ class _Appending:
                     return
                 self._append(group, failure)
                 if group.is_large:
-                    # The cluster may refuse a long line for its size. No later line may be appended then.
+                    # Wait for the outcome of a long line. If the cluster refuses it for its size, no later line may be
+                    # appended.
                     await self._at_most(0)
         except (Failed, OSError):
             await self._at_most(0)
@@ -203,7 +205,7 @@ class _Appending:
     def _acknowledged(self, entries: Sequence[Entry[str]]) -> None:
         self.unknown -= len(entries)
         self.acknowledged += len(entries)
-        # Answers may arrive in another order.
+        # The indexes are compared, because answers may arrive in another order than the lines were sent.
         if self._first is None or entries[0].index < self._first.index:
             self._first = entries[0]
         if self._last is None or entries[-1].index > self._last.index:

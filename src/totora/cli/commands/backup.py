@@ -352,7 +352,8 @@ def _refuse_other_sql(file: Path, service: str | None) -> None:
 
     Raises Failed if the file is a script of SQL, or if --objects was given.
     """
-    from ..sql.input import is_script  # Other commands of this module need nothing of SQLite.
+    # This import is local, because the other commands of this module work without SQLite.
+    from ..sql.input import is_script
 
     if is_script(file):
         raise Failed(

@@ -39,7 +39,8 @@ Each argument is JSON as in totora export, by position or as NAME=JSON. Plain te
 If the method raises an error, the exit code is 1."""
 
 
-@click.command(help=_HELP, context_settings={"ignore_unknown_options": True})  # For negative numbers.
+# Unknown options are passed on as arguments, because click would take a negative number for an option.
+@click.command(help=_HELP, context_settings={"ignore_unknown_options": True})
 @click.argument("method", metavar="OBJECT.METHOD")
 @click.argument("words", nargs=-1, metavar="[ARGS]...")
 @objects_option

@@ -75,7 +75,7 @@ def certs(
     for name in wanted:
         if renew and name not in existing:
             raise Failed(f"{directory / name}.pem does not exist: omit --renew to create it")
-        # Some file systems ignore case.
+        # Names are compared in lower case, because some file systems ignore case.
         if not renew and name.lower() == CA:
             raise click.UsageError(f"{name!r} is the name of the CA, which is created automatically")
         if not renew and name.lower() in map(str.lower, existing):
@@ -85,10 +85,11 @@ def certs(
     authority = Authority(directory)
     if authority.is_new:
         _print(authority.path(CA), authority.certificate.not_valid_after_utc, as_json)
-    for name in wanted if renew else ():  # A refusal changes no file.
+    # All certificates are checked before the first is renewed, so that a refusal changes no file.
+    for name in wanted if renew else ():
         authority.renewable(name, wanted[name])
     sign = authority.renew if renew else authority.issue
-    # The CA is first, because its expiry limits that of the others.
+    # The CA is signed first, because no other certificate may expire later than it does.
     for name in sorted(wanted, key=lambda name: name != CA):
         _print(authority.path(name), sign(name, wanted[name], days).not_valid_after_utc, as_json)
 

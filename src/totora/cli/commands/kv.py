@@ -45,7 +45,7 @@ def kv_get(options: ClusterOptions, key: str) -> None:
     if options.as_json:
         print(to_json({"key": key, "value": found.value, "revision": found.revision}))
     else:
-        # Programs read the output, so its encoding does not depend on the locale.
+        # The value is always written as UTF-8, whatever the locale is, because programs read this output.
         sys.stdout.buffer.write(f"{found.value}\n".encode())
 
 

@@ -207,7 +207,8 @@ def once(
     if offset_s >= per_s:
         raise click.BadParameter("it must be shorter than the period.", param_hint="'--offset'")
     code: int | None = None
-    is_quiet = not sys.stderr.isatty()  # cron mails all output.
+    # Without a terminal the command is quiet, because cron sends all output by mail.
+    is_quiet = not sys.stderr.isatty()
 
     async def job(explaining: asyncio.Task[None], due: Run) -> None:
         nonlocal code
@@ -289,5 +290,6 @@ async def _run(command: Sequence[str], held: Held, **variables: str) -> int:
 
 def _exit_with(what: Callable[[], Coroutine[Any, Any, int]]) -> NoReturn:
     require_posix("supervising a COMMAND")
-    inherited()  # Before `run` handles signals.
+    # Record the inherited signal settings before `run` installs its handlers.
+    inherited()
     raise SystemExit(run(what, "in order"))

@@ -109,10 +109,12 @@ def run_node(
             insecure_plaintext=security.insecure_plaintext,
             settings=settings,
         )
-        # Liveness probes need an answer while the node looks for the others or opens its log.
+        # The monitor starts before the node, because liveness probes need an answer while the node looks for the others
+        # or opens its log.
         async with monitor(node), AsyncExitStack() as after_node, node:
             faults = node._faults
-            # Set this before the next `await`, so that no check finds the host ready without the user's command.
+            # `faults.program` is set before the next `await`, so that no health check finds the host ready before the
+            # user's command runs.
             faults.program = program
             async with etcd_server:
                 note_start()

@@ -78,7 +78,8 @@ def _load(context: click.Context, parameter: click.Parameter, name: str) -> Serv
     node imports the service.
     """
     if IS_POSIX:
-        inherited()  # Before the module can change anything.
+        # Record the inherited environment before importing the user's module, which may change it.
+        inherited()
     if not context.params["dev"]:
         os.environ.pop(DEV_NODES, None)
         service = import_service(name)
@@ -165,7 +166,8 @@ def run(
         raise click.UsageError("--probe needs a COMMAND after --, and does not work with --dev")
     if command and not dev:
         require_posix("supervising a COMMAND without --dev")
-    is_reloaded = dev and service is not None  # Its parent has checked the directory.
+    # The child process of --dev skips the check of the data directory, which its parent has made.
+    is_reloaded = dev and service is not None
     if options.data is not None and not is_reloaded:
         _require_no_node_above(data := options.data / "dev" if dev else options.data)
         os.environ[LOCAL_DATA] = os.path.abspath(data)
@@ -203,9 +205,11 @@ def _require_no_node_above(data: Path) -> None:
     remedy = f"move {above} away, and restore with --data {data}"
     with suppress(OSError, ConfigurationError):
         identity = read_identity(RealDisk(str(above), read_only=True))
-        # A restore records the schemas, and only a start records the commands.
+        # A directory with schemas but without commands was restored and never started, because only a start records
+        # commands.
         is_only_restored = identity.schemas and identity.commands is None
-        # In other cases the program may have always run like this, so it only gets a warning.
+        # Only ignoring a fresh restore is refused. Other cases get a warning, because the program may always have run
+        # like this.
         if is_only_restored and not (data / IDENTITY).exists():
             raise Failed(f"{problem}, so it would start empty: {remedy}")
     click.echo(f"totora run: warning: {problem}", err=True)
@@ -280,7 +284,8 @@ def _run_dev_node(service: Service, options: NodeOptions, directory: DevDirector
         return await asyncio.Future[int]()
 
     stop_when_asked()
-    # In the data directory of a real cluster, the node would find the other members and connect to them.
+    # --dev uses the subdirectory `dev`. In the data directory of a real cluster, the node would find the other members
+    # and connect to them.
     data = directory.data if options.data is None else options.data / "dev"
     options = replace(options, node_id=1, nodes=checked_nodes(os.environ[DEV_NODES]), data=data)
     with directory.reporting_refusal():

@@ -212,7 +212,7 @@ def _row(id: NodeId, address: Address, status: NodeStatus | RaftError) -> dict[s
         status.snapshot_index,
         status.first_index,
     )
-    # A learner is always a follower. Its membership says more than its role.
+    # A node that does not vote is always a follower, so the table shows its membership, such as "learner", instead.
     role = status.role if status.member in ("voter", "leaving") else status.member or "no member"
     return row | {"role": role} | dict(zip(COLUMNS[4:], (f"{n:,}" for n in numbers), strict=True))
 
@@ -231,7 +231,8 @@ def _fitting_columns(
 ) -> list[str]:
     columns: list[str] = [name for name in COLUMNS if has_versions or name != "version"]
     if not any(row["snapshot"].strip("0") for row in rows):
-        del columns[-2:]  # No node has a snapshot.
+        # The last two columns describe snapshots, and are left out if no node has one.
+        del columns[-2:]
     for optional in filter(columns.__contains__, OPTIONAL_COLUMNS):
         needed = sum(2 + max(len(name), *(len(row[name]) for row in rows)) for name in columns) - 2
         if width is None or needed <= width:

@@ -81,7 +81,7 @@ async def _list(options: ClusterOptions, whole: Objects, command: str) -> None:
         else:
             period = "" if every_s is None else f" every {every_s:,g} s"
             print(f"{timer.id} {time} {call}{period}")
-    # The timers of a command may outlast it, so an unknown name is an error only if it finds none.
+    # Timers may remain for a command that was deleted, so an unknown name is an error only if no timer has it.
     if command and not is_found and command not in whole.program.stored.commands:
         raise Failed(f"the program has no command {command!r}")
 
@@ -113,7 +113,8 @@ async def _page(schedules: Schedules, after: tuple[int, int] | None, command: st
 
 
 async def _cancel(options: ClusterOptions, schedules: Schedules, which: _Which) -> None:
-    await _page(schedules, None, which.command)  # A cluster that does not answer fails within --timeout.
+    # Send a query first, so that an unreachable cluster fails within --timeout. Cancelling has a much longer timeout.
+    await _page(schedules, None, which.command)
     cancel = schedules.cancel.using(timeout_s=options.timeout_s + RUNNING_COMMAND_S)
     try:
         count = await cancel(which.id, which.command)

@@ -148,8 +148,10 @@ def undo(
     async def undoing(plan: Plan, later: LaterChanges, former: FormerValues) -> None:
         async with connected(options, whole) as cluster:
             cluster.require_undo()
-            end = later.index  # The mistake ends with the entries that were read first.
-            await later.follow(History(cluster.log))  # The replay may have taken long.
+            # The range to undo ends where the first reading of the log ended, so newer entries are not undone.
+            end = later.index
+            # Read the entries that were committed during the replay, which may have taken long.
+            await later.follow(History(cluster.log))
             _require_complete(later)
             work = Undo(cluster, plan, later, former, resolution, entry_limit(found), seen)
             started.append(work)
@@ -176,7 +178,8 @@ def undo(
                 print(f"nothing was written; to write this plan: {command}", file=sys.stderr)
 
     def take_back() -> str:
-        # A choice to overwrite applies only to the conflicts that the user has seen.
+        # The suggested command repeats --conflicts only if that keeps records. A choice to overwrite applies only to
+        # the conflicts that the user has seen.
         choice = [f"--conflicts={resolution}"] if resolution in KEEPING else []
         return shlex.join(
             ["totora", "undo", *map(str, started[0].writer.entries), *connecting, *choice, "--write"]
@@ -283,7 +286,8 @@ async def _write(work: Undo, report: UndoReport, take_back: Callable[[], str]) -
     try:
         await work.write(lambda done: progress(step, done), report.step)
     except BaseException as error:
-        if work.writer.entries:  # The next run names only its own entries.
+        # The entries written so far are printed now, because a repeated `totora undo` would name only its own.
+        if work.writer.entries:
             print(f"to take back the transactions that were confirmed: {take_back()}", file=sys.stderr)
         if isinstance(error, VersionTooNew):
             raise Failed(error.why) from error

@@ -59,7 +59,7 @@ for _kind in ("bool", "float", "int", "timestamp", "value"):
 
 
 def read_file(file: Path) -> Flags:
-    """The flags in a file. As in etcd, unknown keys are no error. Raises Unusable."""
+    """Read the flags in etcd's configuration file. As in etcd, unknown keys are no error. Raises Unusable."""
     values: dict[str, str] = {}
     spellings: dict[str, str] = {}
     unknown: list[str] = []
@@ -122,12 +122,13 @@ def _load(file: Path) -> object:
     if len(data) > FILE_BYTES_MAX:
         raise Unusable(f"{file} has more than {FILE_BYTES_MAX:,} bytes: give the configuration file of etcd")
     encoding = "utf-16" if data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)) else "utf-8-sig"
-    text = data.decode(encoding, "replace")  # Comments may have another encoding.
+    # Invalid bytes are replaced and not refused, because the comments in the file may have another encoding.
+    text = data.decode(encoding, "replace")
     # Try JSON first, because PyYAML refuses or changes some characters that JSON allows in text.
     with suppress(ValueError, RecursionError):
         return json.loads(text, parse_int=str, parse_float=str, parse_constant=str)
     try:
-        # Go accepts tabs around values, and PyYAML does not.
+        # Tabs become spaces, because etcd's parser accepts tabs around values and PyYAML does not.
         return _first_document(file, text.expandtabs())
     except yaml.MarkedYAMLError as error:
         line = "" if error.problem_mark is None else f", line {error.problem_mark.line + 1}"
@@ -154,7 +155,8 @@ def _first_document(file: Path, text: str) -> object:
 
 def _expanded_size(node: yaml.Node, sizes: dict[yaml.Node, int]) -> int:
     if node not in sizes:
-        sizes[node] = EXPANDED_MAX + 1  # This counts if the node contains itself.
+        # This provisional size exceeds the limit, so that a YAML node which contains itself is refused.
+        sizes[node] = EXPANDED_MAX + 1
         if isinstance(node, yaml.ScalarNode):
             size = len(node.value)
         else:

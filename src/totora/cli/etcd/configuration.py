@@ -136,7 +136,7 @@ def _settings(flags: Flags) -> Settings:
         heartbeat_s=heartbeat_ms / 1e3,
         election_min_s=election_s,
         election_max_s=2 * election_s,
-        # As in etcd, a request has time for an election.
+        # As in etcd, the timeout of a request includes the time for an election.
         request_timeout_s=defaults.request_timeout_s + 2 * election_s,
     )
 

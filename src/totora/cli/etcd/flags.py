@@ -108,7 +108,7 @@ class Flags:
         return self.values.get(name, default)
 
     def texts(self, name: str, default: str = "") -> list[str]:
-        """The parts of a list with commas."""
+        """Return the items in the comma-separated value of a flag."""
         return [part.strip() for part in self.text(name, default).split(",") if part.strip()]
 
     def choice(self, name: str, *choices: str) -> str:

@@ -35,7 +35,7 @@ def require_no_conflict(flags: Flags) -> None:
     for (name, url), (other_name, other) in combinations(urls, 2):
         if not url.port or url.port != other.port:
             continue
-        # One listener opens all peer URLs, and each of their addresses only once.
+        # Two peer URLs may have the same address, because one listener opens all of them, and each address only once.
         is_merged = name == other_name == PEERS and url.scheme == other.scheme
         if is_merged and url.is_everywhere == other.is_everywhere:
             continue
@@ -73,7 +73,8 @@ def with_chosen_ports(flags: Flags) -> Generator[Flags]:
             if not all(url.port for url in flags.urls(name)):
                 urls = (url if url.port else url.at(_free_port(reserved)) for url in flags.urls(name))
                 values[name] = ",".join(map(str, urls))
-        if sys.platform != "linux":  # Only there can the node bind an address that is still reserved.
+        # Only on Linux can the node bind a port that is still reserved, so other systems release the ports first.
+        if sys.platform != "linux":
             reserved.close()
         yield replace(flags, values=values | _advertised(replace(flags, values=values)))
 

@@ -80,7 +80,8 @@ def find_members(flags: Flags, tls: ssl.SSLContext | None) -> InitialMembers:
         is_given = "initial-advertise-peer-urls" in flags
         address = _advertised(flags)[0].address if is_given or first is None else first.address
         return InitialMembers(identity.node_id, {identity.node_id: address}, join=True)
-    if foreign_files(names):  # The node refuses this directory, and says what is in it.
+    # Any ID will do for a directory with foreign files, because the node refuses it and says what is in it.
+    if foreign_files(names):
         return InitialMembers(1, {1: _advertised(flags)[0].address}, join=True)
     if given := [name for name in DISCOVERY if name in flags]:
         raise Unusable(f"{flags.spelling(given[0])} is not supported: list the members in --initial-cluster")
@@ -113,7 +114,8 @@ def _first_start(flags: Flags, tls: ssl.SSLContext | None, *, is_new: bool) -> I
     own = _require_listed(flags, all if is_new else any)
     others = list(dict.fromkeys(url.address for _, url in _listed(flags) if url not in own))
     if is_new:
-        # The list that `member add` prints can have members without names, so its errors only count without a cluster.
+        # A running cluster is asked before the list of founders is checked, because the list that `member add` prints
+        # can have members without names.
         with suppress(RaftError):
             if others and (running := _ask(others, tls, if_running=True)) is not None:
                 return _place_in(running, own, _founders_if_valid(flags))
@@ -176,7 +178,8 @@ def _place_in(running: Membership, own: Sequence[Url], named: InitialMembers | N
             f"member {found.id:x} at {own[0]} was started before with another data directory: use that, "
             "or run etcdctl member remove and etcdctl member add"
         )
-    # A node that joins waits for a change of the members. If there was none, these are the founders, and this is one of them.
+    # A joining node waits for a change of the members. If the cluster has never had one, this node is a founder and
+    # must not wait.
     return InitialMembers(found.id, nodes, join=running.version > 0)
 
 

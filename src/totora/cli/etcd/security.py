@@ -75,9 +75,8 @@ def _adjustment(flags: Flags, check: HostCheck | None) -> Callable[[ssl.SSLConte
 
     def adjust(context: ssl.SSLContext) -> None:
         context.minimum_version, context.maximum_version = lowest, highest
-        context.verify_flags |= (
-            ssl.VERIFY_X509_PARTIAL_CHAIN
-        )  # Go also trusts an intermediate CA in the file.
+        # Like etcd, trust an intermediate CA in the CA file even without its root.
+        context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
         if ciphers:
             context.set_ciphers(":".join(ciphers))
         if check is not None:

@@ -64,7 +64,8 @@ class View(NamedTuple):
             return msgspec.to_builtins(
                 dict(value) if hasattr(value, "frozen") else value, str_keys=True, enc_hook=_other
             )
-        except (TypeError, ValueError, RecursionError):  # It has keys that have no text, or a cycle.
+        except (TypeError, ValueError, RecursionError):
+            # The value contains itself, or has dictionary keys that msgspec cannot convert to text.
             return self.decoded()
 
 
@@ -149,7 +150,9 @@ class AttributeReader:
         return View(members, lambda items: list(map(show, items))) if members or not self._wanted else None
 
     def _stored_row(self, replica: Replicated, name: str) -> Callable[[Any], Any] | None:
-        """The function that shows an item, if this attribute of totora's own objects has encoded items."""
+        """Return a function that decodes the items in an attribute of a built-in object, or None if they need no
+        decoding.
+        """
         match replica, name:
             case (Dictionary(), "items") | (Queue(), "jobs") | (DeadLetters(), "letters"):
                 return _with_value(values_of(replica))

@@ -185,5 +185,6 @@ def _without_type(data: bytes) -> Any:
     """An entry as arrays and objects, with bytes as base64."""
     try:
         return msgspec.to_builtins(msgspec.msgpack.decode(data), str_keys=True)
-    except (TypeError, ValueError, RecursionError):  # JSON cannot have its keys, or it is no MessagePack.
+    except (TypeError, ValueError, RecursionError):
+        # The entry is not MessagePack, or has dictionary keys that JSON cannot represent.
         return decode_untyped(data)

@@ -35,7 +35,8 @@ class EffectsOfCalls:
         self.migrations = self._reader.of_migrations(batch) or []
         try:
             self._effects = self._reader.read(batch)
-        except ValueError:  # The log begins after their first piece.
+        except ValueError:
+            # The effects cannot be read if the log begins after their first chunk.
             self._reader.clear()
             self._effects = None
 

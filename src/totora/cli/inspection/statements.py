@@ -38,7 +38,8 @@ class ShownRecord:
     def changes(self) -> Iterator[Effect]:
         try:
             _, steps = decode_with_steps(self._data)
-        except ValueError:  # The log begins between its pieces.
+        except ValueError:
+            # The statements were logged in several chunks, and compaction has removed the first of them.
             yield {"kind": "compacted sql"}
             return
         for sql, step in with_texts(steps):

@@ -31,7 +31,8 @@ class TypedCallReader(CallReader):
         self._readers: Final[dict[type, Callable[[Any], dict[str, Any]]]] = {}
 
     def _arguments(self, owner: str, data: bytes) -> dict[str, Any] | list[Any]:
-        with suppress(ValueError):  # The program has deleted the command, or is another one.
+        # If the given program does not have this command, the arguments are decoded without their types below.
+        with suppress(ValueError):
             return self._by_name(owner, self._codec.decode(data))
         return super()._arguments(owner, data)
 
@@ -71,7 +72,8 @@ def _imported(sources: dict[Name, Source], names: tuple[Name, ...], change: Reco
         return found | {
             name: source.form.shown(source.decode(each)) for name, each in values.items() if each is not None
         }
-    except Exception as error:  # `__post_init__` may raise anything.
+    except Exception as error:
+        # Decoding runs the user's `__post_init__`, which may raise any error.
         raise ValueError(str(error)) from error
 
 

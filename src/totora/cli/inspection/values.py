@@ -21,7 +21,8 @@ def shown_as(hint: Any) -> Callable[[Any], Any]:
     """Returns a function that gives the JSON form of a value of this type."""
     try:
         form = JsonForm(hint)
-    except (TypeError, NameError):  # The state of a plain class may have any annotation.
+    except (TypeError, NameError):
+        # The attributes of a non-transactional class may have annotations that msgspec does not support.
         form = UNTYPED
 
     def show(value: Any) -> Any:

@@ -169,7 +169,9 @@ class Cluster:
             raise Failed(
                 f"the members run the versions {versions} of the program: import when all run the same one"
             )
-        if source.attribute is None:  # Only rows keep the fields that a release lacks.
+        # Rows of tables keep the fields that the importing release lacks. The values of ready-made objects, which have
+        # no attribute, would lose them.
+        if source.attribute is None:
             for name in self.lacked.get(source.name, ()):
                 raise Failed(
                     f"an import could reset `{name}` in {source.label}: use a release that has this field"
@@ -244,7 +246,8 @@ class Cluster:
                         )
                     known[id] = self._statuses[id] = found
         members = [newest, *(known[peer.id] for peer in newest.peers)]
-        # An earlier totora has no checksum. While it is a member, the leader refuses every import.
+        # A member with an earlier totora reports the checksum 0. It can be ignored here, because the leader refuses
+        # every import while there is such a member.
         if len({each.records_checksum for each in members} - {0}) > 1:
             return "the members have different attributes: import when all run the same release"
         return None

@@ -103,7 +103,8 @@ def export_records(
             ):
                 execute(path, whole, point.entry)
             exporting = partial(of_past, output, point)
-        # A write to a pipe may block, and only a file must be cleaned up.
+        # A signal ends an export to stdout at once, because a write to a pipe may block. An export to a file ends in
+        # order, so that the incomplete file is removed.
         done = run(exporting, "at once" if file == "-" else "in order", use_uvloop=False)
     print(*notes, f"exported {count(done, 'record')}", sep="\n", file=sys.stderr)
 
@@ -113,7 +114,8 @@ async def _pages(sources: Sequence[Source]) -> AsyncIterator[_Page]:
         records = finish(source.frozen())
         while page := [(source, each) for each in page_of(records, lambda record: len(record[1]))]:
             yield page
-            await asyncio.sleep(0)  # Signals are handled here.
+            # Reading the records never waits, so yield to the event loop to let a signal cancel this task.
+            await asyncio.sleep(0)
 
 
 def _is_selected(source: Source, labels: Sequence[str], version: int) -> bool:

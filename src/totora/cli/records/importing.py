@@ -117,7 +117,8 @@ class Import:
                     yield line, outcome, current
             self._plan.add_writes(write for write, _ in writes)
             await self._unique.add(writes)
-            await asyncio.sleep(0)  # Signals are handled even if no line needs the cluster.
+            # Yield to the event loop, so that a signal can cancel this task even if no line has needed a request.
+            await asyncio.sleep(0)
 
     async def end_check(self) -> None:
         """Run the checks that need all lines of the file.
@@ -129,7 +130,8 @@ class Import:
             raise Failed(
                 f"line {last:,}: the same record of {self.formats[source].label(key)} is in line {first:,}"
             )
-        if self.past is not None or not self.counts[Outcome.CONFLICT]:  # Otherwise the plan lacks some lines.
+        # An import that fails with conflicts has an incomplete plan, so its unique values are not checked.
+        if self.past is not None or not self.counts[Outcome.CONFLICT]:
             for write, why in self._unique.remove_duplicates():
                 self._leave_out(write, why)
         if self._too_large is not None and (
@@ -140,7 +142,7 @@ class Import:
             )
 
     def notes(self) -> Iterator[str]:
-        """What the user should know after the check."""
+        """The notes and warnings to print once all lines of the import have been checked."""
         if self.past is not None:
             yield from self.past.notes()
         yield from (f"warning: {each}" for each in self._unique.warnings())
@@ -200,7 +202,8 @@ class Import:
         return self.past.outcome(line, exists=current is not None) or outcome
 
     def _by_value(self, line: Line, current: bytes | None) -> Outcome:
-        if current is None:  # In the cluster of its export, the record was deleted since.
+        if current is None:
+            # If the line was exported from this cluster, its record has been deleted since, which is a conflict.
             return Outcome.CONFLICT if line.is_from_here and not self._choices.is_forced else Outcome.ADD
         digest_of = self.formats[line.source].digest
         digest = line.digest if current == line.record[1] else digest_of(current)

@@ -155,7 +155,7 @@ class LaterChanges:
         return self._version_at_end if self._undone_writers == {MIGRATION} else 0
 
     def warnings(self) -> Iterator[str]:
-        """What the user should know before the mistake is undone."""
+        """The warnings to print before the selected entries are undone."""
         if self.unnoted_until:
             yield (
                 f"up to entry {self.unnoted_until:,}, the log has the rules of an earlier totora: if a command there has "
@@ -248,7 +248,8 @@ class LaterChanges:
         def known() -> Iterator[tuple[Source, bytes | None, Touch]]:
             nonlocal has_touched
             for each in touched:
-                if each.is_fetch and is_undone:  # The row has not changed, so there is nothing to take back.
+                # A row that an entry to undo has only fetched is unchanged, so there is nothing to take back.
+                if each.is_fetch and is_undone:
                     continue
                 if source := self._sources.get(each.name):
                     has_touched = True
@@ -308,7 +309,8 @@ class LaterChanges:
             if isinstance(change, TableCleared | ValueStored | NameRemoved):
                 yield _Touched((change.owner, change.attribute), None, True)
             elif isinstance(change, TimerFired) and not change.is_executed:
-                # The entry lacks its call. Of the ready-made objects with records, a timer can call only a counter.
+                # The entry does not say which command the timer has called. Of the ready-made objects with records, a
+                # timer can call only a counter, so all counters count as written.
                 counters = (name for name, each in self._sources.items() if isinstance(each, CounterSource))
                 yield from (_Touched(name, NO_KEY, False) for name in counters)
             elif isinstance(change, RecordsImported | RecordsReturned) and not change.conflicts:
@@ -332,7 +334,8 @@ class LaterChanges:
         self.undos[id] = index
         _, names, records = decode_undo(whole)
         for each in records:
-            # The entries up to `at` are not read, so nothing shows what an undo of those has left.
+            # Entries up to `at` are not read, so an undo of one of them counts as an ordinary write (`returns_to` is
+            # 0).
             returns_to = each.before_entry if each.before_entry > self.at else 0
             yield _Touched(names[each.source], each.key, each.is_deleted, returns_to)
 

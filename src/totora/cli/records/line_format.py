@@ -122,7 +122,8 @@ class LineFormat:
         elif ttl_ns:
             data["ttl_s"] = -(-ttl_ns // 1_000_000) / 1_000
         if self._is_set and stored != self._encoded_or_none(value):
-            # A set compares bytes. Encoded in another way, this member would be a second one.
+            # A set compares its members by their bytes. The line includes those, because an import that encoded the
+            # value differently would add a second member.
             data["encoded"] = b64encode(stored).decode()
         data["exported"] = (
             self._cluster + _hashed(self._place + key) + source.form.digest(value, data["value"])
@@ -169,8 +170,10 @@ class LineFormat:
         value = _converted("value", form.unpacked, packed)
         stored, digest = source.encode(key, value, self._version), form.digest(value)
         written = None if is_unedited else form.to_json(value)
-        del value  # The text is parsed again for the same reason.
-        if not is_unedited:  # An export is always accepted, even if each decoding changes its value.
+        # The decoded value is freed before the line is parsed again, so that both are never in memory together.
+        del value
+        # An unedited line of an export is always accepted, even if its type changes the value at each decoding.
+        if not is_unedited:
             _converted("value", partial(form.require_same, parse(text)["value"]), written)
         del written
         if self._is_set:

@@ -31,7 +31,8 @@ def require_memory(size_bytes: int) -> None:
     """
     if size_bytes >= _PROBED_BYTES_MIN:
         try:
-            mmap.mmap(-1, size_bytes, access=mmap.ACCESS_COPY).close()  # It touches no page.
+            # Mapping the memory tests whether it is available, without using any of its pages.
+            mmap.mmap(-1, size_bytes, access=mmap.ACCESS_COPY).close()
         except OSError:
             raise MemoryError from None
 

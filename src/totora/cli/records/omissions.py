@@ -1,4 +1,4 @@
-"""The data that an export lacks."""
+"""Finds the objects, attributes and fields that an export leaves out, so that the user can be told."""
 
 from __future__ import annotations
 

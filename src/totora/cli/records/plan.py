@@ -68,7 +68,7 @@ class Plan:
         return self._positions[source]
 
     def count_unlisted(self) -> int:
-        """The number of records that undone entries have written, and that have no line."""
+        """Count the records that the entries to undo have written, and that have no line in the imported file."""
         written = "SELECT source, key FROM touches WHERE undone AND NOT deleted"
         return int(
             self.database.execute(

@@ -98,7 +98,9 @@ class _Table:
         self._database.execute(f"CREATE TABLE {name} ({', '.join((*columns, *self._primary))})")
 
     def insert(self, records: Sequence[Record]) -> None:
-        rows = list(map(self._row, records))  # This may replace the table.
+        # All rows are converted before the INSERT begins, because `_row` may recreate the table to change a column's
+        # type.
+        rows = list(map(self._row, records))
         self._database.executemany(
             f"INSERT INTO {self._name} VALUES ({', '.join('?' * len(self._columns))})", rows
         )

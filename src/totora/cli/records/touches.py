@@ -73,7 +73,9 @@ class Touches:
         for source, key, touch in touches:
             if key is not None or not touch.is_fetch:
                 yield self._positions[source], _ALL_KEYS if key is None else key, *touch[:-1]
-            elif touch.is_certain:  # An import or an undo may fail, but never sets a field in place.
+            elif touch.is_certain:
+                # Scans with an unknown outcome are left out. They come from an import or an undo, which never sets a
+                # field of a fetched row in place.
                 self._scans.add(source, touch.command, touch.entry)
 
     # -- one record
@@ -83,7 +85,8 @@ class Touches:
 
         An undo and all that it has taken back cancel each other.
         """
-        # An entry may clear a table and then write the key, so the key's own touch comes first.
+        # One entry may clear a table and then write the key. The order by key treats that write as the later of the
+        # two.
         query = "SELECT * FROM touches WHERE source = ? AND key IN (?, ?) ORDER BY entry DESC, key DESC"
         limit: LogIndex | None = None
         # A fetch of the whole table counts only if the record existed then, which the write before it shows.

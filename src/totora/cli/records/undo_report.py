@@ -49,7 +49,8 @@ class UndoReport:
             return
         label = self._undo.formats[step.source].label(step.key)
         if is_conflict:
-            is_member = isinstance(step.source, SetSource)  # Its label is only that of the set.
+            # The label of a set's member names only the set, so the member's value is printed too.
+            is_member = isinstance(step.source, SetSource)
             member = f": {to_json(shown_value(step.source, step.key))}" if is_member else ""
             print(f"! {label}{member} {step.duplicate or _later_text(step)}")
         if step.action in _MARKS:
@@ -173,7 +174,8 @@ def _lines_of(label: str, step: Step) -> Iterator[str]:
 
 
 def _later_text(step: Step) -> str:
-    if not step.later:  # No entry names a key that expires.
+    # A record can change without an entry that names it, for example when its key expires.
+    if not step.later:
         return "has changed since the plan"
     writes = [each for each in step.later if not each.is_fetch]
     fetches = [each for each in step.later if each.is_fetch]

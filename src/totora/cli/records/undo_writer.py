@@ -96,7 +96,8 @@ class UndoWriter:
         """
         self._pending = {each.number: each for group in groups for each in group}
         attempts = 0
-        # This ends for a single group too, because each failure takes a record out of it.
+        # A single group cannot be halved, so its attempts have no limit. The loop still ends, because each failure
+        # takes a record out of the group.
         while attempts < ATTEMPTS_MAX or len(groups) == 1:
             attempts += 1
             await self._attempt(is_divisible=len(groups) > 1)
@@ -131,7 +132,9 @@ class UndoWriter:
             changed = await self._send(writes, len(writes))
         except NotUnique as error:
             duplicates = await self._unique.refused_now(writes)
-            if not duplicates and not is_divisible:  # The value is free again, or too large for the query.
+            if not duplicates and not is_divisible:
+                # No duplicate is found if the unique value is free again, or is too large for the query. The group
+                # cannot be divided to find the cause, so all its records are reported.
                 duplicates = [(each, f"is refused by {escape(str(error))}") for each in writes]
             for write, why in duplicates:
                 self._keep(LateConflict(write, [], why))
@@ -184,7 +187,8 @@ class UndoWriter:
         while writes := [each for each in reversals if not self._touches_of(each, entry)]:
             try:
                 changed = await self._send(writes, -len(writes))
-            except NotUnique:  # Another row has taken such a value since.
+            except NotUnique:
+                # Another row has meanwhile taken a unique value that one of these records would need.
                 return
             for write in changed:
                 del reversals[write]
@@ -242,7 +246,8 @@ class UndoWriter:
         await self._follow()
         if not changed:
             self.entries.append(self._later.undos[id])
-        elif id in self._later.undos:  # The log lacks its outcome, so it would count as a later write.
+        elif id in self._later.undos:
+            # The log does not show that this undo has failed, so it would otherwise count as a later write.
             self._touches.settle(self._later.undos[id], has_succeeded=False)
         return [writes[position] for position in changed]
 
@@ -252,7 +257,7 @@ class UndoWriter:
             raise Failed(self._later.gap)
 
     def _touches_of(self, write: Write, after: LogIndex, before: LogIndex | None = None) -> list[Touch]:
-        # No command can fetch a missing row.
+        # Fetches do not count for a row that the undo adds, because no command can have fetched a missing row.
         with_fetches = self._resolution in PROTECTING_FETCHES and not write.is_new
         touches = self._touches.after(write.source, write.record[0], after, with_fetches=with_fetches)
         return [each for each in touches if before is None or each.entry < before]

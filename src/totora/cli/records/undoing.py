@@ -139,7 +139,8 @@ class Undo:
         self.writer: Final = UndoWriter(
             cluster, later, plan.touches, self.unique, self.formats, resolution, piece_bytes
         )
-        # How each write was counted, so that a late conflict can correct that.
+        # This table remembers how the summary has counted each write, so that a conflict during writing can correct the
+        # counts.
         plan.database.execute("CREATE TABLE counted (number INTEGER PRIMARY KEY, action, is_conflict)")
 
     # -- planning
@@ -306,7 +307,9 @@ class Undo:
             raise Failed(f"it had {escape(record.former.lacks):.200}: deploy a release that has this data")
         try:
             decoded = source.decode(value)
-            if source.attribute is not None:  # The values of ready-made objects are compared by their bytes.
+            # Only the values of attributes are encoded again. Those of ready-made objects keep their bytes, by which
+            # they are compared.
+            if source.attribute is not None:
                 value = source.encode(record.key, decoded, self._cluster.version)
         except (ValueError, InvalidRequest, VersionTooNew) as error:
             raise Failed(f"this release refuses its former value: {error}") from error

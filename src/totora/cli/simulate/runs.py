@@ -154,7 +154,8 @@ class _Play:
         try:
             page = self._workers.submit(write_page, case, file.with_suffix(".jsonl")).result()
         except (WorkerDied, CancelledError, RuntimeError, ValueError, OSError):
-            page = None  # The case is sufficient to repeat the run.
+            # The HTML page is optional, because the file that was saved above suffices to repeat the run.
+            page = None
         self._view.shrunk(plan, case, file, page)
 
     def account(self) -> str:
@@ -220,7 +221,7 @@ def replay_files(trace: str | None, history: str | None, case: str | None) -> Re
     trace_file = page = history_file = None
     if trace is not None:
         trace_file = destination(trace, "stream", others=[case])
-        # The page is made from the file, and a pipe cannot be read back.
+        # Only a trace in a regular file gets an HTML page, because the page is made by reading the trace back.
         if trace_file.is_file() or not trace_file.exists():
             page = Path(trace).with_suffix(".html")
     if history is not None:
@@ -233,7 +234,8 @@ def _write_page_of(files: ReplayFiles, report: Report, world: World) -> Path | N
         return None
     try:
         page = destination(files.page, "update", others=[files.trace, files.history])
-    except Failed as error:  # The user has not named this file, and needs the report.
+    except Failed as error:
+        # The user has not asked for the HTML page, so an unusable path must not prevent the report of the run.
         print(f"note: the run gets no page: {escape(str(error))}", file=sys.stderr)
         return None
     lines = files.trace.read_bytes().splitlines()

@@ -36,7 +36,8 @@ def counted(parts: list[Part], results: list[Result], indirect: list[Any]) -> tu
     indirect: the rows of `INDIRECT_TABLES` after the last statement.
     """
     views = {name.lower() for name, kind in indirect if kind == "view"}
-    tables = {name.lower() for name, _ in indirect} | {SEQUENCES}  # Counters are no rows of the user.
+    # Changes to SQLite's table of AUTOINCREMENT counters must not be reported as changed rows of the user.
+    tables = {name.lower() for name, _ in indirect} | {SEQUENCES}
     results = [
         result._replace(changes=None) if part.table in views else result
         for part, result in zip(parts, results, strict=True)
@@ -53,7 +54,8 @@ def _escapes_count(part: Part) -> bool:
             return "replace" in islice(tokens_of(part.text), 3)
         case "with":
             return not only_reads(statement_of(part.text))
-        case "create":  # CREATE TABLE ... AS SELECT
+        case "create":
+            # SQLite does not count the rows that CREATE TABLE ... AS SELECT writes.
             return {"table", "as"} <= set(takewhile("(".__ne__, tokens_of(part.text)))
         case word:  # DROP and ALTER may also hide a table from `INDIRECT_TABLES`.
             return word in ("replace", "rollback", "drop", "alter")

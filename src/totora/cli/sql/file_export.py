@@ -48,7 +48,8 @@ def export_tables(
         reading = stack.enter_context(ExitStack())
         rows = reading.enter_context(saved_rows(path, point.entry))
         if rows is None or rows.lacks_entries:
-            reading.close()  # It has the lock of the directory.
+            # Closing the saved rows releases the lock of the data directory, which the replay below needs.
+            reading.close()
             if machine is None and is_default_database(path):
                 machine = machine_in(import_named(DEFAULT_DATABASE))
             if machine is None:

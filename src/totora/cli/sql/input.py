@@ -35,7 +35,7 @@ def text_of(argument: str | None) -> str:
 
     Raises UsageError, Unusable, OSError.
     """
-    # An argument has surrogates in place of wrong bytes.
+    # Python turns invalid bytes of a command line into surrogates. They are kept, so that `decode` reports them below.
     data = _standard_input() if argument is None else argument.encode(errors="surrogatepass")
     try:
         text = data.decode()
@@ -64,7 +64,8 @@ def _lines_with_lf(text: str, outside: str) -> Iterator[str]:
     for masked in outside.split("\n"):
         line = text[start : start + len(masked) + 1]
         start += len(line)
-        if line.endswith("\n"):  # Otherwise it is the last, and counts as the one before.
+        # The last line may have no line end. It is then treated like the line before it.
+        if line.endswith("\n"):
             has_crlf = line.endswith("\r\n")
         yield line.replace("\r\n", "\n") if has_crlf else line
 

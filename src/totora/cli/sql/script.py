@@ -88,7 +88,8 @@ def parts_of(script: str) -> list[Part]:
 def require_reads(parts: list[Part]) -> None:
     """Check that no statement changes anything, for a run without --write. Raises Unusable otherwise."""
     for part in parts:
-        if (control := part.control()).action == "pragma":  # Only this one outlasts the connection.
+        if (control := part.control()).action == "pragma":
+            # Only setting `user_version` counts as a write, because no other PRAGMA outlasts the connection.
             changes = control.name == "user_version" and control.value is not None
         else:
             changes = not only_reads(statement_of(part.text))
@@ -165,7 +166,8 @@ def _with_own_transactions(parts: Iterator[Part]) -> Iterator[tuple[Part, bool]]
         return
     if begin.word == "begin":
         begin.refuse("no COMMIT follows it, so the script may be cut off, or a quotation mark may be missing")
-    # `sqlite3` would undo the rest, but release 0.9.0 has accepted such a script.
+    # The shell `sqlite3` would roll back a savepoint that is never released. Here it only causes a warning, because
+    # totora 0.9.0 accepted such scripts.
     print(f"warning: {begin.place}: no RELEASE follows it, so the script may be cut off", file=sys.stderr)
 
 

@@ -85,7 +85,8 @@ class Child:
         return self._outcome
 
     def _send(self, line: str) -> None:
-        with suppress(OSError):  # The command has ended.
+        # Sending fails if the supervisor has already ended, and then it needs no more requests.
+        with suppress(OSError):
             self._control.send(f"{line}\n".encode())
 
     async def follow(self, process: subprocess.Popen[bytes], others: set[int] | None) -> None:
@@ -101,7 +102,8 @@ class Child:
                     *lines, rest = (rest + data).split(b"\n")
                     for line in lines:
                         self._on_report(*line.decode().split(" ", 1))
-            process.wait()  # It closes the socket only by ending.
+            # This wait is short, because the supervisor closes its socket only by ending.
+            process.wait()
             if self._outcome is None and self._failure is None:
                 await self._stop_orphans(others)
         finally:
@@ -118,15 +120,15 @@ class Child:
             self._warn_of_refusal(int(value))
         else:
             code, stop_signal, was_killed = map(int, value.split())
-            if (
-                self._got_sigterm and self._deadline < math.inf
-            ):  # The supervisor may have ended before the report.
+            # The supervisor may have ended before it learned of the SIGTERM that this process has got.
+            if self._got_sigterm and self._deadline < math.inf:
                 stop_signal = stop_signal or signal.SIGTERM
             self._outcome = Outcome(code, stop_signal, bool(was_killed))
 
     def _warn_of_refusal(self, pid: int) -> None:
         command = click.get_current_context().command_path
-        with suppress(OSError):  # The terminal may be gone.
+        # Printing fails if the terminal was closed, which must not end the supervision.
+        with suppress(OSError):
             click.echo(f"{command}: no permission to stop process {pid}: waiting until it ends", err=True)
 
     async def _stop_orphans(self, others: set[int] | None) -> None:
@@ -284,7 +286,9 @@ async def run_job(
         except asyncio.CancelledError:
             child.stop(last_grace_s)
             outcome = await child.wait()
-            if not outcome.stop_signal:  # Otherwise `elect` must end, and not take part in the next election.
+            # If a signal has stopped the command, Interrupted is raised below instead, so that `totora elect` ends and
+            # does not take part in the next election.
+            if not outcome.stop_signal:
                 raise
     if outcome.stop_signal:
         raise Interrupted(outcome.stop_signal)

@@ -15,8 +15,11 @@ from .supervisor import original_environment, signals_named
 PREFIX: Final = b"TOTORA_"
 
 RESET: Final = signals_named("SIGPIPE", "SIGXFSZ", "SIGCHLD")
-"""Commands get the default action for these signals. Python ignores the first two from its start, and keeps no record of
-their former action. A program that ignores SIGCHLD cannot wait for its children."""
+"""The signals for which the user's command always gets the default action.
+
+Python ignores the first two from its start, and keeps no record of their former action. A program that ignores SIGCHLD
+cannot wait for its children.
+"""
 
 DESCRIPTORS_MAX: Final = 1_024
 """How many descriptors are tried on a system that does not list them."""
@@ -39,7 +42,9 @@ class Inherited:
     blocked: tuple[int, ...]
 
     def environment(self, variables: Mapping[str, str]) -> dict[str, str]:
-        """The variables for a command: the inherited ones, those of totora as they are now, and these."""
+        """Return the environment for the user's command: the inherited variables, totora's current ones, and
+        `variables`.
+        """
         now = os.environb
         environ = {
             name: value for name, value in self.environ.items() if not name.startswith(PREFIX) or name in now
@@ -73,7 +78,8 @@ def inherited() -> Inherited:
 
     Make that call before signals are handled, limits are raised, or the user's code is imported.
     """
-    import resource  # Windows imports this module, but does not call this.
+    # Windows lacks `resource`. It imports this module, but never calls this function.
+    import resource
 
     umask = os.umask(0o077)
     os.umask(umask)

@@ -68,11 +68,14 @@ class LeaderTask:
         with node.leading() as leadership:
             try:
                 with node.leading() as lead:
-                    leadership.check()  # Otherwise the two blocks could belong to different terms.
+                    # This check ensures that the outer and the inner `leading()` block belong to the same term.
+                    leadership.check()
                     pause_s = self._run_once(node, lead)
             finally:
-                # This comes after `lead.lost` is set, because a task may wait for a thread that watches it.
-                with suppress(SystemExit):  # asyncio passes on that of any task.
+                # The remaining asyncio tasks are ended only after `lead.lost` is set, because one may wait for a thread
+                # that watches that event.
+                # asyncio re-raises the SystemExit of any task, which would end this thread.
+                with suppress(SystemExit):
                     self._runner.run(_end_other_tasks())
             leadership.lost.wait(pause_s)
 
@@ -91,7 +94,8 @@ class LeaderTask:
                 lead.lost.wait()
         except BaseException as error:  # SystemExit or a stray cancellation would end this thread silently.
             if isinstance(error, RaftError) and (lead.lost.is_set() or node._faults.why_stopping):
-                return PAUSE_S_MIN  # The end of the leadership has interrupted it.
+                # The end of the leadership has interrupted the task, which does not count as a failure.
+                return PAUSE_S_MIN
             has_worked = time.monotonic() - started_s > PAUSE_S_MAX
             pause_s = PAUSE_S_MIN if has_worked else self._pause_s
             self._pause_s = min(2 * pause_s, PAUSE_S_MAX)
@@ -106,9 +110,11 @@ async def _while_leading(node: Node[Any], lead: Leading, body: Awaitable[object]
     This enters `leading()` once more, because only a block of `async with` cancels its body.
     """
     async with node.leading():
-        lead.check()  # Otherwise this block could belong to a later term than the task's token.
+        # This check ensures that the new block belongs to the same term as `lead`, whose token the task uses.
+        lead.check()
         require_finished("leader_task", await body)
-        await asyncio.Event().wait()  # The tasks that it has started continue, as its threads do.
+        # Wait until the leadership ends, so that the asyncio tasks which the user's task has started keep running.
+        await asyncio.Event().wait()
 
 
 async def _end_other_tasks() -> None:

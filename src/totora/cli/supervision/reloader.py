@@ -47,7 +47,9 @@ class DevDirectory:
 
     @classmethod
     def inherited(cls) -> DevDirectory | None:
-        """The directory if this process is the node, otherwise None."""
+        """Return the directory that the parent of `totora run --dev` has passed to its node, or None in other
+        processes.
+        """
         return cls(Path(os.environ[DIRECTORY])) if DIRECTORY in os.environ else None
 
     @property
@@ -63,7 +65,8 @@ class DevDirectory:
         except Failed as failure:
             error = failure.__cause__ or failure
             files += (frame.filename for frame in traceback.extract_tb(error.__traceback__))
-            files.append(getattr(error, "filename", None))  # That of a SyntaxError.
+            # A file with a SyntaxError is not in the traceback, but the error names it in `filename`.
+            files.append(getattr(error, "filename", None))
             raise
         finally:
             for name, module in list(sys.modules.items()):
@@ -113,7 +116,8 @@ async def run_with_reloads(command: Sequence[str], grace_s: float, variables: Ma
                 line = command_that_sets({**variables, DEV_CLOCK: str(clock), LOCAL_DATA: data})
                 _print(f"to use this node in another terminal: {line}")
             while code is None:
-                # Clients refuse another cluster than their first one, so a reset also restarts the command.
+                # Resetting the node's data creates a new cluster, which existing clients refuse. So the user's command
+                # is restarted too.
                 server = [run_server(command, {}, grace_s)] if command else []
                 code = await first_of(*server, reloader.reload_until_reset())
             return code
@@ -140,7 +144,7 @@ class _Reloader:
         before = _versions_of(self._versions)
         command = [sys.executable, "-P", "-m", "totora.cli", *sys.argv[1:]]
         variables = {DIRECTORY: str(directory.path)}
-        # Ctrl-C must not stop the node before the server.
+        # The node does not get this process's signals, because Ctrl-C must not stop it before the user's server.
         node = await self._process.enter_async_context(
             supervised(command, variables, "server", NODE_GRACE_S, gets_signals=False)
         )

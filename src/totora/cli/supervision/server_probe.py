@@ -81,7 +81,7 @@ class ServerProbe:
             headers = f"Host: {format_address(self.address)}\r\nUser-Agent: totora\r\nConnection: close"
             writer.write(f"GET {self.target} HTTP/1.1\r\n{headers}\r\n\r\n".encode())
             try:
-                # Servers log an error if a client goes before the end of the response.
+                # The whole response is read, because web servers log an error if a client disconnects before its end.
                 return await reader.readexactly(RESPONSE_BYTES_MAX)
             except asyncio.IncompleteReadError as ended:
                 return ended.partial

@@ -36,7 +36,8 @@ def ignoring_server_signals() -> AbstractContextManager[None]:
 
     These signals ask a server to reload or to reopen its logs. They must not end the node while no server runs.
     """
-    is_at_terminal = any(map(os.isatty, range(3)))  # There, SIGHUP means that the user has left.
+    # At a terminal, SIGHUP means that the user has closed it, so that signal must still end the node.
+    is_at_terminal = any(map(os.isatty, range(3)))
     numbers = [signal.SIGUSR1, signal.SIGUSR2, *([] if is_at_terminal else [signal.SIGHUP])]
     return handling_signals(numbers, lambda _: None)
 
@@ -55,7 +56,9 @@ async def until_ready(node: Node[Any]) -> None:
         status = node.status()
         is_suspect = status.quarantined or status.unusable or (status.code_disagrees and not status.verifying)
         if is_suspect and status.leader is not None:
-            return  # That lasts until an operator acts, and clients are served meanwhile.
+            # A doubt about this node's state lasts until an operator acts. The command starts anyway, because the
+            # cluster serves its clients meanwhile.
+            return
         why = f"{status.why or problem}; the command starts when this node is ready"
         if why != logged and time.monotonic() >= next_line_s:
             log_event(logging.INFO, "waiting", {"node": status.id, "why": why})

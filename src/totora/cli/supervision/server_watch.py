@@ -82,7 +82,8 @@ class ServerWatch:
         """Run the command once, and watch whether it works. Return its exit code, or None if it was stopped for a
         restart.
         """
-        if not self.state.failures:  # Otherwise the last failure tells an operator more.
+        # After a failure, the status keeps showing that failure, which tells an operator more than this text.
+        if not self.state.failures:
             self.state.problem = f"its command has not run for {self._settle_s:g} s yet (--settle)"
         watching = asyncio.create_task(self._watch())
         try:

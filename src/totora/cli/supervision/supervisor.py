@@ -78,7 +78,7 @@ SUSPEND_POLL_S = 0.001
 
 COERCED_LOCALES = (b"C.UTF-8", b"C.utf8", b"UTF-8")
 
-# Positions in /proc/PID/stat, after the name.
+# These are the positions of fields in /proc/PID/stat, counted from the field after the process's name.
 STATE, PARENT, GROUP, IGNORED, ARGUMENTS = 0, 1, 2, 30, 45
 
 
@@ -190,7 +190,8 @@ def terminate(find: Callable[[], Iterable[int]], kill_deadline: float) -> None:
         for pid in set(new).difference(refused):
             while time.monotonic() < deadline and _may_run(pid):
                 time.sleep(SUSPEND_POLL_S)
-    for pid in reversed(found):  # A parent that continued first would notice its suspended children.
+    # Children are resumed before their parents, which would otherwise notice that they are suspended.
+    for pid in reversed(found):
         send([pid], signal.SIGTERM)
         send([pid], signal.SIGCONT)
 
@@ -230,7 +231,8 @@ class Supervisor:
     def start(self, execute: Callable[[], None]) -> None:
         """Call `execute` in a new process. All signals must be blocked."""
         for number in (*FORWARDED, signal.SIGCHLD):
-            # Ignoring a signal for a moment discards a pending one, which the command has not got.
+            # Ignoring a signal for a moment discards a pending one. That came before the command existed, so it must
+            # not count as delivered to the command.
             signal.signal(number, signal.SIG_IGN)
             signal.signal(number, self._on_signal)
         try:
@@ -277,7 +279,8 @@ class Supervisor:
         self._report(f"ended {self._code} {self._stop_signal} {self._is_killed:d}")
 
     def _report(self, line: str) -> None:
-        with suppress(OSError):  # totora has died.
+        # The write fails if the totora process that reads these reports has died.
+        with suppress(OSError):
             os.write(self._control, f"{line}\n".encode())
 
     # -- signals
@@ -308,7 +311,8 @@ class Supervisor:
                     self._drain_end = self._drain_end or time.monotonic() + self._drain_s
                     return
                 self._begin_stop(self._grace_s)
-                if number in self._ignored:  # A shell starts its background jobs with SIGINT ignored.
+                # A server that ignores SIGINT, as the background jobs of a shell do, gets SIGTERM instead.
+                if number in self._ignored:
                     number = signal.SIGTERM
             self._forward(number, to_group=to_group)
         elif number == signal.SIGTERM or (number in ENDING and not to_group and number not in self._ignored):
@@ -367,7 +371,8 @@ class Supervisor:
 
         terminate(lambda: filter(needs_signal, self._processes()), deadline)
         if sent:
-            send(self._processes(), signal.SIGCONT)  # A suspended process does not handle it.
+            # A suspended process must be resumed to handle the signal that it has already got.
+            send(self._processes(), signal.SIGCONT)
 
     def _has_got(self, pid: int, number: int) -> bool:
         if not (status := _status(pid)):
@@ -403,7 +408,8 @@ class Supervisor:
         itself.
         """
         self._code = code
-        if self._went_to_group(signal.SIGTERM):  # The report of totora may be too late.
+        # A SIGTERM to the whole process group may end the command before totora has reported that signal.
+        if self._went_to_group(signal.SIGTERM):
             self._stop_signal = self._stop_signal or signal.SIGTERM
             self._terminate(self._grace_s, signal.SIGTERM)
         elif code - 128 in ENDING and code - 128 in self._received:

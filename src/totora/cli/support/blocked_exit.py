@@ -18,8 +18,8 @@ THREADS_S: Final = 2.0
 _MESSAGE: Final = b"totora: ends without waiting for the threads that still run\n"
 
 is_limited: Final = threading.Event()
-"""Whether `note_exit` limits the wait for threads. A command sets it if it gives the user's threads time to
-end itself.
+"""Whether `note_exit` limits the wait for the user's threads. It is set when a node runs a leader task, whose threads
+have had their time to end by then.
 """
 
 
@@ -30,7 +30,8 @@ def note_exit(code: int) -> None:
     """
     if not is_limited.is_set():
         return
-    from .blocked_loop import print_last_message  # It imports asyncio, which `totora --help` does not need.
+    # `blocked_loop` is imported late, because it loads asyncio, which `totora --help` does not need.
+    from .blocked_loop import print_last_message
 
     def leave() -> None:
         print_last_message(_MESSAGE)
@@ -39,7 +40,7 @@ def note_exit(code: int) -> None:
     timer = threading.Timer(THREADS_S, leave)
     timer.daemon = True
     timer.start()
-    # This runs after the threads have ended, and before the exit handlers of the user, which have no limit.
+    # The timer is cancelled once the threads have ended, so that the user's exit handlers run without a time limit.
     atexit.register(timer.cancel)
     with suppress(OSError):
         sys.stdout.flush()

@@ -31,15 +31,18 @@ def count_signal(loop: asyncio.AbstractEventLoop, number: int) -> None:
     """
     _heard[loop] += 1
     if _heard[loop] == 2:
-        with suppress(RuntimeError):  # The process ends already.
-            # `threading` takes locks, which the interrupted code may hold.
+        # Starting a thread raises RuntimeError if the interpreter is already shutting down.
+        with suppress(RuntimeError):
+            # `_thread` is used because `threading` takes locks, which the code that this signal has interrupted may
+            # hold.
             unpatched("_thread", "start_new_thread")(_leave_if_blocked, (loop, number))
 
 
 def _leave_if_blocked(loop: asyncio.AbstractEventLoop, number: int) -> None:
     answer = new_lock()
     answer.acquire()
-    with suppress(RuntimeError):  # The loop is closed.
+    # `call_soon_threadsafe` raises RuntimeError once the loop is closed, which ends this watch.
+    with suppress(RuntimeError):
         while True:
             loop.call_soon_threadsafe(answer.release)
             if not answer.acquire(True, BLOCKED_S) and loop.is_running():
@@ -61,6 +64,7 @@ def print_last_message(message: bytes) -> None:
             os.write(2, message)
         written.release()
 
-    with suppress(RuntimeError):  # No further thread can start.
+    # If no further thread can be started, the message is left out.
+    with suppress(RuntimeError):
         unpatched("_thread", "start_new_thread")(write, ())
         written.acquire(True, PRINT_S)

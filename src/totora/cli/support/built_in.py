@@ -71,12 +71,14 @@ def is_default_database(source: Path) -> bool:
 
     The data of Django's service counts too, because a replay uses the recorded results of its SQL functions.
     """
-    from ...sqlite.saving.plain_file import saved_rows  # Python may lack the module sqlite3.
+    # These imports are local, because they need the module sqlite3, which some builds of Python lack.
+    from ...sqlite.saving.plain_file import saved_rows
     from ...sqlite.schema.scripts import Scripts
 
     if not _is_of(DEFAULT_DATABASE, _catalog_in(source)):
         return False
-    with saved_rows(source) as rows:  # A subclass with `tables` may have the same calls.
+    # The saved tables are checked too, because a user's subclass with its own `tables` may have the same calls.
+    with saved_rows(source) as rows:
         return rows is None or Scripts("SqlDatabase", "", {}).have_built(rows.position)
 
 
@@ -100,7 +102,7 @@ def _is_of(name: str, stored: Catalog) -> bool:
 
 
 def _calls_of(catalog: Catalog) -> set[str]:
-    """Return the names of a catalog's commands, without those that later releases of totora have added.
+    """Return the names of a program's commands, without those that later releases of totora have added.
 
     Earlier data lacks those, although it belongs to the same service.
     """

@@ -177,7 +177,9 @@ class Authority:
         certificate = builder.sign(signer, hashes.SHA256())
         path = destination(self.path(name), "replace")
         pem, mode = certificate.public_bytes(serialization.Encoding.PEM), 0o644
-        if path.exists():  # It may also contain a key, or further certificates.
+        # In an existing file, only the first certificate is replaced, because it may also contain a key or further
+        # certificates.
+        if path.exists():
             pem, mode = _CERTIFICATE.sub(pem.strip(), path.read_bytes(), count=1), 0o600
         with tempfile.TemporaryDirectory(dir=path.parent) as folder:
             _write_new(Path(folder, name), pem, mode)
@@ -198,7 +200,8 @@ def _is_for_servers(certificate: x509.Certificate) -> bool:
     try:
         purposes = certificate.extensions.get_extension_for_class(x509.ExtendedKeyUsage).value
     except x509.ExtensionNotFound:
-        return True  # It has no restriction.
+        # A certificate that lists no purposes may be used for all of them.
+        return True
     return ExtendedKeyUsageOID.SERVER_AUTH in purposes
 
 

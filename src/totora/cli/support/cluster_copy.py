@@ -111,7 +111,8 @@ async def copy_cluster(
             print(_SALVAGED.format(account.details.node_id), file=sys.stderr)
             return account
         if node_id is not None:
-            with suppress(Unavailable):  # The first error says more.
+            # If this second attempt fails too, the first error is reported, because it says more.
+            with suppress(Unavailable):
                 account = await copy_from(ids, salvage=True)
                 print(_CUT_OFF.format(node_id), file=sys.stderr)
                 return account
@@ -164,7 +165,8 @@ def exiting_on_sigterm() -> Generator[None]:
     """
 
     def interrupt(number: int, frame: object) -> None:
-        raise SystemExit(128 + number)  # A replay would take an Exception for that of a command.
+        # A replay of the log would mistake an ordinary Exception for the error of the command that it is executing.
+        raise SystemExit(128 + number)
 
     before = signal.signal(signal.SIGTERM, interrupt)
     try:

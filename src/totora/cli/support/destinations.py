@@ -97,7 +97,7 @@ def _target(name: str, *, may_be_descriptor: bool) -> Path:
             raise Failed(f"{folder} is not a directory")
         path = Path(os.path.realpath(folder), last)
         if _DESCRIPTORS.fullmatch(str(path.parent)) and not may_be_descriptor:
-            # Whoever has the descriptor would keep the former file.
+            # If the file were replaced, the process that has opened this descriptor would still see the old one.
             raise Failed(f"{name} is an open descriptor, which cannot be replaced: give the name of a file")
         if not path.is_symlink():
             return path

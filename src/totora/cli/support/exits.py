@@ -92,7 +92,7 @@ def _named(ctx: click.Context, what: str) -> str:
 
 def _interrupted(ctx: click.Context, number: int, account: str) -> str:
     words = "terminated" if number == signal.SIGTERM else "interrupted"
-    # The terminal has printed ^C on this line.
+    # After Ctrl-C, the message begins on a new line, because the terminal has printed ^C on the current one.
     gap = "\n" if number == signal.SIGINT and sys.stderr.isatty() else ""
     return gap + _named(ctx, f"{words}; {account}" if account else words)
 

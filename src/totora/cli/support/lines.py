@@ -13,8 +13,9 @@ from ...config import ENTRY_BYTES_MAX
 from .exits import Failed
 
 _MARKS: Final = {
+    # UTF-32 is tried first, because its little-endian byte-order mark begins with that of UTF-16.
     codecs.BOM_UTF32_LE: "utf-32-le",
-    codecs.BOM_UTF32_BE: "utf-32-be",  # This is before UTF-16, because its mark begins with that of UTF-16.
+    codecs.BOM_UTF32_BE: "utf-32-be",
     codecs.BOM_UTF16_LE: "utf-16-le",
     codecs.BOM_UTF16_BE: "utf-16-be",
     codecs.BOM_UTF8: "utf-8",

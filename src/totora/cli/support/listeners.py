@@ -75,7 +75,8 @@ def require_separate_ports(own: Address | None, listeners: Iterable[ListenerOpti
 
 
 def _collide(one: Address, other: Address) -> bool:
-    if one[1] != other[1] or one[1] == 0:  # Port 0 chooses a free one.
+    # Port 0 never collides, because the system chooses a free port for it.
+    if one[1] != other[1] or one[1] == 0:
         return False
     hosts = {one[0], other[0]}
     has_ipv6 = any(":" in host for host in hosts)

@@ -67,7 +67,8 @@ class LogPrinter(logging.Handler):
                 self._add_event(record)
             else:
                 self._add_other(record)
-        except Exception as error:  # The caller may be a command, whose outcome must not depend on the log.
+        except Exception as error:
+            # A replicated command may be logging this record, and a failure to log must not change its outcome.
             self._lines.put((sys.stderr, f"cannot log for {record.pathname}:{record.lineno}: {error!r}"))
 
     def _add_other(self, record: logging.LogRecord) -> None:
@@ -113,7 +114,8 @@ class LogPrinter(logging.Handler):
             for stream, line in iter(self._lines.get, None):
                 data = f"{line}\n".encode(stream.encoding, "backslashreplace")
                 # A blocked `print` would hold the lock of the stream, which the interpreter needs to exit.
-                with suppress(OSError):  # The reader has gone, or the disk is full.
+                # A line is dropped if the reader has closed the pipe, or the disk is full.
+                with suppress(OSError):
                     write_all(stream.fileno(), data)
         finally:
             self._printing.release()

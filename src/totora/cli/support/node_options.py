@@ -67,7 +67,8 @@ class NodeOptions:
             self.discover,
             self.expect,
             self.advertise,
-            has_list=_is_given("nodes"),  # The variable is meant for other commands.
+            # Only an explicit --nodes conflicts with --discover. TOTORA_NODES may be set for other commands.
+            has_list=_is_given("nodes"),
             has_data=self.data is not None,
             udp=self.transport == "udp",
             join=self.join,

@@ -45,9 +45,11 @@ class OutputPath(click.Path):
     """
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
-        from ...raft.system.platforms import forbidden_character  # `--help` starts faster without `raft`.
+        # This import is local, because `--help` starts faster without loading the package `raft`.
+        from ...raft.system.platforms import forbidden_character
 
-        if value == "" and self.type is Path:  # It would stand for the current directory.
+        # An empty path is refused, because `Path("")` would stand for the current directory.
+        if value == "" and self.type is Path:
             self.fail("the path is empty, perhaps because a variable is not set", param, ctx)
         if (character := forbidden_character(str(value))) is not None:
             self.fail(f"Windows does not allow {character!r} in the name of a file", param, ctx)
@@ -55,7 +57,8 @@ class OutputPath(click.Path):
 
 
 class _Number(click.IntRange):
-    name = "number"  # It is in the error message for text.
+    # click shows this name in its error message for a value that is not a number.
+    name = "number"
 
 
 INDEX: Final = _Number(min=1)
@@ -215,7 +218,8 @@ class Security(msgspec.Struct, frozen=True):
         if self.files is None:
             return None
         for file in self.files:
-            file.open("rb").close()  # The errors of the TLS library do not name the file.
+            # Each file is opened once here, because the errors of the TLS library do not name the file.
+            file.open("rb").close()
         from ...raft.system.host_certificates import host_contexts
         from ...raft.system.tls import tls_contexts
 

@@ -43,7 +43,7 @@ def output_file(file: str, source: Path | None, *, may_replace: bool) -> Generat
             yield output
             output.flush()
             os.fsync(descriptor)
-        # Another program may have taken the name meanwhile.
+        # The destination is checked again, because another program may have created that file meanwhile.
         file_calls.replace(part, destination(file, writing, others=[source]))
     finally:
         remove_if_present(part)

@@ -74,7 +74,7 @@ class _Signals:
 
     def __exit__(self, *_: object) -> None:
         for number, handler in self._before.items():
-            # After a signal the command only reports it and ends. A second one must not interrupt that.
+            # After a first signal, further ones are ignored, so that they cannot interrupt the command's final message.
             signal.signal(number, handler if self.heard is None else signal.SIG_IGN)
 
     def _on_signal(self, number: int, frame: FrameType | None) -> None:
@@ -87,11 +87,11 @@ class _Signals:
         if task.done() or (self.heard is not None and self._stop_mode == "uninterrupted"):
             return
         self.heard = self.heard or number
-        # This also wakes a loop that waits for a socket.
+        # Unlike a direct `task.cancel()`, `call_soon_threadsafe` also wakes a loop that waits for a socket.
         task.get_loop().call_soon_threadsafe(task.cancel)
 
     async def run(self, what: Coroutine[Any, Any, T]) -> T:
-        """Run `what`. From here on a signal has a task to cancel."""
+        """Await the command's coroutine, and remember the current task so that a signal can cancel it."""
         self._task = asyncio.current_task()
         return await what
 
@@ -160,7 +160,8 @@ def ask(options: ClusterOptions, question: Callable[[Client[Any]], Awaitable[T]]
         except RaftError as error:
             raise Failed(await why_failed(options, error, of_objects="objects" in contents)) from error
 
-    return run(asking, "at once", use_uvloop=False)  # Its import takes longer than it would save.
+    # For such a short request, importing uvloop would take more time than it saves.
+    return run(asking, "at once", use_uvloop=False)
 
 
 def is_of_another_type(error: BaseException | None) -> bool:
@@ -176,7 +177,9 @@ async def why_failed(options: ClusterOptions, error: RaftError, *, of_objects: b
     if is_of_another_type(error):
         if of_objects:
             welcome = await first_welcome(options)
-            if welcome.interface and not welcome.stored_types:  # A service cannot have objects beside SQL.
+            # A service with calls but without stored objects uses SQL, so the advice to add objects does not apply to
+            # it.
+            if welcome.interface and not welcome.stored_types:
                 return _FOR_SQL
             return (
                 "this cluster has no keys and no locks: start its nodes with totora serve, "
@@ -193,7 +196,7 @@ async def why_failed(options: ClusterOptions, error: RaftError, *, of_objects: b
 
 
 async def first_welcome(options: ClusterOptions) -> Welcome:
-    """The handshake of the first node that answers. It needs no leader."""
+    """Connect to all nodes, and return the handshake of the first that answers. This works without a leader."""
     options.require_nodes()
     ports = real_ports(None, options.security.contexts())
 
@@ -204,7 +207,7 @@ async def first_welcome(options: ClusterOptions) -> Welcome:
         finally:
             await connection.close()
 
-    # All are asked at once, because a silent node would cost the whole timeout.
+    # All nodes are asked at once, because one that does not answer would otherwise use up the whole timeout.
     tasks = [asyncio.create_task(ask(address)) for address in options.nodes.values()]
     try:
         for answer in asyncio.as_completed(tasks):

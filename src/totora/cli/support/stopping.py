@@ -73,7 +73,8 @@ def why_not_stop(id: NodeId, found: Statuses, commit_index: LogIndex) -> Explana
         return Explanation(text, Reason.BUSY if is_busy else "")
     if _largest_group(able) < majority:
         return Explanation("the other voters are not connected to each other")
-    # A voter that lags may have original rows only because it has not repeated the latest statements yet.
+    # Check again without the voters that lag. Their SQLite rows may still be the acknowledged ones only because they
+    # have not executed the latest statements yet.
     return _why_last_original(id, [each for each in answers if each.id == id or each.id in able])
 
 

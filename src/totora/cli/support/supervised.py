@@ -35,7 +35,8 @@ class NodeCommand(GroupedCommand):
     """A command that runs a node. With --supervised, it exits with `MISCONFIGURED` if every later start would fail too."""
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
-        # An unknown option ends the parsing before any value is known. Words after -- belong to another program.
+        # Look for --supervised in the raw arguments, because an unknown option ends the parsing before any value is
+        # known. Arguments after -- belong to the user's command.
         own = args[: args.index("--")] if "--" in args else args
         with _reporting_mistakes(ctx, is_supervised=OPTION in own):
             return super().parse_args(ctx, args)
@@ -56,7 +57,8 @@ def _reporting_mistakes(context: click.Context, *, is_supervised: bool) -> Gener
         yield
     except click.UsageError as error:
         if is_supervised and not any(map(_is_of_host, _chain(error))):
-            vars(error)["exit_code"] = MISCONFIGURED  # click declares it as a variable of the class.
+            # `exit_code` is set through `vars`, because click declares it as a class variable.
+            vars(error)["exit_code"] = MISCONFIGURED
         raise
     except (Failed, RaftError, OSError) as error:
         # A ReplayMismatch comes after the start, so it is not permanent: it is resolved as soon as a member is up that
@@ -67,7 +69,10 @@ def _reporting_mistakes(context: click.Context, *, is_supervised: bool) -> Gener
 
 
 def is_permanent(error: BaseException) -> bool:
-    """Whether only an operator can remove this error of a start. In doubt it is not, because a further start costs little."""
+    """Whether an error during the start of a node will recur until an operator acts.
+
+    If in doubt, the answer is False, because another start costs little.
+    """
     chain = list(_chain(error))
     # Most errors of the system are transient. For example, a name does not resolve yet, or the previous process still
     # has the port or the directory.
@@ -76,7 +81,7 @@ def is_permanent(error: BaseException) -> bool:
     if any(map(_is_of_host, chain)):
         return False
     if isinstance(error, Failed):
-        # Its cause may come from the import of the user's module, which can wait for a database or a file.
+        # Other causes may be transient, because importing the user's module can depend on a database or a file.
         return error.__cause__ is None or isinstance(error.__cause__, _WRONG_PROGRAM)
     return isinstance(error, (ConfigurationError, *_WRONG_FILE))
 
@@ -94,7 +99,7 @@ def _is_of_host(error: BaseException) -> bool:
 
 
 def _chain(error: BaseException | None) -> Iterator[BaseException]:
-    """The error, and those that have led to it."""
+    """Yield an error and the earlier errors that have led to it."""
     seen: set[int] = set()
     while error is not None and id(error) not in seen:
         seen.add(id(error))

@@ -44,7 +44,8 @@ def import_named(name: str) -> Any:
     try:
         module = import_module(module_name)
         found: Any = getattr(module, attribute, _MISSING)
-    except Exception as error:  # The module is that of the user.
+    except Exception as error:
+        # Importing the user's module may raise any error.
         why = _why_no_module(module_name, attribute) if _is_missing(module_name, error) else _describe(error)
         raise Failed(f"{name}: {why}") from error
     if found is _MISSING:
@@ -52,7 +53,8 @@ def import_named(name: str) -> Any:
     is_class = isinstance(found, type)
     try:
         return found() if callable(found) else found
-    except Exception as error:  # So is the function.
+    except Exception as error:
+        # Calling the user's function or class may raise any error.
         advice = f"; {_advice(module_name)}" if is_class and not _location(error) else ""
         raise Failed(f"{name}: {_describe(error)}{advice}") from error
 
@@ -62,7 +64,8 @@ def import_service(name: str) -> Service:
     found = import_named(name)
     if not isinstance(found, Service):
         raise Failed(f"{name} is not a Service: {_advice(name.partition(':')[0])}")
-    if not name.startswith("totora."):  # Those services have no commands of the user.
+    # The built-in services need no warning, because they run no commands of the user.
+    if not name.startswith("totora."):
         _warn_of_djangos_time_zone()
     return found
 
