@@ -24,9 +24,9 @@ def register_holder() -> None:
     """Record that the current task uses a lease, so that `finish_cleanups` waits for it if it is cancelled."""
     if (task := asyncio.current_task()) is not None and task not in _holders:
         _holders.add(task)
-        task.add_done_callback(
-            _holders.discard
-        )  # A finalizer would ignore the exception of a signal handler.
+        # A callback of the task removes it from the set. If a finalizer did that, Python would ignore an exception that
+        # a signal handler raises meanwhile.
+        task.add_done_callback(_holders.discard)
 
 
 def start_cleanup(loop: asyncio.AbstractEventLoop, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:

@@ -126,7 +126,8 @@ class Client(MachineApi[T, ResultT_co, QueryT_contra, AnswerT_co]):
         self._own_io: OwnIo | None = None
 
     def __repr__(self) -> str:
-        if not hasattr(self, "_link"):  # A debugger or a traceback shows it within the constructor.
+        # A debugger or a traceback may show the client before its constructor has set all attributes.
+        if not hasattr(self, "_link"):
             return super().__repr__()
         nodes = ",".join(f"{id}={format_address(address)}" for id, address in self._nodes.items())
         state = "not started" if self._link is None else "stopped" if self._has_ended() else "running"
@@ -161,11 +162,13 @@ class Client(MachineApi[T, ResultT_co, QueryT_contra, AnswerT_co]):
     def _wait_here(self, ask: object, args: tuple[Any, ...], kwargs: dict[str, Any]) -> Any:
         if self._own_io is None or not isinstance(ask, MethodType) or ask.__self__ is not self:
             return NOT_SENT
-        request = _OWN_REQUESTS.get(ask.__func__)  # An override in a subclass is not found, so it runs.
+        # A method that a subclass overrides is not in this table, so it is called in the normal way.
+        request = _OWN_REQUESTS.get(ask.__func__)
         if request is None:
             return NOT_SENT
         changes, option_names = request
-        if len(args) != 1 or not option_names.issuperset(kwargs):  # The method itself binds or refuses them.
+        # Calls with unusual arguments go through the method itself, which accepts or refuses them.
+        if len(args) != 1 or not option_names.issuperset(kwargs):
             return NOT_SENT
         return self._own_io.wait(args[0], changes, kwargs)
 

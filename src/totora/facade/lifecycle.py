@@ -73,7 +73,9 @@ class Lifecycle(ABC):
     async def __aexit__(
         self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
     ) -> None:
-        if kind is GeneratorExit or self._is_forked:  # The event loop may not run.
+        # Do not wait for clean-up tasks if the coroutine is being closed or the process was forked, because the event
+        # loop may not be running then.
+        if kind is GeneratorExit or self._is_forked:
             await self.stop()
         else:
             await self._stop_after_cleanup(owns_loop=False)
@@ -85,7 +87,8 @@ class Lifecycle(ABC):
         except BaseException:
             portal.close()
             raise
-        self._portal = portal  # `start` has made one that does not know the thread.
+        # Replace the `Portal` that `start` has created, because only this one owns the event loop's thread.
+        self._portal = portal
         return self
 
     def __exit__(
@@ -142,7 +145,8 @@ class Lifecycle(ABC):
                     args = (copy(args[0]), *args[1:])
                 elif name in kwargs:
                     kwargs[name] = copy(kwargs[name])
-            except InvalidRequest as error:  # Like other errors, it is raised when the call is awaited.
+            except InvalidRequest as error:
+                # Return a failing call, so that this error is raised when the call is awaited, like all other errors.
                 return (failed, error), {}
         return (ask, *args), kwargs
 

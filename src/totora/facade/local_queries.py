@@ -26,8 +26,10 @@ class LocalQueries:
     def __init__(self, hint: Any) -> None:
         self._try_encoding: Callable[[Any], bytes] | None = None
         self._frozen: set[type] = set()
-        if hint is not Any:  # Such a machine may never be meant for clients.
-            with suppress(ConfigurationError):  # The start has reported the annotation.
+        # Queries without a type annotation need not be encodable, because the machine may have no remote clients.
+        if hint is not Any:
+            # An unsupported annotation is ignored here, because the start of the node has already reported it.
+            with suppress(ConfigurationError):
                 self._try_encoding = EntryCodec(hint, warn=_warn).encode
                 self._frozen = set(filter(is_frozen, flat_classes(hint)))
 

@@ -129,7 +129,8 @@ class LogApi(Lifecycle, Generic[T]):
                 waiters = self._waiters = self._next_group(waiters, payload, timeout_s, _deliver_entries)
         except RaftError as error:
             if current_loop() is None and isinstance(error, InvalidRequest):
-                raise  # A thread has no event loop for the future of the error.
+                # Raise the error directly, because a thread without an event loop cannot create a future for it.
+                raise
             return failed(error)
         group = waiters.group
         group.room_bytes -= need_bytes
@@ -280,7 +281,8 @@ class LogApi(Lifecycle, Generic[T]):
                 submitted(partial(self._read, request, None, timeout_s), respond)
 
     def _append(self, request: AppendRequest[T], timeout_s: float | None, respond: Deliver) -> None:
-        self._backend()  # Its errors come before those of the entries.
+        # Check first that the node or client is usable, so that this error takes precedence over invalid entries.
+        self._backend()
         self._append_encoded(self._appends.encode(entries_in(request), request.condition), timeout_s, respond)
 
     def _append_encoded(self, request: EncodedAppend[T], timeout_s: float | None, respond: Deliver) -> None:

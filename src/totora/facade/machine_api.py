@@ -189,10 +189,11 @@ class MachineApi(LogApi[T], Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
         try:
             payload = self._encode(command)
             need_bytes = len(payload) + LENGTH_BYTES
-            if need_bytes > CALL_DEPTH_MAX:  # Each level takes a byte, so a shorter call cannot be too deep.
+            # Each level of nesting takes at least one byte, so a shorter command cannot be nested too deeply.
+            if need_bytes > CALL_DEPTH_MAX:
                 self._check_depth(command, payload)
             waiters = self._calls
-            # A group has one deadline, so a command with another timeout needs another one.
+            # A request group has one deadline, so a command with a different timeout needs a new group.
             if (
                 waiters is None
                 or waiters.thread != get_ident()
@@ -200,10 +201,12 @@ class MachineApi(LogApi[T], Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
                 or timeout_s != waiters.timeout_s
                 or (timeout_s is not None and not waiters.takes_timed_call())
             ):
-                running_loop()  # It raises in a thread without an event loop.
+                # `running_loop` raises an error if the caller's thread has no event loop.
+                running_loop()
                 self._backend().admit()
                 waiters = self._calls = self._next_group(waiters, payload, timeout_s, self._await_results)
-        except VersionTooNew:  # The cluster may have been upgraded since this process last asked.
+        except VersionTooNew:
+            # The cluster may have been upgraded meanwhile. `_command` asks for its version before it gives up.
             return asked(partial(self._command, command, timeout_s), self._settle)
         except RaftError as error:
             return failed(error)
@@ -319,7 +322,8 @@ class MachineApi(LogApi[T], Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
                 respond(decode(command, outcomes[0], index))
             else:
                 outcome = outcomes[0]
-                if key is not None and type(outcome) is msgspec.Raw:  # It may contain an error.
+                # The outcome of a call with an idempotency key is wrapped. Decode the wrapper, which may hold an error.
+                if key is not None and type(outcome) is msgspec.Raw:
                     outcome = self._decoded(outcome, KeptOutcome)
                 self._results.add((command,), (outcome,), index, deadline_ns, decode, respond_with_first)
 
@@ -369,7 +373,8 @@ class MachineApi(LogApi[T], Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
         index: the index of its entry, or 0 if that is unknown.
         """
         assert self._signature is not None, "it was asked for with a machine's command"
-        if self._signature.has_methods:  # Its record has the outcome itself.
+        # The outcomes of transactional classes are not wrapped, even if the call has an idempotency key.
+        if self._signature.has_methods:
             return outcome
         if type(outcome) is msgspec.Raw:
             outcome = self._decoded(outcome, KeptOutcome)
@@ -403,7 +408,8 @@ class MachineApi(LogApi[T], Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
             # A command of a transactional class needs a feature level and a version of the program. Name the one that
             # is missing.
             missing_rules = refused.library if refused.library > answer.library else 0
-            # A node says this if it knows no later release than the other members.
+            # A node with an earlier release does not know that a later feature level exists, so its explanation would
+            # mislead the user.
             if missing_rules and Explanation(why, answer.reason).means(Reason.NO_LATER_VERSION):
                 why = "the cluster still runs an older one"
             raise VersionTooNew(refused.version, why, missing_rules)
@@ -435,14 +441,16 @@ class MachineApi(LogApi[T], Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
         if self._queries is not None:
             try:
                 message = encoded = self._queries.encode(query)
-            except EntryTooLarge as error:  # The codec names the limit of an entry.
+            except EntryTooLarge as error:
+                # The codec's error names the size limit of entries, so replace it with one that names that of queries.
                 raise EntryTooLarge(error.size_bytes, QUERY_BYTES_MAX, "a query with a beginning") from None
             if len(encoded) > CALL_DEPTH_MAX:
                 self._check_query(query, encoded)
         elif not self._has_calls:
             message = self._local_queries.fixed(query)
         elif (codec := self._check_of(type(query))) is not None:
-            encoded = codec.encode(query)  # A node does not send it, but refuses the same arguments.
+            # A node need not send its own query, but encodes it anyway to refuse the same arguments as a client.
+            encoded = codec.encode(query)
             self._check_depth(query, encoded)
             # The query is copied, because it may be executed later, and several times.
             message = codec.read_back(encoded) if codec.must_read_back else copied(query)
@@ -495,7 +503,8 @@ class MachineApi(LogApi[T], Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
             assert self._signature is not None, "they were asked for with a machine's commands"
             returned = set(map(self._signature.result_of, commands))
             if len(returned) == 1:
-                with suppress(Exception):  # One of them has another type. The code below finds out which.
+                # If any result has an unexpected type, the code below decodes the results one by one to find it.
+                with suppress(Exception):
                     return self._decoder.decode_all(outcomes, returned.pop())
         elif not any(issubclass(kind, _NOT_READY) for kind in kinds):
             return outcomes
@@ -535,11 +544,14 @@ class MachineApi(LogApi[T], Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
         """Try more lenient ways to decode a result that has failed with `error`. Return it, or an error for
         the caller.
         """
-        with suppress(Exception):  # The leader may run a later release. Otherwise report the first error.
+        # A leader with a later release may have added fields to the result, so try to decode it without them. If that
+        # fails too, the original error is reported.
+        with suppress(Exception):
             if (shortened := WithoutLaterFields(schema_of(kind))).is_needed:
                 return self._decoder.decode(msgspec.Raw(shortened(bytes(value))), kind)
-        # On a node, simple values are not compared with the annotation either.
-        with suppress(ValueError, TypeError, RecursionError):  # For example, records are keys.
+        # Accept a simple value of the wrong type, because a caller on a node would also get it unchecked.
+        # Decoding without a type can fail, for example if the keys of a dictionary are records.
+        with suppress(ValueError, TypeError, RecursionError):
             if isinstance(error, ValueError) and type(plain := msgspec.msgpack.decode(value)) in _PLAIN:
                 return plain
         failure = ConfigurationError(

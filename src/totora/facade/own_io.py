@@ -82,7 +82,8 @@ class OwnIo:
         if not self._portal().is_forked:
             try:
                 self._loop.call_soon_threadsafe(self._lender.given_back, loan, request, rest)
-            except RuntimeError:  # The client was closed, and has left only the descriptor open.
+            except RuntimeError:
+                # The client and its event loop are closed, so this thread must close the borrowed socket itself.
                 if loan.release(request):
                     loan.socket.take_back()
 
@@ -91,13 +92,14 @@ class OwnIo:
         return self._link.is_open and not self._portal().is_forked and current_loop() is not self._loop
 
     def _begin_call(self) -> Loan | None:
-        """Return the loan of the client's socket if a new call may use it, and otherwise None.
+        """Return the `Loan` with which a new call may use the client's socket directly, or None if it may not.
 
         This also counts the calls that overlap with no other, by which the `Lender` decides when to lend the socket.
         """
         portal = self._portal()
         lender = self._lender
-        if portal.has_calls:  # Earlier calls that are still in the portal must start first.
+        # Earlier calls that were passed to the client's event loop must start first, so this call follows them.
+        if portal.has_calls:
             lender.lone_calls = 0
             return None
         loan = lender.loan
@@ -120,9 +122,11 @@ class OwnIo:
         """
         turn = loan.turn
         now = self._now_ns()
-        if turn.steps or now >= loan.until_ns:  # Another caller has this turn, or the loan is over.
+        # Another caller is using the socket, or the time for which the client has lent it is over.
+        if turn.steps or now >= loan.until_ns:
             return None
-        if changes and turn.position is None:  # Only the event loop opens a session.
+        # This command would have to open a session, which only the client's event loop can do.
+        if changes and turn.position is None:
             return None
         timeout_ns = self._timeout_ns
         level = None if changes else LINEARIZABLE
@@ -139,7 +143,8 @@ class OwnIo:
             return None
         except RaftError:
             return None
-        if not changes and not payload:  # The link checks that the node knows `Rule.EMPTY_QUERIES`.
+        # An empty query is left to `ClientLink`, which checks that the node's release supports such queries.
+        if not changes and not payload:
             return None
         if timeout_ns <= 0:
             return None
@@ -221,7 +226,9 @@ class OwnIo:
         def finish(outcome: object) -> None:
             try:
                 settle(future, self._decode(call, changes, options.get("key"), outcome))
-            except BaseException:  # An interrupt belongs to the event loop. The call still needs its outcome.
+            except BaseException:
+                # Decoding was interrupted, for example by Ctrl-C. Give the call its outcome, then pass the interrupt
+                # on.
                 settle(future, self._codec._decode_outcome(call, changes, options.get("key"), outcome))
                 raise
 
@@ -231,7 +238,8 @@ class OwnIo:
             if not loan.claim(request):
                 return None
             if (due_ns := _due_ns(request)) < self._check_ns:
-                with suppress(RuntimeError):  # The client was closed, which gave this request its outcome.
+                # If the client's event loop is closed, no check is needed: closing has given the request its outcome.
+                with suppress(RuntimeError):
                     self._loop.call_soon_threadsafe(self._check_at, due_ns)
             reader = self._reader_for(loop, loan)
             if not loan.send(request):
@@ -262,7 +270,8 @@ class OwnIo:
         """
         reader, self._reader = self._reader, None
         if reader is not None and reader.is_active:
-            with suppress(RuntimeError):  # Its event loop is closed.
+            # If the caller's event loop is closed, it raises RuntimeError, and no longer watches the socket anyway.
+            with suppress(RuntimeError):
                 reader.loop.call_soon_threadsafe(reader.stop)
 
     # -- on the event loop of the client, because that of a caller may be blocked, stopped or closed
@@ -275,7 +284,8 @@ class OwnIo:
     def _check(self, when_ns: int) -> None:
         if when_ns != self._check_ns:
             return
-        self._check_ns = FAR_NS  # First, so that a call which is not seen below asks for a check.
+        # Reset the time before reading the request, so that a call that begins meanwhile schedules its own check.
+        self._check_ns = FAR_NS
         loan = self._lender.loan
         if loan is not None and (request := loan.request) is not None:
             if _due_ns(request) <= self._now_ns():
@@ -297,7 +307,7 @@ def _pass_on(loop: asyncio.AbstractEventLoop, finish: Callable[[object], None], 
 
 
 def _wait_for(later: SimpleQueue[object], portal: Portal) -> object:
-    """The outcome from the event loop of the client. Raises NodeStopped if that event loop is gone."""
+    """Wait until the client's event loop delivers a call's outcome. Raises NodeStopped if that loop is gone."""
     while True:
         with suppress(Empty):
             return later.get(timeout=CHECK_ALIVE_S)
@@ -307,7 +317,7 @@ def _wait_for(later: SimpleQueue[object], portal: Portal) -> object:
 
 
 class _Reader:
-    """Watches the socket of a loan on the event loop of a caller, until `stop`, or until something unexpected arrives.
+    """Watches the client's borrowed socket on a caller's event loop, until `stop` or until unexpected data arrives.
 
     After an error of the socket, uvloop drops the callback, and refuses the number of the descriptor until it is removed. So
     the event loop gets the `Descriptor` itself, and keeps it open until then.

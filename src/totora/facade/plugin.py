@@ -78,7 +78,8 @@ def together(objects: Iterable[Listed] | Described | None, machine: object) -> D
     if machine is not None:
         raise ConfigurationError("a cluster has one state machine: pass machine= or objects=, not both")
     signature = getattr(objects, "signature", None)
-    if isinstance(signature, Signature) and signature.has_objects:  # They are combined already.
+    # The argument may be a state machine in which the objects are already combined.
+    if isinstance(signature, Signature) and signature.has_objects:
         return cast(Described, objects)
     listed = as_list(cast("Iterable[Listed]", objects))
     return caller_side(required_plugin(listed)).combine(listed)

@@ -51,5 +51,6 @@ def _release_unused(phase: str, _: dict[str, int]) -> None:
     """Free the machines that the program has dropped, at each run of the garbage collector."""
     if phase == "stop":
         for key in list(_held):
-            if sys.getrefcount(_held.get(key)) <= 2:  # The dictionary and the argument.
+            # Two references always exist: the one in `_held`, and the argument of `getrefcount`.
+            if sys.getrefcount(_held.get(key)) <= 2:
                 _held.pop(key, None)

@@ -33,7 +33,8 @@ _WRAPPERS_MAX: Final = 100
 def _innermost(function: Any) -> Any:
     """Unwrap a callable, down to the function whose result a call of it certainly returns."""
     for _ in range(_WRAPPERS_MAX):
-        kind: Any = type(function)  # Not `isinstance`, which a proxy answers for the function that it wraps.
+        # `isinstance` is avoided, because a proxy object would claim the class of the function that it wraps.
+        kind: Any = type(function)
         if kind is MethodType:
             function = function.__func__
         elif kind is partial:
@@ -74,7 +75,8 @@ def require_immediate(name: str, function: object) -> None:
     """Raise ConfigurationError if a call would certainly not run the body of the function."""
     inner = function.__func__ if type(function) is MethodType else function
     if type(inner) is FunctionType and not inner.__code__.co_flags & _DEFERRING:
-        return  # The common case is quick, because a callback is checked for each request.
+        # Ordinary functions skip the slower checks below, because a callback is checked for each request.
+        return
     require_synchronous(name, function)
     if is_generator(function):
         raise ConfigurationError(f"{name} is a generator, but nothing iterates over it: remove `yield`")
@@ -85,7 +87,8 @@ def require_finished(name: str, result: object) -> None:
     if (what := DEFERRED.get(type(result))) is None:
         return
     if isinstance(result, CoroutineType):
-        result.close()  # Otherwise Python also warns that it was never awaited.
+        # Close the coroutine, or Python would also warn that it was never awaited.
+        result.close()
     remedy = "remove `async`" if isinstance(result, CoroutineType) else "remove `yield`, or return a list"
     raise ConfigurationError(f"{name} returned {what}, so its body has not run: {remedy}")
 

@@ -112,7 +112,8 @@ class _Pair(Generic[T]):
         )
 
     def check_alive(self) -> None:
-        if os.getpid() != self.pid:  # It repeats `forked`, to save two calls for each request.
+        # This test repeats the code of the property `forked`, to save two function calls for each request.
+        if os.getpid() != self.pid:
             raise NodeStopped(
                 RuntimeError("this process was forked from the node's: start a node after the fork")
             )
@@ -173,7 +174,8 @@ class _Pair(Generic[T]):
     def call_soon(self, callback: Callable[[], None]) -> None:
         """Run a callback in the thread of the node. For finalizers, which may run in any thread, even while it holds the lock."""
         if self._loop is not None and not self.forked:
-            with contextlib.suppress(RuntimeError):  # The loop is closed: the node has stopped.
+            # A closed event loop raises RuntimeError. The node has then stopped, so the callback is not needed.
+            with contextlib.suppress(RuntimeError):
                 self._loop.call_soon_threadsafe(callback)
 
     def stop_now(self) -> None:
@@ -260,7 +262,8 @@ class _Pair(Generic[T]):
             try:
                 assert self._node is not None, "accepted requests are answered while the node runs"
                 question.set_result(self._node.status())
-            except Exception as error:  # The caller of `status` waits for an outcome.
+            except Exception as error:
+                # Pass on every error, because the caller of `status` would otherwise wait for ever.
                 question.set_exception(error)
 
     def _finish(self) -> None:
@@ -553,7 +556,8 @@ class RaftNode:
         thread.start()
         try:
             error = _wait_for_outcome(outcome)
-        except BaseException:  # For example Ctrl-C. The caller gets no channels, so the node must stop.
+        except BaseException:
+            # The wait was interrupted, for example by Ctrl-C. The caller gets no channels, so the node must stop.
             pair.close_sender()
             raise
         if error is not None:
@@ -610,5 +614,6 @@ async def _until(pair: _Pair[T], attempt: Callable[[], R | None]) -> R:
         try:
             await changed
         finally:
-            # Without the lock, because the garbage collector may end this coroutine in a thread that holds the lock.
+            # The watcher is removed without taking the lock, because the garbage collector may end this coroutine in a
+            # thread that already holds it.
             pair.watchers.discard(wake)

@@ -14,7 +14,8 @@ from ...state.machine.plugin import Plugin
 from ...state.machine.signature import Described
 from ...state.methods.binding import Relay
 
-if TYPE_CHECKING:  # Clients do not load the server.
+# These imports are only for type checkers, so that a client process does not load the server's modules.
+if TYPE_CHECKING:
     from ...raft.system.breakpoints import Breakpoints
     from ..node import Node
 

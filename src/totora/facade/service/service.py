@@ -178,7 +178,7 @@ class Service(Generic[CommandT, ResultT, QueryT, AnswerT]):
         self._replicas: Final = None if side is None else side.for_service(objects)
         self._attach()
         _services.add(self)
-        # `totora run --dev` or a test has started this process.
+        # The variable is set if `totora run --dev` or a test has started this process.
         if side is not None and os.environ.get(DEV_NODES):
             side.log_mistakes()
 
@@ -286,7 +286,8 @@ class Service(Generic[CommandT, ResultT, QueryT, AnswerT]):
                 try:
                     client.__exit__(None, None, None)
                 finally:
-                    if self._client is client:  # A signal handler may have opened the next one.
+                    # A signal handler may have opened a new client meanwhile, which must be kept.
+                    if self._client is client:
                         self._opened.pop(this_process(), None)
                         self._client = None
 
@@ -364,7 +365,8 @@ class Service(Generic[CommandT, ResultT, QueryT, AnswerT]):
         try:
             config, objects, ports = self._test or (self._configured(), self._combined(), None)
         except ConfigurationError:
-            if process not in self._opened:  # Otherwise the objects are refused because that client has them.
+            # If another call has opened a client meanwhile, the error only means that the objects now belong to it.
+            if process not in self._opened:
                 raise
             return None
         if process in self._opened:
@@ -396,7 +398,9 @@ class Service(Generic[CommandT, ResultT, QueryT, AnswerT]):
         names.
         """
         from ...raft.system.breakpoints import Breakpoints
-        from ..node import Node  # Clients do not load the server.
+
+        # `Node` is imported here, so that a client process does not load the server's modules.
+        from ..node import Node
 
         if self._test is not None:
             raise ConfigurationError("service.testing() is active already: use one block at a time")
@@ -412,7 +416,7 @@ class Service(Generic[CommandT, ResultT, QueryT, AnswerT]):
         side = None if self._plugin is None else testing_side(self._plugin)
         if side is not None and objects is not None:
             stack.enter_context(side.warning_of_mistakes(objects, self.settings.execute_on))
-        # Nothing connects to the listed port of the only member.
+        # Port 1 is a placeholder: the node is the only member, so no peer connects to its listed address.
         node: Node[Any] = Node(
             1,
             {1: (_LOOPBACK, 1)},
@@ -457,7 +461,8 @@ def _checked_task(task: object) -> Callable[[Leading], object] | None:
     if not callable(task):
         raise ConfigurationError(f"{rule}, not {task!r:.100}")
     try:
-        # A decorator may supply arguments. A compiled function may have no signature.
+        # Check the outermost function, because a decorator may supply arguments to the wrapped one. A compiled function
+        # may have no signature, which raises ValueError.
         with suppress(ValueError):
             inspect.signature(task, follow_wrapped=False).bind(None)
     except TypeError as error:
@@ -487,7 +492,8 @@ def _finish_cancelled_calls() -> None:
     """
     for service in list(_services):
         if (client := service._client) is not None:
-            with suppress(NodeStopped):  # It was closed, or belongs to the parent process.
+            # NodeStopped means that the client is closed or belongs to the parent process, so nothing is left to do.
+            with suppress(NodeStopped):
                 client.portal.call(finish_cleanups)
 
 

@@ -89,7 +89,7 @@ class AppendEncoder(Generic[T]):
         """
         values: Sequence[Any]
         payloads: Sequence[bytes]
-        # The loops below would cost more than one entry does.
+        # A single entry has its own fast path, because the loops below would take longer than encoding it.
         if type(entries) is list and len(entries) == 1:
             if self._codec.must_read_back:
                 payload, value = self._codec.encode_with_copy(entries[0])

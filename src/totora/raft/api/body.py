@@ -39,10 +39,12 @@ class Body:
         """Cancel the body, from any thread. The block must raise another error instead of `asyncio.CancelledError`."""
         loop = self._task.get_loop()
         if current_loop() is not loop:
-            with suppress(RuntimeError):  # The loop is closed.
+            # A closed event loop raises RuntimeError. The body no longer runs then, so nothing needs to be cancelled.
+            with suppress(RuntimeError):
                 loop.call_soon_threadsafe(self.cancel)
         elif asyncio.current_task() is self._task:
-            # If the body ended without another `await`, Python before 3.13 would cancel the code after the block.
+            # The task must not cancel itself directly. If the body ended without another `await`, Python before 3.13
+            # would cancel the code after the block.
             loop.call_soon(self.cancel)
         elif not self._has_ended:
             self._cancellations += 1

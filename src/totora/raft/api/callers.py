@@ -70,7 +70,7 @@ class Callers(Generic[T]):
         self.receivers: list[Any] = []
 
     def takes_timed_call(self) -> bool:
-        """Whether another call with this timeout may join.
+        """Whether another call with the same timeout may still join this group, and share its deadline.
 
         The deadline counts from the first call, and the program may have blocked since. And a group that wakes its callers
         in several steps would be overtaken by the next one.
@@ -102,7 +102,8 @@ def wake_futures(
         asyncio.get_running_loop().call_soon(wake_futures, futures, outcomes, stop)
     for future, outcome in zip(futures[start:stop], outcomes[start:stop], strict=True):
         try:
-            if type(outcome) is Entry or not isinstance(outcome, Exception):  # The first test is faster.
+            # The test for `Entry` is only a shortcut for the common case, because it is faster than `isinstance`.
+            if type(outcome) is Entry or not isinstance(outcome, Exception):
                 future.set_result(outcome)
             else:
                 future.set_exception(own_copy(outcome))

@@ -99,7 +99,8 @@ class Flag:
             if current_loop() is loop:
                 settle(future, None)
             else:
-                with suppress(RuntimeError):  # The loop is closed.
+                # A closed event loop raises RuntimeError. Its coroutine no longer waits then.
+                with suppress(RuntimeError):
                     loop.call_soon_threadsafe(settle, future, None)
 
         try:

@@ -55,10 +55,11 @@ def own_copy(error: E) -> E:
     With a shared object, notes and tracebacks of one caller would appear in the reports of the others.
     """
     if not isinstance(error, RaftError):
-        return error  # It was raised for this caller alone.
+        # Only totora's own errors are shared between callers, so other errors need no copy.
+        return error
     duplicate = copy(error)
     duplicate.__cause__ = error.__cause__
-    # In a test, an error of a command has the frames of that command.
+    # Keep the traceback of a command's error, because in a test it contains the frames of that command.
     is_remote = isinstance(error.__cause__, RemoteTraceback)
     return duplicate.with_traceback(error.__traceback__) if is_remote else duplicate
 
@@ -98,7 +99,8 @@ def hand_over(loop: asyncio.AbstractEventLoop, deliver: Callable[[], None]) -> N
     It is also called if the loop is closed, now or before its turn, as that of an asynchronous view under WSGI is. So asyncio
     logs an error that nobody has retrieved, unless the future was cancelled.
     """
-    with suppress(RuntimeError):  # The loop is closed, and has dropped the callback.
+    # A closed event loop refuses the callback. The finalizer of `_Handover` then calls `deliver`.
+    with suppress(RuntimeError):
         loop.call_soon_threadsafe(_Handover(deliver))
 
 

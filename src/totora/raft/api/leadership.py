@@ -19,7 +19,7 @@ from .flag import Flag, require_thread
 from .portal import Portal
 
 CANCEL_AGAIN_S: Final = 5.0
-"""The time that a cancelled body has for its cleanup, before it is cancelled again.
+"""The time that the body of a `leading()` block has for its cleanup, before it is cancelled again.
 
 A body can miss a cancellation, and would then run on a follower for ever. For example, `asyncio.wait_for` of Python 3.11 drops
 one that arrives together with its result.
@@ -72,13 +72,15 @@ class LeaderFeed:
             return None
         period = self._notice.period
         if period is not None and period.term == leader.term:
-            return period  # Only the members have changed.
+            # The node still leads in the same term, so the same period of leadership continues.
+            return period
         return _Period(leader.term, leader.token, Flag(self.portal))
 
     def close(self, cause: BaseException | None) -> None:
         """Tell all readers that the node has stopped, or has failed to start. Only the first call counts."""
         if isinstance(cause, asyncio.CancelledError):
-            cause = None  # A stop cancels the start, which is no failure.
+            # Stopping a node cancels its start. That cancellation is not reported as a failure.
+            cause = None
         if self._notice.stopped is None:
             self._replace(_Notice(Flag(self.portal), stopped=NodeStopped(cause)))
 
@@ -100,7 +102,8 @@ class LeaderFeed:
         self.portal.require_process()
         notice = self._notice
         if notice.stopped is not None:
-            raise NodeStopped(notice.stopped.cause)  # A new error, because each raise extends the traceback.
+            # Create a new error each time, because raising the stored one again would extend its traceback.
+            raise NodeStopped(notice.stopped.cause)
         if self.portal.is_closed:
             raise NodeStopped(RuntimeError("its event loop was closed"))
         return notice
@@ -137,7 +140,7 @@ class Leaders:
         return found
 
     def _poll(self, end: type[Exception]) -> Leader | Flag:
-        """The next value, or the flag to wait for. Raises `end` after a normal stop."""
+        """Return the next `Leader`, or a flag to wait for if nothing has changed. Raises `end` after a normal stop."""
         try:
             notice = self._feed.latest()
         except NodeStopped as stopped:

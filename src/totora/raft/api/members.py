@@ -178,7 +178,7 @@ def _moves(requested: list[Wanted], known: Membership) -> tuple[Wanted, ...]:
         has_address = (member.host, member.port) == (wanted.host, wanted.port)
         with_role = Wanted(wanted.id, wanted.host, wanted.port, voter=member.role != "learner")
         (unmoved if has_address else moved).append(with_role)
-    # If none has moved, the cluster must still confirm that their addresses are committed.
+    # If no address changes, send the request anyway, so that the cluster confirms that the addresses are committed.
     return tuple(moved or unmoved)
 
 

@@ -44,7 +44,8 @@ class Owner:
         return self._has_returned and receiver is not None and receiver.has_ended()
 
     def _task_ended(self, task: asyncio.Task[Any]) -> None:
-        # Only a task that has failed still has a stack. After `exception()`, asyncio would not log an error that nobody reads.
+        # A finished task has a stack only if it has failed. `task.exception()` is avoided, because asyncio would then
+        # no longer log an error that nobody reads.
         self._has_failed = task.cancelled() or bool(task.get_stack(limit=1))
         self._has_returned = not self._has_failed
         # Remove the task now. Otherwise a weakref callback would, in any thread, and Python would ignore an exception

@@ -56,7 +56,8 @@ def warning_of_dropped_calls(warn: Callable[[str, Line], None]) -> Generator[Non
         yield
     finally:
         _TESTS.remove(unused)
-    for key in unused.calls.copy():  # A variable of the test keeps these beyond the block.
+    # Also report the unused coroutines that a variable of the test still keeps alive after the block.
+    for key in unused.calls.copy():
         unused.report(key)
 
 
@@ -66,7 +67,7 @@ def _warn_of_condition(result: CallFuture[Any] | CallCoroutine) -> bool:
     That is no error, because a correct program may test whether a variable has a future.
     """
     is_finished = result.done() if isinstance(result, CallFuture) else result.cr_frame is None
-    # From Python 3.12 on, the `repr` of a task tests its coroutine.
+    # Do not warn about asyncio itself: from Python 3.12 on, the `repr` of a task uses its coroutine as a condition.
     is_asyncio = str(sys._getframe(1).f_globals.get("__name__")).startswith("asyncio.")
     if not is_finished and not is_asyncio:
         warnings.warn(
@@ -138,7 +139,7 @@ class CallCoroutine:
 
     __slots__ = ("__weakref__", "_is_used", "_name", "_test", "coroutine")
 
-    # For frameworks that await a result only if `inspect.iscoroutine` accepts it.
+    # The object poses as a coroutine, because some frameworks await only what `inspect.iscoroutine` accepts.
     __class__: Any = CoroutineType
 
     __bool__ = _warn_of_condition
@@ -149,7 +150,8 @@ class CallCoroutine:
         self.coroutine = coroutine
         self._name = name
         self._test: _UnusedCalls | None = None
-        for test in _TESTS[-1:]:  # Another thread may end its block.
+        # A slice reads the innermost test safely, even if another thread empties the list at this moment.
+        for test in _TESTS[-1:]:
             test.calls[id(self)] = name, users_line() or Line(name, 0, "")
             self._test = test
         self._is_used = False
@@ -178,7 +180,8 @@ class CallCoroutine:
         self.coroutine.close()
 
     def __getattr__(self, name: str) -> Any:
-        # A plain read would call this method again if an interrupt has ended the constructor.
+        # `self.coroutine` would call this method again without end if the constructor was interrupted before setting
+        # it.
         return getattr(object.__getattribute__(self, "coroutine"), name)
 
     def __repr__(self) -> str:
@@ -213,7 +216,7 @@ def checked_coroutine(
 class _CheckedMethod:
     """A proxy for a coroutine function in a class, whose results reveal a forgotten `await`."""
 
-    # So that `inspect` and `unittest.mock` treat it as the coroutine function.
+    # The object poses as a function, so that `inspect` and `unittest.mock` treat it as a coroutine function.
     __class__: Any = FunctionType
 
     def __init__(

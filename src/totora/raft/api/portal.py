@@ -72,7 +72,8 @@ class _Job:
         pending[self] = True
 
     def start(self, loop: asyncio.AbstractEventLoop) -> None:
-        ORIGIN.set(self._origin)  # The callback has its own copy of the caller's context.
+        # The variable needs no reset, because this method runs in its own copy of the caller's context.
+        ORIGIN.set(self._origin)
         try:
             found = self._ask()
             if isinstance(found, asyncio.Future) or isawaitable(found):
@@ -96,7 +97,8 @@ class _Job:
     def abandon(self) -> None:
         future, self._future = self._future, None
         if future is None:
-            self._pending.pop(self, None)  # Its caller may have been interrupted before it was started.
+            # The caller may have been interrupted before the job was started, so nothing else would remove the job.
+            self._pending.pop(self, None)
         else:
             future.cancel()
             future.add_done_callback(self._give_back)
@@ -254,7 +256,8 @@ class Portal:
                 return
             try:
                 future.get_loop().call_soon_threadsafe(job.settle, future)
-            except RuntimeError:  # The caller's loop is closed.
+            except RuntimeError:
+                # The caller's event loop is closed, so nobody can receive the result.
                 self._abandon(job)
 
         return _Job(ask, notify, self._pending, origin), future
@@ -262,14 +265,16 @@ class Portal:
     def _start(self, job: _Job) -> None:
         try:
             self._loop.call_soon_threadsafe(job.start, self._loop)
-        except RuntimeError:  # The loop is closed.
+        except RuntimeError:
+            # The event loop is closed, which means that the node or client has stopped.
             job.end(None, NodeStopped(None))
 
     def _abandon(self, job: _Job) -> None:
         # Cancel one iteration later, when the job's task has begun. A task that is cancelled before its first step
         # never runs, so the release of a lock would be skipped.
         if not self.is_forked:
-            with suppress(RuntimeError):  # The loop is closed.
+            # A closed event loop raises RuntimeError. The job no longer runs then.
+            with suppress(RuntimeError):
                 self._loop.call_soon_threadsafe(self._loop.call_soon, job.abandon)
 
     def _wait_for_loop(self) -> None:
@@ -280,7 +285,8 @@ class Portal:
         is_running = threading.Event()
         try:
             self._loop.call_soon_threadsafe(is_running.set)
-        except RuntimeError as error:  # The loop is closed.
+        except RuntimeError as error:
+            # The event loop is closed, which means that the node or client has stopped.
             raise NodeStopped(None) from error
         if not is_running.wait(LOOP_START_S):
             raise ConfigurationError(_IDLE)

@@ -53,7 +53,8 @@ class LogCursor(Generic[T]):
                 try:
                     value = self._codec.decode(payload)
                 except ValueError as error:
-                    self._next_index = index  # The next step raises the error again.
+                    # Stay at this entry, so that the next read raises the error again instead of skipping the entry.
+                    self._next_index = index
                     raise undecodable(index, error) from error
                 yield Entry(index, batch.term, value)
 
@@ -97,7 +98,7 @@ class Pages(LogCursor[T]):
         if not self._has_started and self._start_index is not None:
             require_reached(batches, start)
         self._has_started, self._next_index = True, next_index
-        # The last batch may reach beyond the page: what lies there comes with the next one.
+        # The last batch may reach beyond this page. Its remaining entries are returned with the next page.
         return self._entries(batches, start, min(self._last_index, next_index - 1))
 
 
@@ -141,7 +142,8 @@ class Watch(LogCursor[T]):
                 require_reached(batches, start)
                 self._is_given = False
         except (Unavailable, Overloaded):
-            # No node can be reached, or there are too many requests. If there are too many watches, this raises the error again.
+            # No node can be reached, or there are too many requests, so pause before the next attempt. If there are too
+            # many watches, `await_commit` raises Overloaded to the caller.
             self._commit_index = await log.await_commit(self._commit_index, PAUSE_S)
             return ()
         except Compacted as error:

@@ -175,7 +175,11 @@ class ClientLink:
         timeout_s: float | None,
         resolve: Callable[[Appended | RaftError], None],
     ) -> None:
-        """Append these entries. `resolve` is called once, later. Raises Overloaded, ConfigurationError, Unavailable."""
+        """Append these entries. `resolve` is called once, later, with the outcome.
+
+        Raises Overloaded, InvalidRequest for a bad timeout, NodeStopped if the client is closed, and ConfigurationError
+        if all nodes reject it.
+        """
         self._begin(at_any_node=True)
         self._sender.flush_soon()
         self._requests.proposals.submit(
@@ -291,7 +295,7 @@ class ClientLink:
     ) -> None:
         """Send a request that has a single response. `PendingRequest` describes the keyword arguments.
 
-        With `changes`, one node gets the request's whole timeout instead of the limit for one attempt.
+        With `changes`, one node gets nearly all of the request's timeout instead of the limit for one attempt.
         """
         if len(self._requests.queries.requests) >= PENDING_QUERIES_MAX:
             raise Overloaded(PENDING_QUERIES_MAX, "queries")
@@ -358,8 +362,9 @@ class ClientLink:
     async def load_page(
         self, start: LogIndex, end: LogIndex, timeout_s: float | None
     ) -> tuple[Sequence[Batch], LogIndex]:
-        """Committed batches from `start` on, up to `end`, and the index to continue at. Pages grow while they fit into a
-        response.
+        """Load a page of committed batches from `start` up to `end`, and return it with the index to continue at.
+
+        The page size doubles after each full page, and shrinks if a page does not fit into a response.
         """
         last = min(end, start + self._page_entries - 1)
         while True:
@@ -386,13 +391,15 @@ class ClientLink:
         return self._awaited(lambda id, left_ns: HandOver(id, left_ns, target), timeout_s, changes=True)
 
     def members(self, timeout_s: float | None) -> asyncio.Future[Membership]:
-        """The members of the cluster."""
+        """Return a future for the members of the cluster."""
         self._begin(at_any_node=True)
         return self._awaited(RequestMembers, timeout_s)
 
     def change(self, change: Change, timeout_s: float | None) -> asyncio.Future[Membership]:
         """Change the members. The change names the version that it applies to, so it may be sent to several nodes."""
-        self._begin()  # It may take minutes, and a move or a return would have to wait for it.
+        # The client stays at its own node, because a change may take minutes, and a switch to another node would have
+        # to wait for it.
+        self._begin()
         return self._awaited(lambda id, left_ns: ChangeMembers(id, left_ns, change), timeout_s, changes=True)
 
     def _awaited(
@@ -483,7 +490,8 @@ class ClientLink:
             self._requests.proposals.adopt(request.payload, request.sent_ns, deadline_ns, resolve)
             call = self._requests.proposals.in_flight[-1].call(request.timeout_ns)
             self._sender.command_sent(call, request.sent_ns)
-        for message in self._requests.queries.outgoing(request.sent_ns):  # The caller sends it.
+        # The caller writes the message to the socket itself, so it is only recorded as sent here.
+        for message in self._requests.queries.outgoing(request.sent_ns):
             self._sender.request_sent(self._requests.queries, message, request.sent_ns)
 
     # -- events of the connection
@@ -497,7 +505,8 @@ class ClientLink:
     def _delivered(self, node: str, message: codec.WireMessage) -> None:
         lender = self.lender
         if lender is not None and lender.lone_calls >= LONE_CALLS_MIN:
-            # Schedule the loan first, so that it begins before the caller learns its outcome and makes the next call.
+            # Schedule the lending of the socket first, so that it happens before the caller learns its outcome and
+            # makes the next call.
             self.clock.call_soon(lender.lend)
         self._responses.handle(node, message)
         if (

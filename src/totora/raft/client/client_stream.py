@@ -82,7 +82,7 @@ class ClientIdentity(msgspec.Struct, frozen=True):
         """Return why the client does not accept the node that has sent this `Welcome`, or None if it does."""
         known = self.cluster_id
         if known is not None and welcome.cluster_id is None:
-            # It may be new in the right cluster, or the first of another one.
+            # A node without a cluster ID may be joining the right cluster, but it may also be founding another one.
             return Refusal("member", f"node {welcome.node_id} does not know yet which cluster it belongs to")
         if known is not None and welcome.cluster_id is not None and known != welcome.cluster_id:
             return another_cluster(welcome.cluster_id)

@@ -78,8 +78,8 @@ class ClusterConnection:
     changed: called when `can_move` or `deadline` may have changed without a call of the other functions.
     welcomed: called with the commit index when a node has accepted this client. Requests over the former stream will
         not be answered.
-    delivered: gets the messages of the node, and its name. May raise ProtocolError.
-    lost: called when the stream in use has failed. It returns whether to dial the same node first.
+    delivered: gets the node's name and each message for a request. May raise ProtocolError.
+    lost: called when a stream that the node had accepted has failed. It returns whether to dial the same node first.
     refused: called when all nodes reject this client permanently, with their reasons.
     """
 
@@ -126,7 +126,7 @@ class ClusterConnection:
         self._refused = refused
         self._cluster_id: bytes | None = None
         self._reported_cluster_id: bytes | None = None
-        # Clients that start together do not all choose the same node.
+        # The first node is chosen at random, so that clients that start together do not all use the same one.
         self._address_index = int(ports.random.random() * len(addresses))
         self._limits = Limits(addresses)
         self.progress = Progress(self._limits, addresses[self._address_index])
@@ -223,7 +223,8 @@ class ClusterConnection:
         return end
 
     def _on_welcome(self, end: ClientEnd, welcome: Welcome, *, is_leader: bool = False) -> None:
-        if self.stays and end.address != self._own_address:  # `stay` was called while this node was dialled.
+        # `stay` was called while the client was connecting to another node, so it must connect to its own instead.
+        if self.stays and end.address != self._own_address:
             self.reconnect()
             return
         self.progress = end.progress = Progress(self._limits, end.address)
@@ -293,7 +294,8 @@ class ClusterConnection:
         stage = self.stage
         if isinstance(stage, Serving) and end is self._to_leader:
             stage.move = None
-            self._changed()  # Requests may have waited for the move.
+            # The move to the leader has failed, so send the requests that were held back for it.
+            self._changed()
         elif isinstance(stage, WithStream) and end is stage.end:
             self._fail(end, why)
 
@@ -311,7 +313,7 @@ class ClusterConnection:
         self._plan_dial(end, why)
 
     def _plan_dial(self, end: ClientEnd, why: str | Refusal) -> None:
-        # The client had moved to a leader, so its own node has not failed.
+        # The failed stream led to a leader that the client had moved to. Its own node has not failed, so it goes back.
         if end.address != self._own_address:
             self._failures[end.address] = why
             self._dial_after(0, self._own_address)
@@ -391,7 +393,10 @@ class ClusterConnection:
         self._changed()
 
     def _end_return(self, stage: CatchingUp) -> None:
-        """Use the own node, even if it has not caught up: a node that is cut off may still answer stale reads."""
+        """End the return from the leader, and send requests to the client's own node again.
+
+        The node may not have caught up. It is used anyway, because even in a partition it can answer stale reads.
+        """
         self._has_moved = False
         self._use_node(stage.end, stage.welcome)
 
@@ -414,7 +419,7 @@ class ClusterConnection:
 
     @property
     def is_settled(self) -> bool:
-        """Whether requests are sent, and no move is being prepared."""
+        """Whether the connection can send requests, and no switch to the leader is being prepared."""
         return isinstance(self.stage, Serving) and self.stage.move is None
 
     def _leader_reported(self, stage: Serving, status: NodeStatus) -> None:
@@ -466,7 +471,7 @@ class ClusterConnection:
 
     @property
     def refusal(self) -> ConfigurationError | None:
-        """The error if all nodes reject this client permanently."""
+        """The error to raise if all nodes reject this client permanently, and otherwise None."""
         if not self._failures:
             return None
         refusals = [self._failures.get(address) for address in self._addresses]
@@ -564,7 +569,8 @@ class ClusterConnection:
 
     def _why_useless(self, status: NodeStatus) -> str | None:
         """Return why a node with this status cannot answer the outstanding requests, or None if it may."""
-        if self.progress.owes_only_accepted:  # These queries need no leader any more.
+        # Queries that are already running or queued at the node can finish without a leader.
+        if self.progress.owes_only_accepted:
             return None
         if status.member is None and status.leader is None:
             return status.why or "is no member"
@@ -580,7 +586,7 @@ class ClusterConnection:
         return None
 
     def _election_ns(self) -> int:
-        """The shortest election timeout, if the client uses its stream because that node leads; otherwise 0."""
+        """Return the shortest election timeout if the client is at the leader and may change nodes, or else 0."""
         stage = self.stage
         if not isinstance(stage, Serving) or not stage.is_leader:
             return 0

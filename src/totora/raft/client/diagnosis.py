@@ -129,7 +129,8 @@ def diagnose(found: Statuses, nodes: Mapping[NodeId, Address] | None = None) -> 
         lines.append(CHOOSE_A_STATE)
     if nodes is not None:
         lines += _list_errors(found, nodes)
-    # `node 3: ended ...` and `node 3 ended ...` say the same: this host or another node got the answer.
+    # Remove duplicates. `node 3: ended ...` and `node 3 ended ...` count as equal, because they differ only in whether
+    # this host or another node has observed the problem.
     return list({_PREFIX.sub(r"\1", line): line for line in reversed(lines)}.values())[::-1]
 
 
@@ -214,7 +215,10 @@ def _missing_links(answered: list[NodeStatus]) -> Iterator[str]:
 
 
 def describe_calls(found: Statuses) -> Iterator[str]:
-    """Describe the oldest unfinished job, the waiting calls, and recent slow calls. None is a problem by itself."""
+    """Describe the oldest unfinished job, waiting and slow calls, open transactions, and lost changes.
+
+    None of these makes `totora status --check` fail.
+    """
     age_s = max((status.oldest_taken_job_s for status in _answered(found)), default=0.0)
     if age_s >= 1:
         yield f"the oldest job that is not done was taken {age_s:,.0f} s ago"
@@ -224,7 +228,8 @@ def describe_calls(found: Statuses) -> Iterator[str]:
         if status.open_transaction_s is not None:
             yield f"node {status.id} has had the transaction of a connection open for {status.open_transaction_s:.1f} s"
         yield from (line for line in status.slow if status_means(status, line, Reason.FINISHED_CALL))
-        # A program that has always done this must not begin to fail `totora status --check`.
+        # Lost changes are listed here and not in `diagnose`, so that an existing program that has always lost them does
+        # not begin to fail `totora status --check`.
         yield from (f"node {status.id} has lost a change at {each}" for each in status.lost_changes)
 
 
@@ -248,7 +253,8 @@ def _failed_migration(answered: list[NodeStatus]) -> Iterator[str]:
         for status in answered
         if (upgrade := status.upgrade) is not None and upgrade.version > upgrade.version_in_force
     ]
-    # A stored machine forgets the failure at a restart, while the leader still waits for an operator.
+    # Use any node that still reports the failure. A machine with its own storage forgets it at a restart, while the
+    # leader still waits for an operator.
     in_force = max((upgrade.version_in_force for _, upgrade in waiting), default=0)
     failed = [each for each in waiting if each[1].failed_migration and each[1].version_in_force == in_force]
     if failed:
@@ -308,7 +314,7 @@ def _disputed_versions(found: Statuses) -> Iterator[str]:
 
 
 def by_history(found: Statuses) -> dict[NodeId, NodeStatus]:
-    """The nodes that can show past states, beginning with the one that reaches back farthest."""
+    """Return the nodes that can show past states, the longest history first, but quarantined nodes last."""
     known = {id: each for id, each in found.items() if isinstance(each, NodeStatus) and each.history_index}
     return dict(sorted(known.items(), key=lambda item: (item[1].quarantined, item[1].history_index)))
 
@@ -393,7 +399,8 @@ def _stopped_voters(found: Statuses, leader: NodeStatus) -> Iterator[str]:
     ]
     others = _other_voters(leader)
     has_quorum = 2 * (1 + sum(peer.linked for peer in others)) > 1 + len(others)
-    if remedies and has_quorum:  # Otherwise the leader reports that it has none.
+    # A leader without a quorum reports that problem itself.
+    if remedies and has_quorum:
         margin = f"can lose only {spare} more of its voters" if spare else "cannot lose another voter"
         yield f"the cluster {margin}: {'; '.join(remedies)}"
 
@@ -425,7 +432,8 @@ def _list_errors(found: Statuses, nodes: Mapping[NodeId, Address]) -> Iterator[s
         if missing := [f"{id}={address}" for id, address in sorted(members.items()) if id not in nodes]:
             yield f"--nodes lacks {','.join(missing)}"
         gone = [id for id, status in found.items() if isinstance(status, RaftError) and id not in members]
-        # After a restore, the list is right, and its nodes have yet to be added.
+        # If --nodes lacks no member, the cluster may have been restored, and the listed nodes may still have to be
+        # added.
         remedy = (
             "remove it from --nodes"
             if missing

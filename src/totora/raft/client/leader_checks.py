@@ -21,8 +21,8 @@ class LeaderChecks:
 
     A check is due after a new term, and from time to time, because answers to reads have no term.
 
-    Each attempt to move doubles that time until the client finds itself at the leader. So a leader that is unreachable,
-    full or failing is not dialled again and again.
+    Each check that finds the client at another node than the leader doubles the interval, up to `CHECK_MAX_NS`. So a
+    leader that is unreachable, full or failing is not dialled again and again.
 
     term: the latest term in an answer.
     is_enabled: False if the client stays at its own node.
@@ -40,7 +40,10 @@ class LeaderChecks:
         self._requests += count
 
     def term_began(self, term: Term) -> None:
-        """Make the next check due at once, because an answer from a later term means that another node may lead."""
+        """End the wait for the next check, because an answer from a later term means that another node may lead.
+
+        The check still needs `REQUESTS_MIN` requests since the last one.
+        """
         self.term = term
         self._due_ns = 0
         self._interval_ns = CHECK_NS

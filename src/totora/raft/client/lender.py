@@ -87,7 +87,7 @@ class Lender:
             socket,
             self._requests.next_turn(now),
             term=connection.checks.term,
-            # The loan ends from time to time, so that the client finds a new leader and renews its session.
+            # The socket is lent for a limited time, so that the client can find a new leader and renew its session.
             until_ns=now + CHECK_NS,
             attempt_ns=connection.progress.limit_ns,
             give_back=self._give_back,
@@ -112,7 +112,10 @@ class Lender:
         return None if end is None else getattr(end.stream, "transport", None)
 
     def end_loan(self) -> None:
-        """Take the numbers and the connection back, and continue the request of the last caller as one that was sent."""
+        """Take the lent connection and the request numbers back from the callers.
+
+        If a caller's request is unfinished, the client continues it, and assumes that it was sent.
+        """
         loan = self.loan
         if loan is None:
             return
@@ -121,12 +124,14 @@ class Lender:
         self._count_calls(self._requests.calls_before(turn), is_interrupted=request is not None)
         self._requests.resume(turn, loan.routine)
         if turn.position is None and self._requests.proposals.in_flight:
-            self._sender.flush_soon()  # The command of an open transaction needs the timer again.
+            # The command of an open transaction is still pending. A flush restarts the timer that `lend` has stopped.
+            self._sender.flush_soon()
         if request is not None:
             self._adopt(request)
             loan.socket.wake()
         if has_socket:
-            # A signal handler may have stopped the caller, and may itself wait for a call.
+            # The caller gets a limited time to give the socket back, because a signal handler may have interrupted it,
+            # and may itself be waiting for a call of this client.
             when_ns = self._clock.now_ns() + RETURN_NS
             self._borrowers[turn.request_id] = self._clock.call_at(
                 when_ns, partial(self._give_up, loan, turn)
@@ -151,7 +156,8 @@ class Lender:
         self._replace_socket(loan)
 
     def _replace_socket(self, loan: Loan) -> None:
-        if self._socket() is loan.socket:  # Otherwise it is closed already.
+        # If the connection has another socket by now, the lent one is already closed.
+        if self._socket() is loan.socket:
             self._connection.reconnect()
 
     def given_back(self, loan: Loan, request: OwnRequest, rest: tuple[bytes, bytes] | None) -> None:
@@ -166,7 +172,9 @@ class Lender:
         if loan is self.loan:
             lone_calls = self.lone_calls
             self.end_loan()
-            if unread:  # Only the answer was unusual, so the next call may be alone too.
+            # The caller gave the socket back because of an unusual answer, not because calls overlap, so keep lending
+            # it.
+            if unread:
                 self.lone_calls = lone_calls
         if not loan.release(request):
             return

@@ -3,14 +3,16 @@
     free -> claimed -> sent -> readable -> answered, and free again
       '--------'--------'---------'-----> ended: the `ClientLink` continues from there
 
-If a node first reports that it begins the query, the caller releases the socket (`reported`), and reads a second time.
+If a node first reports that it begins the query, the caller releases the socket (`REPORTED`), and reads a second time.
 A caller only makes the first attempt, and only accepts the usual answer. Everything else ends the loan.
 
 Invariant: only the event loop of the client changes its `ClientLink`, and it never waits for a caller. A caller changes
-nothing but `routine` and the steps of its turn. Each step is one `dict.setdefault`, which the event loop also uses to end the
-loan, so exactly one of them takes it, and no step is ever half done. Wherever a caller is interrupted or stops, the steps say
-which request may have been sent with which numbers, and who has the socket: the caller between `claimed` and `sent` and
-from `readable` until its next step, and otherwise whoever takes the next step.
+nothing but `routine`, `turn` and the steps of its turn.
+
+Each step is one `dict.setdefault`, which the event loop also uses to end the loan, so exactly one of them takes it, and
+no step is ever half done. Wherever a caller is interrupted or stops, the steps say which request may have been sent
+with which numbers, and who has the socket: the caller between `claimed` and `sent` and from `readable` until its next
+step, and otherwise whoever takes the next step.
 
 This module uses no thread, socket or clock of its own, so that the simulator can run it.
 """
@@ -212,14 +214,15 @@ class Loan:
         try:
             turn = self._after(request, data.removeprefix(report))
         except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
-            turn = None  # It is another message, or only a part of one. The event loop reads it again.
+            # The data is a different message, or an incomplete one. The client's event loop will decode it.
+            turn = None
         if report and turn is not None:
             self.routine.add(request.payload)
         if turn is None or steps.setdefault(read, turn) is not turn:
             self._give_back(self, request, (b"", data))
             return None
         self.turn = turn
-        # The request refers to its turn, so only the garbage collector could free them.
+        # The request and its `Turn` refer to each other. Break that cycle, so that they are freed at once.
         steps[_CLAIMED] = True
         return turn.last_outcome
 
@@ -232,12 +235,14 @@ class Loan:
             return report + self.socket.receive()
         except OSError as error:
             if report and error.errno is not None:
-                return report  # The event loop must get it, and then notices the failure itself.
+                # The client's event loop must still learn that the query has begun. It then notices the failure itself.
+                return report
             self._broken(request, error)
             return None
 
     def _broken(self, request: OwnRequest, error: OSError) -> None:
-        if error.errno is None:  # It is not from the system: signal handlers often raise TimeoutError.
+        # An error without `errno` is not from the socket: signal handlers often raise TimeoutError.
+        if error.errno is None:
             raise error
         self.abandon(request)
 

@@ -66,7 +66,7 @@ class PendingRequest(Struct):
     was_lost_running: whether a node was lost after it had begun this query.
     only_at: the only process that may get this query again, and the error if the client reaches another one.
     is_statement: see `QueryState`.
-    left_ns: the rest of its timeout when it began, which does not pass while it runs.
+    left_ns: for a SQL statement, the rest of its timeout when it began. That timeout is paused while it runs.
     """
 
     message: Callable[[int, int], ClientMessage | RunStatement]
@@ -138,7 +138,8 @@ class RequestQueue:
             if request_id in self._parked and isinstance(message, AskMachine):
                 message = replace(message, remaining_ns=min(remaining_ns, PARKED_NS))
             if request.is_statement and isinstance(message, AskMachine):
-                message = replace(message, timeout_ns=remaining_ns)  # Its deadline has moved.
+                # The timeout of a SQL statement is paused while it runs, so its original deadline no longer applies.
+                message = replace(message, timeout_ns=remaining_ns)
             if request.losses and isinstance(message, AskMachine | RunStatement):
                 message = replace(message, is_repeated=True)
             yield message
@@ -214,7 +215,7 @@ class RequestQueue:
         """Queue all requests for a new stream to `process`, because those sent over the former one will not be
         answered.
 
-        A query that may only be repeated at another process fails instead.
+        A query that may have crashed its node (`only_at`) fails instead, unless the stream leads to that same process.
         """
         for request_id in self.running:
             self._resume_timeout(request_id, now)
@@ -235,7 +236,9 @@ class RequestQueue:
         waits = False
         for request_id, request in list(self.requests.items()):
             if request.is_step and request.was_sent:
-                request.losses = 1  # The leader decides what follows; see `RunStatement`.
+                # A step of a SQL transaction is sent again with `is_repeated`, and the leader decides whether it
+                # continues.
+                request.losses = 1
             if request.query is None or request_id in self._unsent:
                 continue
             self._resume_timeout(request_id, now)
@@ -260,7 +263,8 @@ class RequestQueue:
         """Count the loss against a query that was sent, if the node may have executed it."""
         request = self.requests[request_id]
         is_running = request_id in self.running
-        if loss.cause == "useless":  # No query has harmed this node.
+        # The node still answered when the client left it, so no query has crashed or blocked it.
+        if loss.cause == "useless":
             request.losses += is_running
         elif is_running:
             request.losses = 1 if self.may_repeat(request_id) else LOSSES_MAX
@@ -310,7 +314,7 @@ class RequestQueue:
         if isinstance(error, NotYet):
             request.was_sent = False
             request.refusal = error
-            # The node has survived the query.
+            # The node has survived the query, so the query is no longer suspected of earlier failures.
             request.losses = 0
             request.only_at = None
             self._unsent[request_id] = request
@@ -330,7 +334,8 @@ class RequestQueue:
         why: returns the reason why there is no answer.
         """
         for request_id in list(self._by_deadline.take_due(now)):
-            # The node ends a statement at its own limit, and a silent node is left.
+            # A running SQL statement does not time out here. The node limits its duration, and the client leaves a node
+            # that stops answering.
             if request_id in self.running and self.requests[request_id].is_statement and now < FAR_NS:
                 self._by_deadline.put(request_id, FAR_NS)
                 continue

@@ -34,8 +34,8 @@ Kind: TypeAlias = Literal["command", "read", "wait"]
 class Limits:
     """The time limit for the answers of the node at each address. It outlives calls and connections.
 
-    It doubles whenever that node was too slow, whatever happens at other addresses. So a slow node or line succeeds in
-    the end, and the others are still tried soon.
+    The limit doubles whenever that node was too slow, at most `DOUBLINGS_MAX` times, whatever happens at other
+    addresses. So a slow node or network gets enough time in the end, and the other nodes are still tried soon.
     """
 
     def __init__(self, addresses: Iterable[Address]) -> None:
@@ -116,7 +116,7 @@ class _Lane:
 class Progress:
     """Tracks the unanswered messages of one connection, to decide when the node at `address` is too slow.
 
-    It holds no more than the messages that are sent within one time limit.
+    An unanswered message still counts after its caller has given up.
 
     heard_ns: when the node last sent anything.
     """
@@ -206,11 +206,14 @@ class Progress:
         for each in self._lanes.values():
             if each.owed:
                 first_id, (first_ns, allowed_ns) = next(iter(each.owed.items()))
-                if sent_ns <= first_ns:  # Messages that were sent later may have waited behind this one.
+                # The answer is progress for messages that were sent later, because they may have waited behind this
+                # one.
+                if sent_ns <= first_ns:
                     each.moved_ns = now
                 elif sent_ns >= first_ns + allowed_ns:
                     each.overtaken_id = first_id
-        if lane is self._commands:  # Earlier attempts were rejected, or nobody waits for them.
+        # Commands are answered in order. Earlier attempts are dropped, because they were rejected or are not awaited.
+        if lane is self._commands:
             lane.moved_ns = now
             self._awaited_index = None
             while lane.owed.popitem(last=False)[0] != request_id:
@@ -321,7 +324,8 @@ class Progress:
             return FAR_NS
         pause_ns = min(ATTEMPT_NS // 2, leader_ns or FAR_NS)
         when_ns = min(self._urgent_since_ns + pause_ns, due_ns)
-        # No answer is expected soon for accepted queries and for waits, so only silence is a reason to ask.
+        # No answer is expected soon for running or queued queries, or for messages of the kind "wait". So the client
+        # asks only if the node is silent.
         if self._must_answer:
             when_ns = min(when_ns, self.heard_ns + ATTEMPT_NS // 2)
         elif self._waits.owed:
@@ -333,7 +337,7 @@ class Progress:
             return FAR_NS
         first_ns = min(ATTEMPT_NS, leader_ns) if leader_ns and self._urgent_since_ns < FAR_NS else ATTEMPT_NS
         silent_ns = self._asked_ns + (first_ns << self._limits.doublings(self._address))
-        # A limit that has grown beyond the time that the node may take would help no request.
+        # A doubled time limit counts only until the first answer is due, because a longer wait would help no request.
         return max(self._in_transit_ns, min(silent_ns, max(self._due_ns, self._asked_ns + first_ns)))
 
     def _stuck_ns(self, due_ns: int) -> int:

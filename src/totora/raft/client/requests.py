@@ -70,7 +70,10 @@ class Requests:
         )
 
     def awaits_outcome(self) -> bool:
-        """Whether a request that changes something was sent. Another node might not have its outcome."""
+        """Whether a request that changes something, other than a lease renewal, was sent and is unanswered.
+
+        The client should then keep its node, because another one might not have the outcome.
+        """
         if any(proposal.is_sent for proposal in self.proposals.in_flight):
             return True
         return any(request.changes and request.was_sent for request in self.queries.requests.values())

@@ -109,12 +109,14 @@ class Responses:
         """
         self._requests.queries.state_reported(state, self._clock.now_ns())
         if state.do_commands_wait and state.request_id in self._requests.queries.running:
-            self._connection.progress.excuse(self._clock.now_ns())  # At another node, it would run again.
+            # The node is not to blame for requests that wait behind this query, and another node would run it again.
+            self._connection.progress.excuse(self._clock.now_ns())
         if state.request_id not in self._requests.queries.requests:
             return
         progress = self._connection.progress
         if state.is_running or state.is_queued:
-            # Such a query makes a healthy node silent, and leaving would only turn its answer into an error.
+            # A query on the node's event loop makes a healthy node silent. If the query must not be repeated, leaving
+            # the node would only turn its answer into an error.
             if state.blocks_node and not self._requests.queries.may_repeat(state.request_id):
                 progress.blocks(state.request_id)
             else:
@@ -169,7 +171,8 @@ class Responses:
             and owed_ns
             and self._requests.queries.blocked_ns(self._clock.now_ns()) > owed_ns // 2
         ):
-            # It has mostly waited for a query of this client, which another node would begin again.
+            # The request has mostly waited behind a query of this client. Send it to the same node again, because
+            # another node would begin that query again.
             for pending in self._requests.queues:
                 pending.given_up(request_id)
             return

@@ -110,7 +110,7 @@ class Sender:
         self._arm()
 
     def _send_or_move(self, stage: Serving) -> None:
-        # A move to the leader waits for running queries, which would run again.
+        # A move to the leader waits for running queries, because the leader would have to execute them again.
         is_moving = (
             stage.move is not None
             and self._connection.can_move
@@ -118,17 +118,18 @@ class Sender:
             and not self.move_delays
         )
         if is_moving and not self._requests.awaits_outcome():
-            self._connection.move()  # `welcomed` sends everything.
+            # `move` calls `welcomed`, which sends all pending requests over the new stream.
+            self._connection.move()
             return
         end = stage.end
         now = self._clock.now_ns()
-        # Further commands would put the move off for ever.
+        # Hold new commands back, because the move waits for all outcomes and might otherwise never happen.
         if is_moving and now < (until_ns := self._end_of_hold_ns()):
             self._held_until_ns = until_ns
             calls = self._requests.proposals.outgoing_rest(now)
         else:
             calls = self._requests.proposals.outgoing(now, self._requests.commit_index)
-        # A move may wait for a slow command.
+        # Lease renewals are never held back, because a lease could expire while the move waits for a slow command.
         if self._requests.renewals.waiting or self._requests.renewals.in_flight:
             calls += self._requests.renewals.outgoing(now, self._requests.commit_index)
         for call in calls:
@@ -164,11 +165,12 @@ class Sender:
         progress = self._connection.progress
         allowed_ns = max(ATTEMPT_NS, self.attempt_ns(call.remaining_ns))
         progress.sent("command", call.request_id, now, allowed_ns)
-        if call.is_renewal:  # It has a session of its own, so that it waits for no command.
+        # A lease renewal has a session of its own, so it may be answered before earlier commands.
+        if call.is_renewal:
             progress.may_overtake(call.request_id)
         else:
             first = self._requests.proposals.in_flight[0]
-            # The rest of a proposal that was answered in part precedes proposals that were sent before it.
+            # The rest of a partly answered proposal is sent after later proposals, but is answered before them.
             if first.is_rest and first.sequence == call.sequence:
                 progress.may_overtake(call.request_id)
         if len(call.body) > SMALL_BYTES:
@@ -178,7 +180,8 @@ class Sender:
         progress = self._connection.progress
         allowed_ns = max(ATTEMPT_NS, message.remaining_ns)
         kind: Kind | None = pending.kind_of(message.request_id)
-        if isinstance(message, AwaitCommit):  # The node asks the leader after its wait.
+        # A poll gets extra time, because a node that has seen no commit during the poll then checks with the leader.
+        if isinstance(message, AwaitCommit):
             kind = "wait"
             allowed_ns = POLL_NS + progress.limit_ns
         elif isinstance(message, AskMachine) and len(message.query) > SMALL_BYTES:

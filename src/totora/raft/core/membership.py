@@ -254,7 +254,8 @@ def _give_up(state: State, leader: Leader, why: str, reason: str = "") -> None:
 
 def _catch_up(state: State, leader: Leader, configuration: Configuration) -> None:
     if record_stores(state, leader):
-        return  # Only acknowledgements from the recorded data directory count.
+        # Record the ID of the new member's data directory first, because only acknowledgements from that one count.
+        return
     # The leader itself may be a learner that becomes a voter again. It already has the whole log.
     for joiner in configuration.joining - {state.id}:
         if joiner not in leader.catching_up:

@@ -111,7 +111,7 @@ def own_batch(
 
 
 def raise_version(state: State, leader: Leader) -> None:
-    """Append an empty entry if a later version of the state machine or other rules can come into force.
+    """Append an empty entry if a later version of the state machine or another feature level can become active.
 
     Called with each heartbeat.
     """
@@ -120,7 +120,7 @@ def raise_version(state: State, leader: Leader) -> None:
 
 
 def age_requested(state: State, note: bytes, machine_version: int) -> None:
-    """Append an entry whose time makes the log older.
+    """Append an entry only for its timestamp, which advances the log's age so that leases and keys can expire.
 
     Does nothing while the previous one is not committed, or during a leadership transfer, or an upgrade after its comparison.
 
@@ -356,13 +356,15 @@ def on_append_rejected(state: State, sender: NodeId, response: AppendRejected) -
     # merely have overtaken each other. The round of the rejected request tells whether that is the cause.
     if response.prev_log_index <= progress.match_index:
         if response.round <= progress.matched_round:
-            return  # The log has matched there since, so this response is outdated.
+            # The follower has acknowledged this entry since the request was sent, so the rejection is outdated.
+            return
         # The request was sent after the acknowledgement had arrived, so the follower has lost entries, for example
         # because it runs with an old copy of its data directory. It would never get them again if `match_index` stayed.
         state.emit(RolledBack(sender, progress.match_index))
         progress.match_index = 0
     elif progress.phase != "stream" and response.prev_log_index != progress.next_index - 1:
-        return  # This is the response to an earlier probe.
+        # Ignore the response to an earlier probe, because the leader is already trying another index.
+        return
     if progress.phase == "stream":  # The logs have matched before, so an earlier message is missing.
         progress.lost(state.now)
     # Skip all entries that cannot match the follower's hint. One round trip for each entry would make the repair of a

@@ -57,7 +57,7 @@ class Retention:
         self._sizes.pop(snapshot, None)
 
     def remove_before(self, base_index: LogIndex) -> None:
-        """Drop the snapshots that the log no longer continues."""
+        """Drop the snapshots that end before the log's base index, because the entries after them are gone."""
         self._sizes = {
             each: size for each, size in self._sizes.items() if each.last_included_index >= base_index
         }

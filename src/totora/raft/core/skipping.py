@@ -20,7 +20,10 @@ from ...version_numbers import joined, library_of, library_version
 from .batch import HEADER_BYTES, Batch, Kind
 
 INDEXES_PER_S: Final = 1 << 18
-"""The number of indexes for each second. It is higher than the average number of entries that a cluster appends per second."""
+"""The number of indexes that `resume_index` counts for each second of the wall clock.
+
+It is higher than the average number of entries that a cluster appends per second.
+"""
 
 FAR: Final = 1 << 32
 """The number of indexes to skip if the index from the clock is too low, because the clock is wrong.
@@ -65,7 +68,8 @@ def skip(term: Term, first_index: LogIndex, end: LogIndex, machine_version: int,
     while first_index < end:
         count = min(_COUNT_MAX, end - first_index)
         if end - first_index - count == 1:
-            count -= 1  # A batch with one entry would be an ordinary no-op.
+            # Leave two entries for the last batch, because a batch with one entry would be an ordinary no-op.
+            count -= 1
         batches.append(
             Batch.build(
                 Kind.NOOP,

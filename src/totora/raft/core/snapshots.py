@@ -119,7 +119,8 @@ def compact(state: State, *, spares_followers: bool = True) -> None:
     committed_bytes = state.log.summary.settled_bytes
     allowed = [each for each in retention.snapshots[:-1] if retention.allows(each, committed_bytes)]
     unneeded = _unneeded(state, allowed, spares_followers)
-    # A new follower could not get the entries before the next snapshot, so the log begins exactly at one.
+    # The log must begin exactly at a snapshot, because a new follower starts from one and could not get the entries
+    # before it.
     indexes = (each.last_included_index for each in allowed)
     _compact_to(state, max((index for index in indexes if index <= unneeded), default=0))
     retention.remove_before(state.log.base_index)
@@ -163,7 +164,7 @@ def chunk_ns(state: State, snapshot: Snapshot) -> int:
 
 
 def _compact_to(state: State, index: LogIndex) -> None:
-    # This is always the end of a batch, because snapshots and the logs of followers end with whole batches.
+    # `index` is always the end of a batch, because snapshots and the logs of followers end with whole batches.
     if state.log.base_index < index <= state.compaction_limit:
         state.log.compact(index)
         state.emit(Compact(index))

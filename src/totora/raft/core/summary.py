@@ -113,7 +113,7 @@ class SessionTable:
     """
 
     def __init__(self, sessions: dict[int, Session] | None = None, horizon: LogIndex = 0) -> None:
-        # The key is the holder. The order is that of the last appends.
+        # The sessions are keyed by their client (`holder_of`), and ordered by the time of their last append.
         self._sessions = {} if sessions is None else sessions
         self.horizon = horizon
         self._owner = object()
@@ -440,7 +440,7 @@ class LogSummary:
             self.last_user_index,
             self.last_user_term,
             self.sessions.horizon,
-            # Encode them one by one: all sessions may take 0.1 s, and no other thread runs during a call of the encoder.
+            # The sessions are encoded one by one. All at once could take 0.1 s, during which no other thread would run.
             [msgspec.Raw(_ENCODER.encode((session.number, list(session.runs)))) for session in sessions],
             self.log_bytes,
             self.clock.time_ns,
@@ -472,7 +472,7 @@ class LogSummary:
         )
         summary.log_bytes = encoded.log_bytes
         summary.clock = LogClock(encoded.time_term, encoded.time_ns, encoded.age_ns)
-        # Earlier releases store `Batch.versions_ahead` as a part of the rules.
+        # Keep only the low byte of the feature level, because earlier releases store `Batch.versions_ahead` above it.
         summary.machine_version, summary.rules = encoded.machine_version, encoded.rules & BYTE_MAX
         return summary
 

@@ -19,7 +19,8 @@ from ...rules import RULES, Rule
 from ...version_numbers import is_undecided, joined, library_of, library_version, program_of
 from .batch import BYTE_MAX, Batch
 
-if TYPE_CHECKING:  # Clients need only the constants.
+# `State` is imported only for type checkers, because clients load this module just for its constants.
+if TYPE_CHECKING:
     from .state import State
 
 
@@ -138,7 +139,7 @@ def next_rules(state: State) -> int:
 
 
 def final_rules(state: State) -> int:
-    """Return the latest rules that all members know.
+    """Return the latest feature level that all members know.
 
     An unreachable member is assumed to know the rules of the last batch, so the rules stay the same while a node is down. They
     decrease when a member returns with an older release, which could not follow the later rules. They never decrease below the
@@ -152,7 +153,7 @@ def final_rules(state: State) -> int:
 
 
 def is_change_due(state: State) -> bool:
-    """Whether the next entry of the leader itself would have another version or other rules than the last one."""
+    """Whether the leader's next own entry would have another version or feature level than the last entry."""
     summary = state.log.summary
     return next_version(state) > summary.machine_version or next_rules(state) != summary.rules
 

@@ -59,7 +59,8 @@ class ClientBuffers:
             if sizes[client] > SMALL_BYTES
         }
         excess = sum(sizes.values()) - CLIENT_BYTES_MAX
-        # Slow clients go first, then those that began last. So in a burst, the earliest ones complete.
+        # Disconnect slow clients first, then those whose buffers grew last, so that the first clients of a burst
+        # finish.
         for client in sorted(since, key=lambda each: (now_ns - since[each] < SLOW_NS, -since[each])):
             if excess <= 0:
                 return

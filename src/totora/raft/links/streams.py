@@ -119,7 +119,8 @@ class StreamEnd:
         self._received_bytes = self.received_bytes
         self.stream = None
         self._out.clear()
-        self._reader = FrameReader(0)  # Pending requests can refer to this stream for long.
+        # Free the read buffer now, because pending requests may keep this object alive for a long time.
+        self._reader = FrameReader(0)
         self._handshake_over()
         self._owner.lost(self)
 

@@ -172,7 +172,7 @@ class Links:
 
     def _add_peer(self, id: NodeId, address: Address, *, is_unlisted: bool = False) -> _Peer:
         peer = self._peers[id] = _Peer(id, address, is_unlisted=is_unlisted)
-        # The bulk stream of an unlisted peer can arrive before its control stream.
+        # Count the streams that are already open: an unlisted peer's bulk stream can arrive before its control stream.
         peer.inbound = {known.role: True for known in self._streams_of(id).values()}
         return peer
 
@@ -463,7 +463,7 @@ class Links:
             self._dial(peer)
 
     def _other_process(self, hello: Hello) -> Hello | None:
-        """The introduction of another process that is connected as the same member."""
+        """Return the `Hello` of another process that is connected as the same member, or None."""
         known = self._streams_of(hello.node_id).values()
         return next((each for each in known if not is_same_process(each, hello)), None)
 
@@ -473,7 +473,7 @@ class Links:
         }
 
     def _probe(self, end: Accepted, hello: Hello, other: Hello) -> None:
-        """Refuse a stream if the `other` process still runs.
+        """Check whether the `other` process with the same node ID still runs, and refuse the new stream if it does.
 
         That process is asked over a new connection. Its open streams prove nothing, because its host may have lost
         power.
@@ -542,7 +542,7 @@ class Links:
                 peer, Refusal("address", f"node {peer.id} does not answer as a node: {error}"), "garbage"
             )
             return
-        # The text may be anything, and each connection has another port, so limit the log to one line per host.
+        # The error text and the port may differ each time, so the rate of log messages is limited by sender only.
         who = f"node {end.peer}" if isinstance(end, Dialled) else _host(end)
         self._log_limited(("garbage", who), who, f"sent an invalid message: {error}")
 
@@ -605,13 +605,14 @@ class Links:
     def received_bytes(self) -> dict[NodeId, int]:
         """The number of bytes that each peer has sent over TCP since the start."""
         total = Counter(self._received_bytes)
-        for end, hello in self._accepted.copy().items():  # Metrics call this from another thread.
+        # The dictionary is copied, because the metrics call this method from another thread.
+        for end, hello in self._accepted.copy().items():
             if hello.role != "client":
                 total[hello.node_id] += end.received_bytes
         return dict(total)
 
     def _log_limited(self, cause: Hashable, who: str, why: str) -> None:
-        """Log this at most once per peer, cause and minute."""
+        """Log a problem with a connection, at most once a minute for each peer and cause."""
         if self._logged.allows(cause, self._clock.now_ns()):
             fields = {"node": self._observer.local().node_id, "peer": who, "why": why}
             self._log("warning", "peer_trouble", fields)

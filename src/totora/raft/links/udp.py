@@ -216,7 +216,7 @@ class UdpLinks(Links):
                 self._check_datagram(_plain(source), datagram)
         except ProtocolError as error:
             self.counters.garbage += 1
-            # The text may be anything, so limit the log to one line per host.
+            # The error text may differ each time, so the rate of log messages is limited by sender only.
             who = source[0] if isinstance(error.peer, str) else f"node {error.peer} at {source[0]}"
             self._log_limited(("garbage", who), who, f"sent an invalid message: {error}")
 
@@ -310,7 +310,8 @@ class UdpLinks(Links):
             self._log_limited(("refusal", source[0]), format_address(source), "refuses, but is no peer")
             return
         if self._observer.local().configuration.cluster_id is None:
-            # This node is empty, so the peer may have heard an earlier directory. `Founding` needs the refusal at once.
+            # This node has no cluster yet, so the link may stem from an earlier data directory at its address. Take the
+            # link down, so that `Founding` learns of the refusal at once.
             self._mark_down(member)
         if not member.up:
             self._observer.refused(member.id, refusal)

@@ -163,7 +163,7 @@ class BootstrapRunner:
                     return
                 case Wait(why):
                     pause_ns = PAUSE_MIN_NS if self._log_if_changed(why) else min(2 * pause_ns, PAUSE_MAX_NS)
-            # A random pause, so that nodes that started at the same time do not ask at the same time.
+            # The pause is random, so that nodes that started together do not keep asking at the same time.
             await self._sleep(int(pause_ns * (0.5 + ports.random.random() / 2)))
 
     def _open(self) -> DataDirectory:

@@ -95,7 +95,9 @@ class Founding:
         self._awaited.clear()
         held, self._held = self._held, {}
         for (peer, _), message in held.items():
-            with suppress(ProtocolError):  # It changes nothing, and its connection is no longer known.
+            # An invalid message is dropped. It has changed nothing, and it is no longer known which connection to
+            # close.
+            with suppress(ProtocolError):
                 self.received(peer, message)
 
     def _why(self, peer: NodeId) -> str:

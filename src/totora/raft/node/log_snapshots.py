@@ -28,7 +28,8 @@ class LogSnapshots(SnapshotContent):
     def _abandon_writer(self) -> None:
         writer, self._writer = self._writer, None
         if writer is not None:
-            with suppress(StorageError):  # The next start removes the file.
+            # A failure to remove the unfinished file is harmless, because the next start removes it.
+            with suppress(StorageError):
                 writer.abandon()
 
     def cancel(self) -> None:
@@ -67,7 +68,7 @@ class LogSnapshots(SnapshotContent):
         self, snapshot: Snapshot, offset: int, size_bytes: int, done: HasRead, *, is_for_backup: bool
     ) -> None:
         if offset == 0:
-            # This replaces a damaged file before it is read, see `SummaryFiles`.
+            # `check` replaces a damaged snapshot file before it is read; see `SummaryFiles`.
             self._snapshots.check(snapshot)
         self._snapshots.read_file(snapshot, offset, size_bytes, done)
 

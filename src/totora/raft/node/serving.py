@@ -73,7 +73,7 @@ class Serving:
         relayed = _Relayed(connection)
         served = asyncio.ensure_future(portal.run(lambda: network.serve(relayed, peer)))
         try:
-            # An event loop that ends does not report the calls that it drops.
+            # Poll whether the node's event loop still runs, because it drops unfinished calls silently when it ends.
             while portal.is_running and not served.done():
                 await asyncio.wait([served], timeout=TICK_S)
             if served.done():

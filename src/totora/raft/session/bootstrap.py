@@ -42,7 +42,7 @@ class Promise:
 
 @dataclass(frozen=True, slots=True)
 class Begin:
-    """All of these members have voted for this list. Write durably that the cluster starts with them, and start."""
+    """A step of the bootstrap: all members have voted for this list, so store it durably and start the cluster."""
 
     members: tuple[Member, ...]
 

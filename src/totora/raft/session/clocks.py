@@ -81,7 +81,7 @@ class Clocks:
         self._unsure_ns: int | None = None
         """The time since which there have been too few recent clock readings, or None if there are enough."""
         self._epoch_ns = self._last_ns[1] - self._last_ns[0]
-        """The latest estimate minus the monotonic time."""
+        """The offset from the monotonic clock to the latest estimate of UTC."""
         self._ask_ns = 0
         self.due_ns = FAR_NS
         self.skipped_ns = 0
@@ -159,7 +159,8 @@ class Clocks:
             return
         offset_ns = answer.wall_ns - self._steady_ns()
         if former is not None and offset_ns < former.offset_ns <= offset_ns + now - answer.asked_ns:
-            offset_ns = former.offset_ns  # The delay of the answer explains the difference.
+            # Keep the earlier offset, because the network delay of this answer can explain why the new one is lower.
+            offset_ns = former.offset_ns
         self._store(peer, _Reading(offset_ns, answer.asked_ns))
 
     def _store(self, id: NodeId, reading: _Reading) -> None:
@@ -207,7 +208,7 @@ class Clocks:
         return self._clock.now_ns() + self._epoch_ns + self.skipped_ns
 
     def _offsets_ns(self, voters: Collection[NodeId], since_ns: int) -> list[int]:
-        """The clocks of the voters that were read since this time, the latest first."""
+        """Return the voters' clock offsets that were read since this time, the clock that is furthest ahead first."""
         readings = (self._readings[id] for id in voters if id in self._readings)
         return sorted((each.offset_ns for each in readings if each.asked_ns >= since_ns), reverse=True)
 
@@ -220,7 +221,8 @@ class Clocks:
         if last is None or last.asked_ns < now - RECENT_NS:
             return offset_ns
         if offset_ns > last.offset_ns + JUMP_NS:
-            # Clocks that are ahead one after the other may look like a majority, because they are read at different times.
+            # Accept a jump forward only if newer readings confirm it. Clocks are read at different times, so several
+            # that were ahead one after the other could look like a majority.
             again = self._offsets_ns(voters, max(self._jump_ns, now - RECENT_NS))
             return max([last.offset_ns, *again[majority - 1 : majority]])
         if offset_ns < last.offset_ns - JUMP_NS:

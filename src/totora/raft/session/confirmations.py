@@ -48,7 +48,7 @@ class Confirmations:
         records = self._records
         del records[: max((at for at, each in enumerate(records) if each.index <= applied_index), default=0)]
         if len(records) >= CONFIRMATIONS_MAX:
-            # Drop one from the middle: the oldest are the next to be applied, and the newest may still be answered.
+            # Drop a record from the middle, because the oldest are applied next, and the newest may still be answered.
             del records[len(records) // 2]
         records.append(_Confirmation(request_id, now))
 

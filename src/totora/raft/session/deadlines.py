@@ -12,7 +12,7 @@ K = TypeVar("K", int, str)
 
 
 class Deadlines(Generic[K]):
-    """A priority queue of deadlines by key. Times are ages of the log (`Replicated.log_age_ns`).
+    """A priority queue of deadlines by key. The owner chooses the clock, such as the age of the log.
 
     ends: the deadlines by key. This mapping may be part of the caller's state, and is changed in place.
     """

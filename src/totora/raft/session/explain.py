@@ -121,7 +121,7 @@ def _commit_blockers(raft: Raft, leader: Leader, now: int) -> Iterator[str]:
     if disk := _stalled_disk(raft, now):
         yield disk
     late = dict(_late_followers(raft, leader, now))
-    # Followers that the majority does not need hold up no commit.
+    # Name late followers only if the commit needs them: the others are no majority, or the leader's disk is stalled.
     if disk or not has_quorum(raft.configuration, lambda voter: voter not in late):
         yield from late.values()
 

@@ -77,7 +77,8 @@ class ForwardedRequests:
             self.in_flight[answer.request_id] = replace(request, deadline_ns=now + self._timeout_ns)
         answer = msgspec.structs.replace(answer, request_id=request.request_id)
         if isinstance(answer, ProposeRejected) and self._may_duplicate:
-            # One copy of the request was rejected, the other may have been appended.
+            # The network may have duplicated the request, so a second copy may be appended although this one was
+            # rejected.
             answer = msgspec.structs.replace(answer, appended=True)
         return request.client, answer
 

@@ -19,7 +19,8 @@ LENGTH_BYTES: Final = 4
 
 
 DEADLINES_MAX: Final = 100
-"""The maximum number of different deadlines in a proposal. So many fit into a datagram beside the largest batch."""
+"""The maximum number of different deadlines in a proposal, chosen so that they fit into a datagram with a full batch.
+"""
 
 GIVEN_UP_MAX: Final = 8
 """The number of earlier attempts of a proposal whose late responses still count."""

@@ -135,7 +135,8 @@ class LeaderRequests(PendingRequests[L]):
     def expire(self, now: int, why: Callable[[], str]) -> None:
         for request in self.in_flight.values():
             if now >= request.again_ns:
-                request.again_ns = 0  # Send it as soon as there is a leader.
+                # The request is due again, and will be sent as soon as there is a leader.
+                request.again_ns = 0
         super().expire(now, why)
 
 

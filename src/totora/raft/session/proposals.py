@@ -257,7 +257,8 @@ class Proposals:
         return self._calls_of([first], now)
 
     def _calls_of(self, proposals: Sequence[Proposal], now: int) -> list[Propose]:
-        # A later proposal needs all earlier ones, so all may take as long as the last one that is waited for.
+        # A proposal can only be appended after all earlier ones, so each gets the longest remaining timeout of them
+        # all.
         remaining_ns = 1
         for proposal in self.in_flight:
             remaining_ns = max(remaining_ns, proposal.timeout_ns - now)
@@ -597,7 +598,7 @@ class Proposals:
     def deadline(self) -> int:
         """Return when to call `expire` or `outgoing` next, or FAR_NS if nothing is scheduled."""
         when = self._earliest_ns
-        # The pause also counts if nothing waits, because a new request does not add it to `due_ns`.
+        # Include the end of a pause even if nothing waits, because a new request does not add that time to `due_ns`.
         if self._paused_until_ns:
             when = min(when, self._paused_until_ns)
         if self._retransmit_ns:

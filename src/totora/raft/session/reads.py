@@ -42,7 +42,10 @@ class _Read(msgspec.Struct, order=True):
     resolve: Resolve
     leased: bool = False
     proof: tuple[int, LogIndex] | None = None
-    """When its request was sent, and the read index. Reads with a maximum age may use it, once it is committed here."""
+    """The time at which the read index was requested, and that index.
+
+    Stale reads may reuse the index once it is committed on this node.
+    """
 
 
 _index_of: Final = attrgetter("read_index")
@@ -152,7 +155,8 @@ class ReadIndexes:
             read.read_index, read.proof = read_index, proof
         is_in_order = not self.confirmed or self.confirmed[-1] < reads[0]
         self.confirmed += reads
-        if not is_in_order:  # The answer to an earlier request came later.
+        # Responses may arrive out of order, but `confirmed` must stay sorted.
+        if not is_in_order:
             self.confirmed.sort()
         self.committed(commit_index)
 
@@ -186,7 +190,7 @@ class ReadIndexes:
     def deadline(self) -> int:
         """Return when to call `expire` or `outgoing` next, or FAR_NS if nothing is scheduled."""
         when = self._earliest_ns
-        # The pause also counts if no read waits, because a new read does not add it to `due_ns`.
+        # Include the end of a pause even if no read waits, because a new read does not add that time to `due_ns`.
         if self._paused_until_ns:
             when = min(when, self._paused_until_ns)
         if self._retransmit_ns and self._asked:

@@ -65,7 +65,7 @@ class Scheduler:
         """Record that the current group is durable. Returns its last token, and the messages that can be sent now."""
         self._durable = self._writing
         released = []
-        # A held message waits for the latest write at its time, so the queue is sorted by token.
+        # Each held message waits for the latest write at the time when it was queued, so the queue is sorted by token.
         while self._held and (self._held[0].after or 0) <= self._durable:
             released.append(self._held.popleft())
         return self._durable, released

@@ -158,7 +158,8 @@ class Download:
 
     def _shrink_after_loss(self, now: int) -> None:
         """Request the rest of the file in small chunks, because large datagrams may not fit into the queue of the link."""
-        # The offsets of the small chunks count from `kept_bytes`, which a write in progress would change.
+        # Do not change the chunk size during a write: the new offsets count from `kept_bytes`, which the write will
+        # change.
         if self._chunk_bytes > UDP_MESSAGE_BYTES and not self._keeping and now >= self.deadline():
             self._chunk_bytes = UDP_MESSAGE_BYTES
             self._asked.clear()
@@ -310,7 +311,8 @@ class SnapshotTransfers:
         self._fetching.begin(peer, snapshot, now)
         self._advance()
         if self._fetching.is_working(now):
-            # Verifying the file has no steps of its own, so each offer meanwhile counts as one.
+            # Verifying the complete file reports no progress, so each offer during that time counts as a step of the
+            # download.
             self._steps += self._fetching.is_whole
             self._handler.send(peer, RequestChunk(self._next_request_id(), snapshot, self._steps, 0))
 

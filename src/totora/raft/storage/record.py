@@ -116,7 +116,7 @@ def read_record(data: memoryview, at: int, salt: int, segment: int, offset: int)
         return None
     payload = data[start:end]
     protected = payload[:BATCH_HEADER_BYTES] if kind == RecordType.BATCH else payload
-    # Use the stored header, including the reserved bytes.
+    # The checksum is computed from the header as it is stored, so that it also covers the reserved bytes.
     seed = zlib.crc32(data[at + 8 : start], zlib.crc32(_POSITION.pack(segment, offset)))
     if zlib.crc32(protected, seed) != checksum:
         return None

@@ -262,9 +262,8 @@ def _read(
     for at in range(len(extents) - 1):
         if at >= begin.at or not extents[at].sealed:
             scans[at] = _scan_older(disk, extents[at], extents[at + 1].header)
-    commit_index = _commit_index(
-        extents, scans
-    )  # A segment without a footer has its commit index only in its records.
+    # Compute the commit index again, because a segment without a footer has it only in the records just scanned.
+    commit_index = _commit_index(extents, scans)
     found = _fold(extents, begin, scans, max(commit_index, reach), threshold)
     found.tail = tail
     return found, commit_index
@@ -307,8 +306,8 @@ def _compare(disk: Disk, found: LogContents, kept: Kept, commit_index: LogIndex)
             "another copy, put the right one back",
         )
     found.base = Base(index, term, summary)
-    # The snapshot does not prove that any entry of this log is committed. The log gets a footer or a mark before it is
-    # replaced, and those must not store the snapshot's index as their commit index.
+    # The snapshot does not prove that any entry of this log is committed. A footer or a final record is still written
+    # to the log before it is replaced, and must not store the snapshot's index as its commit index.
     found.commit_index = commit_index
     if found.unsealed is not None:
         found.unsealed = b""
@@ -519,7 +518,8 @@ def _filled(data: bytes) -> int:
     end = len(data)
     while data.endswith(_ZEROS, 0, end):
         end -= len(_ZEROS)
-    return min(len(data), end + _SALT_BYTES)  # The salt itself may end with a zero.
+    # Include a few of the zeros, because the salt at the start of a record may itself end with zero bytes.
+    return min(len(data), end + _SALT_BYTES)
 
 
 def _scan_older(disk: Disk, extent: Extent, successor: SegmentHeader) -> Scan:

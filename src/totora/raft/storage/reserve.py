@@ -134,7 +134,10 @@ class Reserve:
             self._finish()
 
     def _finish(self) -> None:
-        """Make the file available, whether it is completely filled or not. If it is not, syncs of the segment take longer."""
+        """Give the reserve file its final name, so that it can become the next segment.
+
+        It need not be completely filled with zeros, but syncs of the segment then take longer.
+        """
         self.close()
         # The rename need not be durable before the file is used: a missing file is created again.
         self._disk.rename(_UNFINISHED, RESERVE)

@@ -153,7 +153,8 @@ def _expand(data: memoryview, raw_bytes: int, offset: int) -> bytes:
         return bytes(data)
     decompressor = zlib.decompressobj()
     try:
-        part = decompressor.decompress(data, raw_bytes + 1)  # One byte more, to reach the end of the data.
+        # Allow one byte more than expected, so that the decompressor reaches the end of the compressed data.
+        part = decompressor.decompress(data, raw_bytes + 1)
     except zlib.error as error:
         raise Damage(offset, f"the part is damaged: {error}") from error
     if len(part) != raw_bytes or not decompressor.eof or decompressor.unused_data:

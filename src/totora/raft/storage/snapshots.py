@@ -213,7 +213,7 @@ class Incoming(_Unfinished):
         super().__init__(files, _RECEIVED, snapshot.size_bytes)
         self.snapshot = snapshot
         with self._removed_if_it_fails(), self._named(_RECEIVED):
-            # The size is known, so a snapshot that does not fit is not transferred at all.
+            # Reserve the space first, so that a snapshot that does not fit on the disk is not downloaded at all.
             self._require_space(snapshot.size_bytes)
             self._open.allocate(snapshot.size_bytes)
         self._taken = snapshot.size_bytes

@@ -48,7 +48,7 @@ from .segment import (
 )
 
 _SLACK_BYTES: Final = 2 * RECORD_HEADER_BYTES + FOOTER_BYTES + TRAILER_BYTES
-"""Space that is kept free at the end of a segment, for a mark, an empty footer and the trailer."""
+"""The space that is kept free at the end of a segment, for a `MARK` record, an empty footer and the trailer."""
 
 _INDEX_BYTES: Final = 2 * FOOTER_PAIR_BYTES
 """What a batch can add to the footer: a term, and an entry of the sparse index."""
@@ -129,7 +129,10 @@ class WriteAheadLog:
         self._parts: list[bytes] = []
         self._noted: list[tuple[Batch, int]] = []
         self._marked_index: LogIndex | None = 0
-        """The commit index of the mark that ends the active segment: 0 if that is empty, None if no mark ends it."""
+        """The commit index in the `MARK` record at the end of the active segment.
+
+        It is 0 if the segment is empty, and None if the segment ends with another record.
+        """
         self._base: tuple[LogIndex, Term] = (0, 0)
         self._broken: StorageError | None = None
 
@@ -214,7 +217,7 @@ class WriteAheadLog:
         self._base = first.prev_log_index, first.prev_log_term
 
     def _repair_tail(self, tail: Tail) -> None:
-        """Make the recovered records durable, erase the torn tail after them, and write a mark if there is none.
+        """Make the recovered records durable, erase the torn tail, and end the log with a `MARK` record.
 
         Records that no later record reports as synced may be only in the page cache: the process was killed, or its sync failed.
         After a failed sync the kernel may treat such pages as clean. So these records are written again. The torn tail may
@@ -225,8 +228,8 @@ class WriteAheadLog:
         self._writable.sync()
         self._disk.sync_dir()
         if self._marked_index is None:
-            # The mark needs its own write after that sync. If it reached the disk without the records before it, a torn
-            # tail would look like damage.
+            # The mark, a record that proves that all records before it were synced, needs its own write after the sync.
+            # If it reached the disk without those records, a torn tail would look like damage.
             self._mark()
 
     def _mark(self) -> None:
@@ -437,7 +440,7 @@ class WriteAheadLog:
         The new segment contains the new start of the log and the hard state.
         """
         dropped, file = self._segments.extents, self._writable
-        # The pending records of the group are removed too. Its hard state is kept.
+        # The unwritten records of the current group of writes are dropped too, but its term and vote are kept.
         self._parts = []
         self._noted.clear()
         self._base = base.index, base.term
@@ -488,9 +491,8 @@ class WriteAheadLog:
         """
         footer = self._footer(extent, summary)
         if not self._grow(extent, file, RECORD_HEADER_BYTES + len(encode_footer(footer)) + TRAILER_BYTES):
-            footer.summary = (
-                b""  # The rest always fits. A start computes the summary from the records instead.
-            )
+            # A footer without the summary always fits. The next start then computes the summary from the records.
+            footer.summary = b""
         self._write_footer(extent, file, footer)
         extent.sealed, extent.sparse = True, None
 
@@ -611,7 +613,7 @@ class WriteAheadLog:
     # -- the end
 
     def close(self) -> None:
-        """Write the mark of a clean shutdown, unless the log has failed, and close all files."""
+        """Record a clean shutdown, unless the log has failed, and close all files."""
         try:
             if self._file is not None and self._broken is None:
                 with self._last_failure():
@@ -621,12 +623,12 @@ class WriteAheadLog:
             self._release()
 
     def _mark_stop(self) -> None:
-        """End the log with a mark that contains the commit index."""
+        """End the log with a `MARK` record, which stores the commit index and shows that all records are durable."""
         if self._marked_index is None:
             self._mark()
         elif self._marked_index < self._commit_index:
-            # Only the commit index has risen since the last mark, which may have used the space that is kept for one. A
-            # full disk is ignored here, because no entry is lost without another mark.
+            # Only the commit index has risen since the last mark record, which may have used up the space reserved for
+            # such a record. A full disk is ignored here, because no entry is lost without another one.
             with _ignore_shortage():
                 if self._room_bytes < 0:
                     self._rotate(0)
@@ -635,7 +637,7 @@ class WriteAheadLog:
     def _describe_active(self) -> None:
         """Write the file CLOSED if the active segment has many entries, so that the next start need not read them."""
         active = self._active
-        # Skipped indexes count as entries, but take no space.
+        # The count is limited by the segment's size, because skipped indexes look like entries but take no space.
         count = min(active.last_index - active.first_index, active.end // RECORD_HEADER_BYTES)
         if count >= ENTRIES_MIN and active.first_index <= self._commit_index == self._marked_index:
             summary = self._summarize()

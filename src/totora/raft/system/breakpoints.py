@@ -70,7 +70,7 @@ class Breakpoints:
         return awake_ns() - self._shared[1] < self._shared[0]
 
     def _watch(self) -> None:
-        # debugpy suspends all other threads.
+        # These attributes keep this thread running while the debugger debugpy suspends all others.
         vars(threading.current_thread()).update(pydev_do_not_trace=True, is_pydev_daemon_thread=True)
         while not self._closing.acquire(True, CHECK_NS / 1e9):
             if ("bdb" in sys.modules or "pydevd" in sys.modules) and any_thread(_is_at_prompt):

@@ -68,7 +68,8 @@ class _Watch:
         self._check, self._on_close = check, on_close
         self._closing: Final = _taken_lock()
         self._is_closed = False
-        with suppress(RuntimeError):  # The process ends, or has too many threads. The node works without it.
+        # No thread can start if the process is exiting or has too many. The node also works without this one.
+        with suppress(RuntimeError):
             start_thread(self._run, "totora-watch")
 
     def _run(self) -> None:
@@ -122,7 +123,8 @@ class _CallThread:
         if not self._is_started and not self._is_closed:
             try:
                 start_thread(self._serve, "totora-call")
-            except RuntimeError:  # The process ends, or has too many threads.
+            except RuntimeError:
+                # No thread can start, because the process is exiting or has too many threads.
                 self._context.copy().run(job)
                 return False
             self._is_started = True
@@ -152,7 +154,8 @@ class _CallThread:
             self._job, on_end, self._on_end = None, self._on_end, None
             if on_end is not None:
                 SHARING.remove(self)
-                with suppress(RuntimeError):  # The event loop is closed.
+                # A closed event loop raises RuntimeError. Nobody waits for the end of the job then.
+                with suppress(RuntimeError):
                     self._loop.call_soon_threadsafe(on_end, context=self._context.copy())
             self._release_caller()
             return self._is_closed

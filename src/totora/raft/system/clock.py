@@ -30,7 +30,8 @@ asyncio runs a timer as soon as it is due within the resolution of this clock, w
 def _time_source() -> Callable[[], int]:
     """A monotonic clock that runs while the host sleeps, which `time.monotonic` does not on Linux and macOS."""
     if sys.platform == "linux":
-        # Python lacks the name if it was built with old headers, as some builds of conda-forge are.
+        # 7 is the value of CLOCK_BOOTTIME. Python lacks that name if it was built with old headers, as some builds of
+        # conda-forge are.
         return partial(time.clock_gettime_ns, getattr(time, "CLOCK_BOOTTIME", 7))
     elif sys.platform == "darwin":
         return partial(time.clock_gettime_ns, time.CLOCK_MONOTONIC_RAW)
@@ -45,7 +46,8 @@ def _awake_source() -> Callable[[], int]:
     elif sys.platform == "darwin":
         return partial(time.clock_gettime_ns, time.CLOCK_UPTIME_RAW)
     elif sys.platform == "win32":
-        # Before Python 3.13, `time.monotonic_ns` advances in steps of 16 ms there. This one is also the same in all processes.
+        # Before Python 3.13, `time.monotonic_ns` advances in steps of 16 ms on Windows. `perf_counter_ns` is precise,
+        # and is also the same in all processes.
         return partial(time.perf_counter_ns)
     else:
         return partial(time.monotonic_ns)
@@ -73,7 +75,7 @@ class LoopClock:
 
         Timers set further timers, so with a caller's context they would keep its variables alive.
         """
-        # Not methods: these are called at each step of a commit.
+        # These functions are attributes instead of methods, which saves a call at each step of a commit.
         self.now_ns: Callable[[], int] = _time_source()
         self.awake_ns: Callable[[], int] = awake_ns
         self.call_soon: _CallSoon = cast(Any, loop.call_soon)
@@ -129,13 +131,14 @@ class _Timer:
         self.handle: asyncio.Handle
 
     def start(self, delay_ns: int) -> None:
-        # uvloop rounds to milliseconds. A timer that is early is set again, which would keep the event loop spinning.
+        # Round the delay up, because uvloop rounds to milliseconds. A timer that fired early would be set again at
+        # once, which would keep the event loop spinning.
         delay_ms = max(0, -(-delay_ns // 1_000_000))
         self.handle = self._loop.call_later(delay_ms / 1e3, self._due, context=self._context)
 
     def _due(self) -> None:
         self._distant.pop(self, None)
-        # A loop may run timers before the sockets that became ready in the same turn: let those go first.
+        # Defer the callback, so that sockets that became ready in the same event-loop iteration are read first.
         self.handle = self._loop.call_soon(self._callback)
 
     def cancel(self) -> None:

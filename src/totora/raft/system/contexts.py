@@ -10,7 +10,7 @@ from contextvars import Context, ContextVar, copy_context
 from typing import Any, Final
 
 KEPT: Final[list[ContextVar[Any]]] = []
-"""The variables that background work needs. The simulator adds those that select a node."""
+"""The context variables that background tasks inherit. The simulator adds those that select a node."""
 
 
 def background_context() -> Context:

@@ -22,7 +22,8 @@ class _WrittenThrough(bytearray):
         super().__setitem__(where, content)
         try:
             file_calls.pwrite(self.file, self, 0)
-        except OSError:  # The node works without it.
+        except OSError:
+            # A failed write is ignored, because the node also works without the crash note.
             return
 
 
@@ -41,7 +42,8 @@ class FileNote:
             memory.file = file_calls.open(self._path, os.O_RDWR | os.O_CREAT, 0o600)
             weakref.finalize(memory, os.close, memory.file).atexit = False
             stored = file_calls.pread(memory.file, size_bytes, 0)
-            memory[:] = stored.ljust(size_bytes, b"\0")  # This reserves its space.
+            # The assignment writes the whole file, which reserves its disk space.
+            memory[:] = stored.ljust(size_bytes, b"\0")
         except OSError:
             return bytearray(size_bytes)
         return memory

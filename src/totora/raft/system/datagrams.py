@@ -83,7 +83,8 @@ class UdpSocket:
         family = self._sock.family
         try:
             found = await look_up(name, socket.SOCK_DGRAM, family=family)
-        except (OSError, RuntimeError):  # RuntimeError: no thread can be started at the end of the process.
+        except (OSError, RuntimeError):
+            # RuntimeError means that no thread for the lookup can be started, because the process is exiting.
             return  # The host may be about to start. Until then, its last known address is used.
         host, port = found[0][4][:2]
         self._found[name] = (str(host), int(port))

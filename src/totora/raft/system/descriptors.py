@@ -83,7 +83,8 @@ def has_spare(count: int = SPARE) -> bool:
     if not refill():
         return False
     try:
-        lowest = _open_null()  # The system assigns the lowest free number.
+        # The system assigns the lowest free descriptor number, which shows roughly how many are in use.
+        lowest = _open_null()
     except OSError:
         return False
     close_now(lowest)

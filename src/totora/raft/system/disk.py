@@ -178,7 +178,8 @@ class RealDisk:
         return free_bytes(self._path)
 
     def prepare(self) -> None:
-        from ..storage.etcd_files import refuse_etcd_directory  # Clients do not load the storage.
+        # The import is local, so that a client process does not load the storage modules.
+        from ..storage.etcd_files import refuse_etcd_directory
 
         if os.path.isdir(self._path):
             refuse_etcd_directory(self._path, self.list())
@@ -195,9 +196,9 @@ class RealDisk:
             except FileExistsError:
                 if not os.path.isdir(folder):
                     raise
-                # Another node that starts on this machine was quicker.
+                # Another node that is starting on this host has just created the directory.
             sync_directory(os.path.dirname(folder))
-        # The process that created the directory may have been killed before it was durable.
+        # Also sync the parent of the existing directory, because its creator may have been killed before it did so.
         with contextlib.suppress(PermissionError):
             sync_directory(os.path.dirname(path))
 
@@ -240,13 +241,15 @@ class RealDisk:
             try:
                 descriptors.append(self._lock_directory(path))
             except BlockingIOError:
-                # If the file was there, no node runs: the lock is that of a program such as flock(1), which starts this one.
+                # If the lock file already existed and could be locked, no node runs here. The directory is then locked
+                # by a wrapper such as flock(1) that has started this process, which is no error.
                 if is_new:
                     os.unlink(path)
                     os.close(descriptors[0])
                     raise
             except OSError:
-                pass  # NFS can lock only files that are open for writing.
+                # Do without the lock on the directory, because NFS can lock only files that are open for writing.
+                pass
         self._lock = FlockLock(*descriptors)
         return self._lock
 

@@ -165,7 +165,8 @@ def _shown(context: ssl.SSLContext) -> list[Certificate]:
     client = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     client.check_hostname, client.verify_mode = False, ssl.CERT_NONE
     up, down = ssl.MemoryBIO(), ssl.MemoryBIO()
-    with suppress(ssl.SSLError, ValueError):  # The context is a client's, or refuses this client too early.
+    # The handshake shows no certificate if the context is that of a client, or refuses this client too early.
+    with suppress(ssl.SSLError, ValueError):
         ends = client.wrap_bio(down, up), context.wrap_bio(up, down, server_side=True)
         for end in (*ends, *ends, ends[0]):
             with suppress(ssl.SSLError):

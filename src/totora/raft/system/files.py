@@ -84,7 +84,8 @@ def temporary_directory(prefix: str) -> Generator[str]:
     try:
         gettempdir()
     except FileNotFoundError as error:
-        # Python hides why it could write nowhere, and a missing file would count as a wrong setting.
+        # Python raises FileNotFoundError whatever the cause. Replace it, because it would be reported as a wrong
+        # setting.
         why = "no directory for temporary files can be written, because its disk is full or read-only"
         raise OSError(errno.ENOSPC, why) from error
     directory = TemporaryDirectory(prefix=prefix, ignore_cleanup_errors=not IS_POSIX)
@@ -93,5 +94,6 @@ def temporary_directory(prefix: str) -> Generator[str]:
     finally:
         directory.cleanup()
         if os.path.exists(directory.name):
-            gc.collect()  # This closes the files of objects that nobody uses any more.
+            # A garbage collection closes the files of unused objects, so that a second attempt can remove them.
+            gc.collect()
             directory.cleanup()

@@ -45,23 +45,26 @@ def _identity(descriptor: int) -> object:
     status = os.fstat(descriptor)
     if sys.platform == "win32" or status.st_ino or not stat.S_ISSOCK(status.st_mode):
         return status.st_dev, status.st_ino
-    # On macOS, all TCP and UDP sockets have the inode 0.
+    # On macOS, all TCP and UDP sockets have the inode 0, so a socket is identified by its addresses instead.
     was_blocking = os.get_blocking(descriptor)
-    sock = socket.SocketType(fileno=descriptor)  # gevent does not replace this class.
+    # `SocketType` is used because gevent replaces `socket.socket`, but not this class.
+    sock = socket.SocketType(fileno=descriptor)
     try:
         return sock.type, sock.getsockname(), sock.getpeername()
     except OSError:
         return None
     finally:
         sock.detach()
-        os.set_blocking(descriptor, was_blocking)  # After `setdefaulttimeout`, a new object changes that.
+        # Restore the blocking mode, which creating a socket object changes if the program has set a default timeout.
+        os.set_blocking(descriptor, was_blocking)
 
 
 def _inherited() -> Iterator[int]:
     """The descriptors that are still open, and still those of totora."""
     yield from (sock.fileno() for sock in _sockets if sock.fileno() >= 0)
     for descriptor, identity in _kept.items():
-        with suppress(OSError):  # It was closed before the fork.
+        # OSError means that the descriptor was closed before the fork.
+        with suppress(OSError):
             if identity is not None and _identity(descriptor) == identity:
                 yield descriptor
 

@@ -43,7 +43,8 @@ class HostCheck:
         """Use this check, instead of that for `node-<id>`, for the connections of a node's context."""
         context.check_hostname = context.protocol == ssl.PROTOCOL_TLS_CLIENT
         context.hostname_checks_common_name = False
-        context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN  # etcd also trusts an intermediate CA.
+        # Trust an intermediate CA without its root, as etcd does.
+        context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
         vars(context)[_KEY] = self
 
     async def refusal(self, certificate: Mapping[str, Any], source: str | None) -> str | None:
@@ -108,7 +109,7 @@ async def _is_for_address(hosts: list[str], source: str) -> bool:
     async def resolves(name: str) -> bool:
         return _is_for([info[4][0] for info in await look_up((name, 0), socket.SOCK_STREAM)], source)
 
-    # All at once, so that a name without an answer does not delay the others.
+    # All names are looked up concurrently, so that one without an answer does not delay the others.
     asking = [task_of(has_reverse_name()), *(task_of(resolves(name)) for name in names if "*" not in name)]
     try:
         for answer in asyncio.as_completed(asking):

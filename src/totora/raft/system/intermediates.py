@@ -24,7 +24,7 @@ _FOR_SERVERS_AND_CLIENTS: Final = bytes.fromhex("3016 3014 06082b06010505070301 
 def has_only_intermediates(context: ssl.SSLContext, pem: bytes) -> bool:
     """Whether this CA file contains no root, so that a context that has loaded it would by default accept nobody."""
     intermediates = [each for each in context.get_ca_certs() if each["subject"] != each["issuer"]]
-    # Two more things act as roots: a self-signed certificate that is no CA, and one with trust settings.
+    # A self-signed certificate that is no CA, and a certificate with trust settings, also count as roots.
     return len(intermediates) == context.cert_store_stats()["x509"] and b"BEGIN TRUSTED" not in pem
 
 

@@ -109,7 +109,8 @@ class _Sharing:
             if not self._calls:
                 self._allow_collections()
             if not self._calls and sys.getswitchinterval() == self._own_switch_s:
-                # The interpreter cuts the value to whole microseconds.
+                # Add a nanosecond against rounding errors, because the interpreter truncates the value to whole
+                # microseconds.
                 sys.setswitchinterval(self._switch_s + 1e-9)
 
     def review(self) -> None:

@@ -68,7 +68,10 @@ def is_locked(error: BaseException) -> bool:
 
 
 def remedy_for(error: BaseException) -> Remedy:
-    """What lets a node continue after this error. Errors that wrap others say little, so the first known cause counts."""
+    """Return the advice that lets a node continue after this error.
+
+    Errors that wrap others say little, so the first known cause decides.
+    """
     for each in causes_of(error):
         code = each.errno if isinstance(each, OSError) else vars(each).get("sqlite_errorname")
         if is_locked(each):

@@ -163,7 +163,8 @@ def _escape_traceback(record: logging.LogRecord) -> bool:
     The result goes into `exc_text`, which formatters prefer to `exc_info`.
     """
     if record.exc_info:
-        with suppress(Exception):  # The handlers report an error that cannot be formatted.
+        # If the traceback cannot be formatted, leave it to the logging handlers, which report that failure.
+        with suppress(Exception):
             text = logging.Formatter().formatException(record.exc_info)
             if (encodable := escaped(text)) != text:
                 record.exc_text = encodable

@@ -19,12 +19,13 @@ def new_event_loop(*, use_uvloop: bool = True) -> asyncio.AbstractEventLoop:
     if use_uvloop and not uses_gevent():
         try:
             import uvloop
-        except (ImportError, RuntimeError):  # It cannot be imported after the main thread has returned.
+        except (ImportError, RuntimeError):
+            # uvloop is not installed, or the main thread has returned, after which its import raises RuntimeError.
             pass
         else:
             return uvloop.new_event_loop()
     loop = _standard_loop()
-    # Its timers must also run while a test freezes `time.monotonic`.
+    # Give the loop its own clock, so that its timers also run while a user's test freezes `time.monotonic`.
     if isinstance(loop, asyncio.BaseEventLoop):
         vars(loop)["time"] = lambda: awake_ns() / 1e9
     return loop
@@ -32,10 +33,12 @@ def new_event_loop(*, use_uvloop: bool = True) -> asyncio.AbstractEventLoop:
 
 def _standard_loop() -> asyncio.AbstractEventLoop:
     if sys.platform == "win32":
-        # A program may have chosen the selector loop as its default. That fails with over 512 sockets, and misses Ctrl-C.
+        # Ignore the program's default, which may be the selector loop. That loop fails with over 512 sockets, and
+        # misses Ctrl-C.
         loop = asyncio.ProactorEventLoop()
         if threading.current_thread() is threading.main_thread():
-            # If a signal finds the socket that wakes the loop busy, the loop wakes anyway. Python would print a traceback.
+            # Turn off the traceback that Python prints if a signal finds the loop's wake-up socket full. The loop wakes
+            # anyway.
             signal.set_wakeup_fd(signal.set_wakeup_fd(-1), warn_on_full_buffer=False)
         return loop
     return asyncio.new_event_loop()

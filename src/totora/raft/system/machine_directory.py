@@ -45,6 +45,7 @@ def disk_usage(data_dir: Path) -> DiskUsage:
 def _size_of(files: Iterable[Path]) -> int:
     size_bytes = 0
     for file in files:
-        with suppress(FileNotFoundError):  # Other threads create and remove them.
+        # Another thread may have removed the file since it was listed.
+        with suppress(FileNotFoundError):
             size_bytes += file.stat().st_size
     return size_bytes

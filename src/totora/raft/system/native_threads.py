@@ -152,7 +152,8 @@ def start_thread(run: Callable[[], None], name: str) -> Callable[[], object]:
         try:
             threading.current_thread().name = name
             run()
-            _ending.add(running)  # Before the check, so that `_wait_for_hubs` cannot miss this thread.
+            # Register this thread before reading `_is_exiting`, so that `_wait_for_hubs` cannot miss it.
+            _ending.add(running)
             if not _is_exiting:
                 gevent.idle()  # The threads that `run` has started are greenlets of this one. Let them end.
                 gevent.get_hub().destroy(destroy_loop=True)

@@ -124,7 +124,8 @@ class _Stream(asyncio.BufferedProtocol):
             if self._check is None:
                 names = certificate.get("subjectAltName", ())
                 self.peer_names = frozenset(value for kind, value in names if kind == "DNS")
-            # A name that is explicitly allowed for peers is no user, even if a user has the same name.
+            # If certain common names are allowed for peers, the name identifies a peer, and must not log in a user of
+            # that name.
             if self._check is None or not self._check.common_names:
                 self.peer_common_name = common_name(certificate)
             self._has_certificate = True
@@ -136,7 +137,9 @@ class _Stream(asyncio.BufferedProtocol):
         return self._buffer
 
     def buffer_updated(self, nbytes: int) -> None:
-        if self._handler is None:  # A TLS transport passes on its last data when the other side closes.
+        # Data can arrive before the stream has a handler, because TLS delivers its last data when the other side
+        # closes.
+        if self._handler is None:
             self.abort()
             return
         self._heard = True
@@ -149,7 +152,8 @@ class _Stream(asyncio.BufferedProtocol):
             return
         if self._has_certificate:
             self._certificates.release()
-        # In TLS 1.3 the client completes its handshake before the server has checked its certificate.
+        # A close before any data may mean that the server has refused the certificate, because in TLS 1.3 the client
+        # completes its handshake before that check.
         ended_early = self._dialled and self._has_certificate and not (self._heard or self._ended)
         if ended_early or isinstance(exc, ssl.SSLError):
             exc = tls_failure(self.peer, exc)
@@ -183,7 +187,8 @@ class _Stream(asyncio.BufferedProtocol):
             return 0
         try:
             return self._transport.get_write_buffer_size()
-        except AttributeError:  # asyncio has closed its TLS transport twice.
+        except AttributeError:
+            # The TLS transport of asyncio raises AttributeError after it has been closed twice.
             return 0
 
     def write(self, parts: Sequence[bytes]) -> None:
@@ -194,7 +199,7 @@ class _Stream(asyncio.BufferedProtocol):
         elif max(map(len, parts)) < LARGE_BYTES:
             self._transport.write(b"".join(parts))
         elif not self._transport.is_closing():
-            # Up to Python 3.13, this would register a closed socket again.
+            # A closing transport is skipped, because up to Python 3.13 `writelines` would register its socket again.
             self._transport.writelines(parts)
 
     def close(self) -> None:
@@ -310,7 +315,9 @@ class _Listener:
             for sock in self._sockets:
                 remove_reader(self._loop, sock)
                 sock.close()
-            # Not every event loop closes cancelled connections. Those without TLS open in a moment, and then end normally.
+            # Cancel the connections that are still being opened, except those without TLS that the event loop already
+            # owns. Not every loop would close these after a cancellation, and they open in a moment and then end
+            # normally.
             for task, connection in self._opening.items():
                 if self._tls is not None or connection is not None:
                     task.cancel()
@@ -408,7 +415,7 @@ class AsyncioNetwork:
             why = tls_failure(format_address(address), error) if tls is not None and of_tls else error
             if first:
                 first.pop().lost(why)
-            # The time may be over just after a stream has opened.
+            # The timeout may have expired just after a stream has opened, so such a stream must fail too.
             for stream in streams:
                 stream.fail(why)
 

@@ -54,7 +54,8 @@ class NodeDisk(RealDisk):
         segments = sorted(filter(number_of, self._inodes))
         try:
             present = set(self.list())
-            # Files that no longer change may be replaced: that is how an operator repairs them.
+            # Only the newest segment counts as missing if it was replaced. An operator may replace older files to
+            # repair them.
             present -= {name for name in segments[-1:] if self._inode(name) != self._inodes[name]}
         except (FileNotFoundError, NotADirectoryError):
             present = set()
@@ -86,7 +87,8 @@ class NodeDisk(RealDisk):
 
     def rename(self, old: str, new: str, *, replace: bool = True) -> None:
         if number_of(new) is not None and self._inodes and (missing := self.missing_file()) is not None:
-            # With a new segment, a replaced one would look as if it had been repaired.
+            # Begin no new segment after the active one was replaced. It would become an older file, and look like a
+            # repaired one.
             raise FileNotFoundError(f"{missing} was deleted or replaced")
         self._forget(old, new)
         super().rename(old, new, replace=replace)
@@ -98,14 +100,14 @@ class NodeDisk(RealDisk):
         self._forget(name)
         super().remove(name)
         if (index := _state_index(name)) is not None:
-            # An operator may have deleted older files of this kind. Their space is free when they are closed.
+            # Close older files of this kind that an operator has deleted, because only then is their disk space freed.
             kind = name.partition(".")[2]
             with self._mutex:
                 older = [each for each in self._inodes if (index_of(each, kind) or index) < index]
             self._forget(*(each for each in older if not os.path.exists(os.path.join(self.path, each))))
 
     def _track(self, name: str) -> None:
-        # The log reports files that it cannot read, and works without spare descriptors.
+        # Errors are ignored, because the log itself reports unreadable files, and the extra descriptor is optional.
         with suppress(OSError):
             self._inodes[name] = self._inode(name)
             if len(self._descriptors) < open_files_max() * DESCRIPTOR_SHARE_MAX:

@@ -27,7 +27,8 @@ async def warn_if_loopback(own: Address, others: Sequence[Address], warn: Callab
 
     This runs until that is known, so cancel it when the node stops.
     """
-    if not own[0] or not is_name(own[0]):  # An address or "all interfaces" was chosen on purpose.
+    # Only a host name can resolve to loopback by accident. An IP address or "all interfaces" is deliberate.
+    if not own[0] or not is_name(own[0]):
         return
     if not others:
         return

@@ -48,7 +48,8 @@ def check_dial(
     elif ports is not None:
         raise ConfigurationError("ports= has a network of its own: omit it or dial=")
     elif authenticated is not True:
-        # The addresses prove nothing: a web server may listen on others, or stand behind a proxy.
+        # Even loopback addresses are not safe here, because the program's server may listen on others, or behind a
+        # proxy.
         raise ConfigurationError(
             "whoever reaches `serve` can read and change all data, even with loopback addresses: check who is at "
             "the other end of each connection, and state that with authenticated=True"
@@ -65,7 +66,8 @@ def check_connection(connection: object) -> None:
 
 
 async def close_connection(connection: Connection) -> None:
-    with suppress(Exception):  # It may be broken already.
+    # Errors are ignored, because the connection may already be broken.
+    with suppress(Exception):
         async with asyncio.timeout(CLOSE_TIMEOUT_S):
             await connection.close()
 
@@ -142,7 +144,7 @@ class OwnNetwork:
         """Carry an accepted connection until it ends, and return the reason. The caller closes it."""
         if self.is_listening:
             return self._spawn(self._serve(connection, peer))
-        # The event loop may be about to end, so it gets no task.
+        # The node has stopped and its event loop may be about to end, so return a finished future instead of a task.
         refused: asyncio.Future[Exception | None] = asyncio.get_running_loop().create_future()
         refused.set_result(NodeStopped(None))
         return refused
@@ -156,7 +158,7 @@ class OwnNetwork:
         for stream in self._streams:
             stream.close()
         if self._tasks:
-            # A function of the program that ignores its cancellation must not prevent the stop.
+            # The wait is limited, so that a user's function that ignores its cancellation cannot prevent the stop.
             await asyncio.wait(self._tasks, timeout=3 * CLOSE_TIMEOUT_S)
 
     def _spawn(self, coroutine: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
@@ -191,7 +193,8 @@ class OwnNetwork:
         except (
             Exception,
             asyncio.CancelledError,
-        ) as failure:  # The handler must learn of every failure, or it would wait for ever.
+        ) as failure:
+            # The handler must learn of every failure, or it would wait for ever.
             error = DialFailed(f"cannot be dialled: {_cause(failure)}")
         try:
             handler.lost(error)

@@ -149,7 +149,9 @@ class OwnStream:
 
     def _end(self, error: Exception | None) -> None:
         if self._loop.is_closed():
-            return  # The garbage collector ends the tasks of a node that was never stopped.
+            # Nothing can be scheduled any more. This happens when the tasks of a node that was never stopped are
+            # collected.
+            return
         if not self._ended.done():
             self._ended.set_result(error)
         tasks, self._tasks = self._tasks, []
@@ -177,7 +179,8 @@ class OwnStream:
         while self._is_patient or self._silent_ticks <= SILENT_TICKS_MAX:
             await asyncio.sleep(TICK_S)
             self._silent_ticks += 1
-            if self._silent_ticks <= SILENT_TICKS_MAX:  # Further ones would only pile up in the connection.
+            # Stop sending keepalive records after a long silence, because they would only pile up in the connection.
+            if self._silent_ticks <= SILENT_TICKS_MAX:
                 self._owe_record()
         raise TimeoutError(f"nothing has arrived for {SILENT_TICKS_MAX * TICK_S:g} s")
 

@@ -32,9 +32,11 @@ else:
     @contextmanager
     def sigint_blocked() -> Generator[None]:
         """Block SIGINT in the processes that `multiprocessing` starts now. Windows cannot block signals."""
-        from multiprocessing import resource_tracker  # `totora run` starts faster without it.
+        # The import is local, because `totora run` starts faster without `multiprocessing`.
+        from multiprocessing import resource_tracker
 
-        resource_tracker.ensure_running()  # Otherwise it starts with the first process, and then unblocks the signal.
+        # Start the resource tracker now. Otherwise it would start with the first process, and unblock the signal.
+        resource_tracker.ensure_running()
         before = signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGINT])
         try:
             yield

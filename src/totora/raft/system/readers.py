@@ -28,7 +28,8 @@ class _WaitingThread:
         self._context: Final = copy_context()
         self._is_stopped = False
         self._loop_end, self._thread_end = socket.socketpair()
-        self._thread_end.setblocking(True)  # The program may have set a default timeout.
+        # The thread must be able to wait without a limit, even if the program has set a default timeout for sockets.
+        self._thread_end.setblocking(True)
         self._join: Final = start_thread(self._run, "totora-select")
 
     def stop(self) -> None:
@@ -42,7 +43,8 @@ class _WaitingThread:
             while self._wait_until_readable():
                 try:
                     self._loop.call_soon_threadsafe(self._call, context=self._context)
-                except RuntimeError:  # The event loop is closed.
+                except RuntimeError:
+                    # The event loop is closed, so nobody reads the socket any more.
                     return
                 if not self._thread_end.recv(1):
                     return
@@ -58,7 +60,8 @@ class _WaitingThread:
         try:
             self._callback()
         finally:
-            with suppress(OSError):  # The callback has removed the reader.
+            # Sending fails if the callback has removed this reader, which closes the socket pair.
+            with suppress(OSError):
                 self._loop_end.send(b"\0")
 
 

@@ -49,7 +49,7 @@ class _Held:
         self._network = cast(AsyncioNetwork, ports.network)
         self._disk = cast("RealDisk | None", ports.disk)
         self._calls = ports.calls
-        # The thread of the machine is last, because the others may wait for it.
+        # The state machine's thread is closed last, because the other workers may be waiting for it.
         workers = ports.writer, ports.reader, ports.keeper, ports.machine_thread
         self._workers = [cast(ThreadWorker, worker) for worker in workers]
 
@@ -85,7 +85,8 @@ def release_abandoned() -> None:
             try:
                 _held.remove(held)
             except ValueError:
-                continue  # A node that starts in another thread has removed it.
+                # A node that is starting in another thread has already taken this item, and releases it.
+                continue
             if not held.is_released:
                 held.release()
 
@@ -101,7 +102,8 @@ def node_ports(
     If the event loop is closed while the node runs, `release_abandoned` releases them.
     """
     release_abandoned()
-    from .call_threads import RealCallThreads  # Clients do not need these.
+    # These imports are local, so that a client process does not load modules that only nodes need.
+    from .call_threads import RealCallThreads
     from .crash_note import FileNote
     from .interpreter import stopwatch
 
@@ -138,13 +140,14 @@ def real_ports(
     loop = asyncio.get_running_loop()
     disk = None
     if data_dir is not None:
-        from .node_disk import NodeDisk  # Clients do not load the storage.
+        # The import is local, so that a client process does not load the storage modules.
+        from .node_disk import NodeDisk
 
         disk = NodeDisk(fspath(data_dir), hidden)
     return Ports(
         network=AsyncioNetwork(tls, nodes, other_addresses),
         clock=LoopClock(loop),
-        # Not SystemRandom: a follower draws an election timeout for each message of its leader.
+        # `SystemRandom` would be too slow, because a follower draws an election timeout for each message of its leader.
         random=random.Random(),
         disk=disk,
         writer=ThreadWorker(loop, "totora-writer", use_pipe=True),

@@ -80,9 +80,8 @@ async def _in_thread(function: Callable[..., T], *arguments: Hashable) -> T:
             answer.set_running_or_notify_cancel()
             try:
                 start_thread(functools.partial(_ask, question, answer), "totora-lookup")
-            except (
-                RuntimeError
-            ):  # No thread can start, as in Python 3.12.0 to 3.12.2 after the main thread has returned.
+            except RuntimeError:
+                # No thread can start, as in Python 3.12.0 to 3.12.2 after the main thread has returned.
                 del _pending[question]
                 answer = None
     if answer is None:

@@ -53,7 +53,8 @@ class SharedSocket(asyncio.Transport):
         self._wake_ends: tuple[socket.socket, socket.socket] | None = None
         self._wake_descriptor = -1
         self._spare: Final[dict[str, select.poll]] = {}
-        """A poll object that no thread uses. A dict gives it to one of them in a single step."""
+        """A cached poll object that no thread is using. It is kept in a dict, so that a thread can take it atomically.
+        """
         self._unsent = bytearray()
         self._is_lent = self._is_closed = False
 
@@ -106,7 +107,7 @@ class SharedSocket(asyncio.Transport):
             self._end(None)
             return
         self._protocol.buffer_updated(size_bytes)
-        # If a reset has arrived together with the data, uvloop does not call again.
+        # Check for an error now, because uvloop does not call `_read` again if a reset arrived together with the data.
         if not self._is_closed and (error_after := _take_error(self._socket)) is not None:
             self._end(error_after)
 
@@ -136,12 +137,15 @@ class SharedSocket(asyncio.Transport):
         self._unsent.clear()
         self._loop.remove_reader(self._descriptor)
         self._loop.remove_writer(self._descriptor)
-        # This also ends the copies of the descriptor, and leaves the TLS state alone.
+        # `shutdown` ends the connection for all copies of the descriptor. The base class's method leaves the TLS state
+        # alone.
         with suppress(OSError):
             socket.socket.shutdown(self._socket, socket.SHUT_RDWR)
         for end in self._wake_ends or ():
             end.close()
-        if not self._is_lent:  # A borrower could otherwise write to the next file with this descriptor.
+        # Keep the descriptor open while a caller has borrowed the socket, or it could write to a file that reuses the
+        # number.
+        if not self._is_lent:
             self._socket.close()
         self._loop.call_soon(self._protocol.connection_lost, error)
 
@@ -168,7 +172,7 @@ class SharedSocket(asyncio.Transport):
         return True
 
     def wake(self) -> None:
-        """End the wait of a borrower."""
+        """Wake the thread that has borrowed the socket, if it is blocked in `wait`."""
         if self._wake_ends is not None and not self._is_closed:
             self._wake_ends[1].send(b"\0")
 
@@ -189,7 +193,9 @@ class SharedSocket(asyncio.Transport):
             self._protocol.get_buffer(-1)[: len(unread)] = unread  # type: ignore[index]
             self._protocol.buffer_updated(len(unread))
         if not self._is_closed:
-            self._read()  # If the other side has left meanwhile, the next request must not count as sent.
+            # Read at once to notice if the other side has closed meanwhile, so that the next request does not count as
+            # sent.
+            self._read()
 
     # -- for the borrowers
 
@@ -258,7 +264,8 @@ async def connect_shared(
         await _ready(sock, loop.add_writer, loop.remove_writer)
         if (error := _take_error(sock)) is not None:
             raise error
-        keep_from_children(sock.fileno())  # TLS replaces the object.
+        # Register the descriptor too, because TLS replaces the socket object that was registered above.
+        keep_from_children(sock.fileno())
         if tls is not None:
             sock = tls.wrap_socket(sock, server_hostname=name, do_handshake_on_connect=False)
             await _shake_hands(loop, sock)

@@ -30,13 +30,15 @@ def tune(sock: socket.socket, *, idle_s: int, interval_s: int, timeout_ms: int =
     sock.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
     for option, value in (
         ("TCP_KEEPIDLE", idle_s),
-        ("TCP_KEEPALIVE", idle_s),  # macOS calls it so.
+        # TCP_KEEPALIVE is the name of TCP_KEEPIDLE on macOS.
+        ("TCP_KEEPALIVE", idle_s),
         ("TCP_KEEPINTVL", interval_s),
         ("TCP_KEEPCNT", 3),
         ("TCP_USER_TIMEOUT", timeout_ms),
     ):
         if hasattr(socket, option):
-            with suppress(OSError):  # Wine and older versions of Windows refuse some of them.
+            # Wine and older versions of Windows refuse some of these options.
+            with suppress(OSError):
                 sock.setsockopt(socket.IPPROTO_TCP, getattr(socket, option), value)
 
 
@@ -93,18 +95,19 @@ def bound(found: AddrInfo) -> socket.socket:
         sock.setblocking(False)
         keep_socket_from_children(sock)
         if kind == socket.SOCK_STREAM:
-            # Windows frees a port at once without this option, and would let two nodes listen on one port with it.
+            # SO_REUSEADDR is not set on Windows, which frees a port at once anyway, and would let two nodes listen on
+            # one port.
             if IS_POSIX:
                 sock.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
             if family == socket.AF_INET6:
                 sock.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 1)
         else:
             sock.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 4 << 20)
-            # On macOS this limits the size of a datagram, to 9 KiB by default.
+            # On macOS, the send buffer limits the size of a datagram, to 9 KiB by default.
             sock.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 256 << 10)
         sock.bind(name)
         if kind == socket.SOCK_STREAM:
-            # Two sockets may be bound to this address, but only one can listen.
+            # Listen at once to detect a conflict: two sockets may be bound to one address, but only one can listen.
             sock.listen(BACKLOG)
     except BaseException:
         sock.close()
@@ -120,7 +123,7 @@ def all_bound(infos: Sequence[AddrInfo]) -> list[socket.socket]:
     missing: OSError | None = None
     try:
         for family, kind, protocol, text, name in dict.fromkeys(infos):
-            # Port 0 chooses a port. The others use the same one.
+            # With port 0, the system chooses a port for the first socket, and the other sockets use the same port.
             port = name[1] or (sockets[0].getsockname()[1] if sockets else 0)
             try:
                 sockets.append(bound((family, kind, protocol, text, (name[0], port, *name[2:]))))

@@ -27,7 +27,7 @@ CHUNK_BYTES: Final = 128 << 10
 def _read(descriptor: int) -> bytes:
     if IS_POSIX:
         return os.read(descriptor, CHUNK_BYTES)
-    # Only a file object converts between UTF-8 and the encoding of a console.
+    # On Windows, only a file object converts between UTF-8 and the encoding of a console.
     with open(descriptor, "rb", buffering=0, closefd=False) as file:
         return file.read(CHUNK_BYTES)
 
@@ -35,7 +35,8 @@ def _read(descriptor: int) -> bytes:
 def _write(descriptor: int, data: bytes) -> int:
     if IS_POSIX:
         return os.write(descriptor, data)
-    with open(descriptor, "wb", buffering=0, closefd=False) as file:  # See `_read`.
+    # On Windows, only a file object converts between UTF-8 and the encoding of a console.
+    with open(descriptor, "wb", buffering=0, closefd=False) as file:
         return file.write(data)
 
 
@@ -58,7 +59,7 @@ def _adapted(stream: TextIO) -> TextIO:
     if not isinstance(stream, io.TextIOWrapper) or stream.isatty():
         return stream
     raw = _RedirectedOutput(stream.fileno(), "w", closefd=False)
-    # Python would choose the ANSI code page, which lacks most characters.
+    # Default to UTF-8, because on Windows Python would choose the ANSI code page, which lacks most characters.
     encoding = stream.encoding if os.environ.get("PYTHONIOENCODING") else "utf-8"
     return io.TextIOWrapper(
         raw if stream.write_through else io.BufferedWriter(raw),
@@ -92,7 +93,7 @@ class Source:
     def __init__(self, descriptor: int, name: str) -> None:
         self._descriptor = descriptor
         self._name = name
-        # kqueue accepts a regular file, but never reports its end.
+        # A regular file is read without waiting for the event loop, because kqueue would never report its end.
         self._may_block = not stat.S_ISREG(os.fstat(descriptor).st_mode)
 
     async def chunks(self) -> AsyncIterator[bytes]:
@@ -101,7 +102,8 @@ class Source:
             try:
                 chunk = await self._next_chunk()
             except BlockingIOError:
-                continue  # Another process has read the data.
+                # Another process that shares the descriptor has read the data first, so wait for more.
+                continue
             except OSError as error:
                 raise OSError(error.errno, error.strerror, self._name) from error
             if not chunk:
@@ -124,7 +126,8 @@ class Source:
         try:
             loop.add_reader(self._descriptor, _set, ready)
         except OSError:
-            self._may_block = False  # A device such as /dev/null: the loop cannot wait for it.
+            # The event loop cannot wait for a device such as /dev/null, so it is read directly.
+            self._may_block = False
             return
         try:
             await ready

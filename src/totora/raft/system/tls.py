@@ -117,11 +117,13 @@ class _Files:
     def _loaded(self) -> Sequence[ssl.SSLContext]:
         try:
             contexts = self._load()
-        except OSError as error:  # The files were readable a moment ago.
+        except OSError as error:
+            # A file has become unreadable since it was checked a moment ago.
             names = ", ".join(fspath(path) for path in self._paths)
             raise ConfigurationError(f"tls: {names} cannot be read: {error.strerror or error}") from error
         for index, context in enumerate(contexts):
-            # A subclass of SSLContext would fail once gevent has replaced that class.
+            # Store the origin in an attribute, because a subclass of SSLContext would fail once gevent has replaced
+            # that class.
             vars(context)["_totora_files"] = self, index
         return contexts
 
@@ -247,7 +249,7 @@ def _load(
     """
 
     def has_no_password() -> NoReturn:
-        # Otherwise OpenSSL would ask for a password at the terminal, and a service would wait for ever.
+        # Without this callback, OpenSSL would ask for a password at the terminal, and a service would wait for ever.
         raise ConfigurationError(f"tls: the key {fspath(key)} is encrypted: give one without a password")
 
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER if is_server else ssl.PROTOCOL_TLS_CLIENT)
@@ -299,7 +301,7 @@ def _lacks_roots(authority: _Path, pem: bytes) -> bool:
 
 def _beginning_of(path: _Path) -> bytes:
     with open(path, "rb") as file:
-        # A pipe can be read only once, and OpenSSL needs its content.
+        # Do not read a pipe, because it can be read only once, and OpenSSL needs its content.
         return file.read(CHAIN_BYTES_MAX) if file.seekable() else b""
 
 
@@ -307,7 +309,8 @@ def _state_of(path: str | PathLike[str]) -> tuple[int, ...] | None:
     try:
         found = os.stat(path)
     except OSError:
-        return None  # It is being replaced.
+        # The file may be missing for a moment while it is being replaced.
+        return None
     return found.st_ino, found.st_mtime_ns, found.st_ctime_ns, found.st_size
 
 

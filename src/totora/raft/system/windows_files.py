@@ -111,10 +111,12 @@ def _displace(path: str | Path, operation: Callable[[], None]) -> None:
         try:
             return operation()
         except OSError as error:
-            # A deleted file stays in its directory until the last program has closed it.
+            # Also retry if a directory is not empty, because a deleted file stays in it until the last program closes
+            # the file.
             if not isinstance(error, PermissionError) and error.winerror != _DIRECTORY_NOT_EMPTY:
                 raise
-        with suppress(OSError):  # The last attempt reports the reason.
+        # If the file cannot be made writable, the last attempt of the operation raises the error.
+        with suppress(OSError):
             os.chmod(path, stat.S_IREAD | stat.S_IWRITE)
         time.sleep(RETRY_S)
     return operation()

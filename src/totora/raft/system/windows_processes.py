@@ -75,7 +75,8 @@ class ProcessTree:
     """
 
     def __init__(self, command: Sequence[str], variables: Mapping[str, str], *, gets_ctrl_c: bool) -> None:
-        # Windows itself would prefer the directory of the interpreter to PATH, and not find a script such as npm.cmd.
+        # Look the program up here, because Windows would prefer the interpreter's directory to PATH, and would not find
+        # a script such as npm.cmd.
         program = shutil.which(command[0]) or command[0]
         event_name = f"totora-stop-{uuid.uuid4()}"
         with ExitStack() as handles:
@@ -84,7 +85,8 @@ class ProcessTree:
             self._job = _create_job(None, None)
             handles.callback(_close_handle, self._job)
             _configure_job(self._job, _LIMITS_CLASS, _LIMITS.pack(_KILL_ON_JOB_CLOSE), _LIMITS.size)
-            # It is suspended until it is in the job, because its earlier children would stay outside.
+            # The process stays suspended until it is in the job object, because children that it started earlier would
+            # not be.
             self._first = subprocess.Popen(
                 [program, *command[1:]],
                 env={**os.environ, **variables, STOP_EVENT: event_name},
@@ -144,8 +146,10 @@ def stop_when_asked() -> None:
     """Turn `ask_to_stop` of the parent process into SIGTERM, which only a process itself can raise on Windows."""
     if (name := os.environ.pop(STOP_EVENT, None)) is None:
         return
-    signal.signal(signal.SIGBREAK, signal.SIG_IGN)  # Unlike Ctrl-C, it also reaches a new process group.
-    event = _create_event(None, True, False, name)  # This opens the event of the parent.
+    # Ignore Ctrl-Break, because unlike Ctrl-C it also reaches a new process group.
+    signal.signal(signal.SIGBREAK, signal.SIG_IGN)
+    # The parent has created an event with this name, so the call opens that one.
+    event = _create_event(None, True, False, name)
 
     def wait() -> None:
         _KERNEL.WaitForSingleObject(HANDLE(event), DWORD(_FOREVER))

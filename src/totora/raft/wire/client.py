@@ -482,7 +482,8 @@ def _described(error: RaftError) -> tuple[FailureKind, str, int, int]:
         case RepairFailed():
             return "repair", error.why, 0, 0
         case AlreadyInEffect():
-            # Clients of earlier releases could not decode another kind. They ignore the number, and raise ChangeFailed.
+            # The number 1 marks this subclass, because clients of earlier releases could not decode a new kind of
+            # failure. They ignore the number, and raise ChangeFailed.
             return "change", error.why, 1, 0
         case ChangeFailed():
             return "change", error.why, 0, 0

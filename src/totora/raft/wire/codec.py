@@ -63,7 +63,8 @@ class Decoder:
         except (msgspec.MsgspecError, ValueError, RecursionError) as error:
             raise ProtocolError("message", str(error)) from error
         finally:
-            self._blob = _EMPTY  # Otherwise the last frame would stay in memory.
+            # Drop the reference to the frame, which would otherwise stay in memory until the next message.
+            self._blob = _EMPTY
         if blob and self._offset != len(blob):
             raise ProtocolError("message", f"{len(blob) - self._offset} bytes follow the last batch")
         return message

@@ -124,7 +124,8 @@ class EntryCodec(EntryReader[T]):
                 else:
                     self.encode = cast(Any, _bytes_encoder(self._what))
                 self.types = plain_types(entry_type)
-                # Only migrations of tables give such a machine a later version. Version 1 stays stored as 0.
+                # A machine with text or bytes as commands gets a later version only from migrations of its tables. Its
+                # version 1 is stored as 0.
                 if version > 1:
                     self.types = replace(self.types, version=version)
             else:
@@ -184,7 +185,7 @@ class EntryCodec(EntryReader[T]):
         """Create the function `encode`. It uses local variables for speed, because it runs for each entry."""
         unavailable, checks, rest = self._unavailable, losses.checks, losses.rest
         must_check = bool(checks) or rest is not None
-        # Without order="deterministic", because msgspec then allows only text as keys of a dict.
+        # The encoder does not use order="deterministic", because msgspec would then allow only text as keys of a dict.
         encode = models.encode_member if are_members else models.encode
         check = decoder_of(losses.exact)
         check_models = instance_check(losses.exact) if has_models(self.entry_type) else None
@@ -200,7 +201,8 @@ class EntryCodec(EntryReader[T]):
                 raise self._refusal(type(entry))
             try:
                 loss_check = checks.get(type(entry), rest) if must_check else None
-                # Without any of these checks, a trial decoding is faster.
+                # An entry of exactly the declared types skips the checks below. If there are none to skip, decoding the
+                # entry as a trial is faster than this test.
                 if (check_new or loss_check or check_models) and 0 < exact_size(entry) <= ENCODED_BYTES_MAX:
                     return encode(entry)
                 if check_new is not None:
@@ -238,7 +240,8 @@ class EntryCodec(EntryReader[T]):
             try:
                 if is_plain and trial == entry:
                     return
-                found = first_conversion(entry, decode(encoded))  # The trial has other classes for structs.
+                # Decode the entry again, because the trial decoding uses substitute classes for structs.
+                found = first_conversion(entry, decode(encoded))
             except Exception as error:  # The `__post_init__` or `__eq__` of a user's type may raise anything.
                 raise self._unreadable(error) from error
             if found is not None:
@@ -278,7 +281,8 @@ class EntryCodec(EntryReader[T]):
         if self._is_plain and (found := self._try_plain(entry)) is not None:
             return found
         payload = self._encode_any(entry)
-        try:  # This inlines `read_back`, to save a call for each entry.
+        # The code of `read_back` is repeated here, to save a function call for each entry.
+        try:
             return payload, self.read(payload)
         except Exception as error:
             raise self._unreadable(error) from error
@@ -302,7 +306,8 @@ class EntryCodec(EntryReader[T]):
             loss_check(entry)
         except ValueError as loss:  # This error is more precise than that of msgspec.
             error = loss
-        except Exception:  # Report the original error.
+        except Exception:
+            # The check itself has failed, so the original error is reported.
             pass
         return self.types.explain(tag, str(error)) or f"{self._what} is not of type {self._name}: {error}"
 

@@ -190,7 +190,7 @@ def _tagged(value: Any, owner: Exception | None, is_nested: bool) -> Any:
     if kind in _PLAIN:
         return value
     if issubclass(kind, str) and not issubclass(kind, Enum):
-        # The messages of Django REST framework have the attribute `code`.
+        # Keep the attributes of a subclass of str, such as `code` in the messages of Django REST framework.
         attributes = getattr(value, "__dict__", {}) | _slots_of(value)
         kept = {
             key: each for key, each in attributes.items() if type(each) in _PLAIN or isinstance(each, Enum)
@@ -200,9 +200,11 @@ def _tagged(value: Any, owner: Exception | None, is_nested: bool) -> Any:
     if kind in _CONTAINERS.values():
         items = value.items() if kind is dict else value
         return kind.__name__, [_tagged(each, owner, is_nested) for each in items]
-    if isinstance(value, type) and issubclass(value, Exception):  # The errors of `decimal` list their causes.
+    # Exception classes occur as values, for example in the arguments of the errors of `decimal`.
+    if isinstance(value, type) and issubclass(value, Exception):
         return "class", _name_of(value)
-    if value is owner:  # Django's ValidationError has `error_list = [self]`.
+    # An exception may refer to itself, as Django's ValidationError does with `error_list = [self]`.
+    if value is owner:
         return "self", None
     if isinstance(value, Exception) and not is_nested:
         return "exception", encode_exception(0, value, is_nested=True)
@@ -280,7 +282,9 @@ def decode_exception(raised: Raised, packages: frozenset[str]) -> Exception:
     # not allow.
     is_allowed = ANY_EXCEPTION in packages and (raised.typed or raised.fields)
     if kind is not None and issubclass(kind, Exception) and (is_allowed or _is_in(kind, packages)):
-        with suppress(Exception):  # The class may differ from that of the node.
+        # If the exception cannot be recreated, for example because its class differs on the node, the RemoteError
+        # stays.
+        with suppress(Exception):
             error = _recreated(kind, raised, packages)
     if raised.frames:
         _add_traceback(raised, error)
@@ -362,7 +366,8 @@ def _recreated(kind: type[Exception], raised: Raised, packages: frozenset[str]) 
     if raised.typed is not None:
         attributes = {name: _untagged(each, packages, error) for name, each in attributes.items()}
     for name, value in attributes.items():
-        BaseException.__setattr__(error, name, value)  # This also works for slots and frozen dataclasses.
+        # `BaseException.__setattr__` also works for classes with slots and for frozen dataclasses.
+        BaseException.__setattr__(error, name, value)
     return error
 
 

@@ -316,7 +316,8 @@ def check_hello(hello: Hello, local: Local, certified: frozenset[str] | None) ->
 
 def _has_other_cluster(hello: Hello, local: Local) -> bool:
     configuration = local.configuration
-    # A node keeps its first list after a recovery and after a change of members, so the current voters count too.
+    # Compare the current voters too, because a node keeps its initial list of nodes after a recovery or a change of
+    # members.
     is_same_list = hello.list_hash == local.list_hash == hash_of_list(configuration.voters)
     return configuration.cluster_id is not None and not is_same_list
 
@@ -386,7 +387,8 @@ def _migration_refusal(hello: Hello, local: Local) -> Refusal | None:
     digests = None if hello.commands is None else hello.commands.migrations
     if digests is None or local.history is None:
         return None
-    # A version that is not committed may have been replaced, and this node may need the dialler to learn that.
+    # Compare only up to the committed version. A later one may have been replaced, and this node may need the
+    # connecting node to learn that.
     in_force = program_of(local.settled_version) or 1
     if local.history.agrees_with(digests, program_of(version_of(hello)), in_force):
         return None
@@ -448,11 +450,13 @@ def type_refusal(
         same_version = machine_version > 0 and version_of(hello) == machine_version
         program = types.program
         values = program.values if in_force is None else program.values_at(in_force)
-        if in_force is None or version_of(hello) < in_force:  # Clients send no version.
+        # Clients send no version, so they always take this branch.
+        if in_force is None or version_of(hello) < in_force:
             found = program.differs_from(hello.commands, same_version=same_version)
         else:
             found = program.differs_in_force(hello.commands, in_force, same_version=same_version)
-        # Without version annotations, a client that is one edit behind cannot be told from another program.
+        # Serve a client with different types if the program needs no version annotations, or has all of the client's
+        # objects. Without annotations, a slightly older client cannot be told from another program.
         is_served = is_client and (not program.needs_marks or program.includes_objects_of(hello.commands))
         if found is None or is_served:
             return _value_refusal(hello.commands, values)
@@ -559,7 +563,8 @@ def _has_newer_configuration(membership: int, cluster_id: bytes | None, local: L
 def _no_member(hello: Hello, local: Local) -> Explanation:
     id = hello.node_id
     if not local.configuration.voters and hello.cluster_id is not None and hello.to is not None:
-        # A node dials only the members of its cluster.
+        # A node dials only members, so the sender's cluster counts this node as a member although its directory is
+        # empty.
         return Explanation(
             f"node {local.node_id} {EMPTY_MEMBER}: {_ADD_AGAIN}; if it was left out of a restore with --nodes, "
             "stop it, delete that directory, and restore the same file there",

@@ -25,7 +25,7 @@ _ENCODE: Final = msgspec.msgpack.Encoder().encode
 _DECODE: Final = msgspec.msgpack.Decoder().decode
 
 _EXACT: Final = frozenset((int, str, bytes, bool, type(None)))
-"""Equal values of these types have equal encodings."""
+"""The types that need no conversion before a checksum, because equal values have equal encodings."""
 _UNORDERED: Final = frozenset((list, tuple, set, frozenset))
 
 
@@ -64,11 +64,12 @@ def keyed_form(value: Any) -> object:
         pairs = *layout.tag, *zip(layout.keys, values, strict=True)
     elif kind is not msgspec.Raw and is_model(kind):
         pairs = field_values(value).items()
-    else:  # For example an enum, a time, or a value that is encoded already.
+    else:
+        # Any other value, such as an enum, a time or encoded data, is first converted to plain data.
         data = _DECODE(encode(value))
         return keyed_form(data) if type(data) in (dict, list, float) else data
     for key, item in pairs:
-        # Equal models may differ in `model_fields_set`.
+        # Leave out unset fields and the record of them, because equal models may differ in `model_fields_set`.
         if item is not msgspec.UNSET and key != UNSET_KEY:
             key_form = key if type(key) in _EXACT else keyed_form(key)
             total += crc32(_ENCODE((key_form, item if type(item) in _EXACT else keyed_form(item))))
@@ -98,5 +99,6 @@ def _layout_of(kind: Any) -> _Layout | None:
 def canonical_number(value: float) -> float | str:
     """The form of a float in checksums: equal numbers have equal encodings."""
     if math.isnan(value):
-        return "nan"  # The sign of a NaN depends on the processor.
+        # All NaNs get the same form, because the sign of a NaN depends on the processor.
+        return "nan"
     return int(value) if value.is_integer() and abs(value) < 1 << 63 else value

@@ -71,7 +71,8 @@ class RecordedFailure(CommandFailed):
         """The error for the caller of the command with this index."""
         return _rebuild_error(self.raised, index, _ON_NODE)
 
-    if not TYPE_CHECKING:  # The base class has an ordinary attribute.
+    # Type checkers must not see this definition, because the base class declares an ordinary attribute.
+    if not TYPE_CHECKING:
 
         @cached_property
         def error(self) -> Exception:
@@ -141,14 +142,16 @@ def encode_with_digests(
     escapes: False: errors keep their lone surrogates, with which this function or the encoding of its result fails.
     """
     kinds = set(map(type, outcomes))
-    if kinds == {int}:  # The most frequent case: revisions and counts.
+    # Integers have a fast path, because revisions and counts are the most frequent results.
+    if kinds == {int}:
         numbers: Sequence[Any] = outcomes
         try:
             return Results(len(numbers), _ENCODE(numbers)), bytes([number % _PRIME for number in numbers])
         except OverflowError:
             pass  # The general case below names the result that is too large.
     digest = _keyed_digest if is_keyed else _canonical_digest if is_canonical else _digest
-    if kinds == {type(None)}:  # Commands that return nothing.
+    # Commands that return nothing have a fast path too.
+    if kinds == {type(None)}:
         count, nil = len(outcomes), _ENCODE(None)
         return Results(count, listed([nil] * count)), bytes([digest(None, nil)]) * count
     try:
@@ -174,7 +177,9 @@ def _one_by_one(
                 value = encode(outcome)
             except Exception as reason:  # The encoder may raise anything for an object of the user.
                 if isinstance(reason, MemoryError) and digest is not _digest:
-                    raise  # The other replicas have a result, so an error in its place would make this one differ.
+                    # Other replicas may have enough memory, so recording an error as the result would make this replica
+                    # differ.
+                    raise
                 # Replicas compare the kind of this error, but never its text.
                 text = f"the command or query succeeded, but its result cannot be sent: {reason}"
                 error = Raised(position, "builtins:TypeError", text)
@@ -186,7 +191,7 @@ def _one_by_one(
         raised.append(error)
         values.append(_ENCODE(None))
         arguments = error.arguments if has_arguments else None
-        # The name of a module depends on how the program was started: it may be `__main__`.
+        # Newer digests leave out the module, whose name depends on how the program was started: it may be `__main__`.
         kind = error.kind if digest is _digest else error.kind.rpartition(":")[2]
         digests.append(zlib.crc32(kind.encode() + (arguments or b"")) & 0xFF)
     return Results(len(values), listed(values), tuple(raised)), bytes(digests)
@@ -197,7 +202,8 @@ def _digest(outcome: object, value: bytes) -> int:
         return outcome % _PRIME
     if type(outcome) not in _PLAIN:
         try:
-            value = _ENCODE_IN_ORDER(outcome)  # The order of a set differs between processes.
+            # Encode the result in sorted order, because the order of a set differs between processes.
+            value = _ENCODE_IN_ORDER(outcome)
         except TypeError:
             value = _type_name(outcome).encode()
     return zlib.crc32(value) & 0xFF
@@ -240,7 +246,8 @@ def _canonical_digest(outcome: object, value: bytes) -> int:
     if _FLOAT in value or _UNSET in value:
         try:
             outcome = _canonical(msgspec.msgpack.decode(value))
-        except (TypeError, ValueError, RecursionError):  # For example, records are the keys of a dictionary.
+        except (TypeError, ValueError, RecursionError):
+            # The result cannot be decoded without its type, for example because the keys of a dictionary are records.
             return 0
         value = _ENCODE(outcome)
     if type(outcome) is int:

@@ -39,7 +39,8 @@ def mark_of(code: CodeType) -> str:
     """Return the `[source DIGEST]` suffix for a frame of this code, or an empty text if its source is unknown."""
     try:
         return _mark(code.co_filename, code)
-    except Exception:  # For example, the stack is nearly full. That must not replace the error of the user.
+    except Exception:
+        # A failure here, for example because the stack is nearly full, must not replace the user's error.
         return ""
 
 
@@ -98,7 +99,8 @@ def _imported_files(path: str) -> Iterator[str]:
     """
     for module in list(sys.modules.values()):
         try:
-            file = object.__getattribute__(module, "__dict__")["__file__"]  # A lazy module must not load.
+            # Bypass the module's own attribute lookup, which would make a lazily imported module load.
+            file = object.__getattribute__(module, "__dict__")["__file__"]
         except (AttributeError, KeyError):
             continue
         if type(file) is str and ("/" + file.replace("\\", "/")).endswith(f"/{path}"):

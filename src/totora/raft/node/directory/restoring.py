@@ -45,7 +45,10 @@ class OwnData(Protocol):
         ...
 
     def continue_after(self, pieces: Iterator[bytes]) -> None:
-        """Keep the data, which includes this saved state. Reads only its first part."""
+        """Keep the machine's data instead of restoring a saved state that it already includes.
+
+        Only the first part of the saved state is read.
+        """
         ...
 
     def find_start(self, store: LogStore, recovered: Recovered, saved_index: LogIndex) -> LogIndex:
@@ -57,7 +60,10 @@ class OwnData(Protocol):
 
     @property
     def failed(self) -> FailedCommands | None:
-        """The latest commands since this start, if they have failed and so have not advanced the index in the data."""
+        """The run of failed commands at the end of those applied since this start, or None.
+
+        A failed command does not advance the index that the machine stores with its data.
+        """
         ...
 
     def record_failed(self, audit: AuditFile) -> None:
@@ -65,7 +71,7 @@ class OwnData(Protocol):
         ...
 
     def pass_over(self, failed: FailedCommands) -> None:
-        """Do not execute these commands again, if the data is that on which they have failed."""
+        """Skip commands that failed before the restart, if the machine's data is unchanged since they failed."""
         ...
 
 
@@ -152,9 +158,11 @@ def with_audit(
         quarantine = (
             quarantine or "its checkpoint is lost, and its snapshot has the state from before a repair"
         )
-    if not (snapshots or checkpoints or has_data):  # The whole log is executed and compared again.
+    # Without a saved state, the whole log is executed and compared again, so earlier findings no longer apply.
+    if not (snapshots or checkpoints or has_data):
         audit = Audit(program=audit.program)
-    is_alone = len(recovered.summary.configuration.members) == 1  # No member could repair it.
+    # The only member of a cluster is never quarantined, because no other member could repair it.
+    is_alone = len(recovered.summary.configuration.members) == 1
     if is_alone or not (quarantine or audit.mismatch or audit.is_disputed):
         return origin
     label = origin.label or Label(audit.program)
@@ -201,7 +209,8 @@ class Restorer:
         former: the catalog of the directory.
         """
         edited = self._machine.values.edited_since(former)
-        # The fingerprint may miss such an edit, and the values can only be checked in a restored state.
+        # After an edit of the stored types, restore the state instead of replaying the log. The program's fingerprint
+        # may miss the edit, and the values can only be checked in a restored state.
         origin, snapshot = self._restore_newest(usable, may_replay=not edited), self._snapshot
         self._machine.values.require_kept(self._files.disk.path, edited)
         if origin.checkpoint and snapshot and self._machine.may_refuse(self._snapshots.parts(snapshot)):
@@ -227,8 +236,8 @@ class Restorer:
         except Exception:
             if own is None or own is newest:
                 raise
-            # After an upgrade that was taken back, the previous program continues from its own last state.
-            # A quarantined state was never the acknowledged one.
+            # After a rollback of an upgrade, the previous program continues from its own last checkpoint. A quarantined
+            # checkpoint does not count as skipped, because its state was never the acknowledged one.
             skipped = newest.checkpoint if newest.label.quarantine is None else None
             return Origin(self._restore(own.checkpoint), own.label, former, skipped=skipped)
 

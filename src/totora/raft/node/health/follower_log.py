@@ -42,7 +42,7 @@ class FollowerLog:
         self.dropped = tuple(peer for peer in self._downloading() if peer in self.dropped)
         if self._is_measuring:
             return
-        # The log may grow as much again until the next measurement, which is due after one more batch at the latest.
+        # Reserve space for the growth of the log until the next measurement: `step_bytes`, and at most one more batch.
         step_bytes = node.settings.segment_bytes // 4
         growth_bytes = min(state.log.summary.log_bytes - self._log_bytes, node.settings.batch_limit_bytes)
         self._log_bytes = state.log.summary.log_bytes
@@ -50,7 +50,7 @@ class FollowerLog:
         if state.removable_index > state.log.base_index:
             self._is_measuring = True
             needed_bytes = node.settings.segment_bytes + SPARE_BYTES + step_bytes + growth_bytes
-            # The worker for snapshots may be busy with one file for a long time.
+            # Measure on the reader thread, because the snapshot thread may be busy with one file for a long time.
             node.ports.reader.submit(self._usage, partial(node.guard, self._measured, needed_bytes))
 
     def _measured(self, log_needs_bytes: int, usage: DiskUsage | None, error: BaseException | None) -> None:

@@ -80,7 +80,8 @@ class LateWrites:
         while verdicts and verdicts[0][0] < now_ns - WINDOW_NS:
             verdicts.popleft()
         if 2 * sum(late for _, late in verdicts) <= len(verdicts):
-            verdicts.clear()  # The good times before a fault must not delay its alarm.
+            # Forget the samples of a healthy period, so that they do not delay the alarm for a later fault.
+            verdicts.clear()
             self._since_ns, self.is_found = None, False
         elif self._since_ns is None:
             self._since_ns = now_ns
@@ -92,8 +93,10 @@ class LateWrites:
         """Return whether the writes are late now, or None if this sample shows neither."""
         engine, earlier, previous = self._engine, self._marks[0], self._marks[-1]
         if engine.raft.leader_id is None:
-            return None  # That has its own alarm.
-        # A long command or migration blocks the event loop or the state on all nodes, and the leader is then silent.
+            # A missing leader is reported by another alarm.
+            return None
+        # Delays from a long command or migration do not count. It blocks the event loop or the state machine on all
+        # nodes, and the leader is then silent.
         is_applying = state.next_index is not None and state.next_index <= earlier.commit_index
         if is_applying or "event_loop" in self._delays.slow:
             return False
@@ -101,18 +104,19 @@ class LateWrites:
             if marks.commit_index < earlier.last_index:
                 return True
             if any(0 < each.arrived_ns < now_ns - self._late_ns for each in engine.unappended()):
-                # A queue counts only while it waits for a commit, and not for a command or for the write lock.
+                # Queued proposals count as late only while they wait for a commit, not for a command or the write lock.
                 return marks.commit_index < marks.last_index and not self._health.fitness().is_busy
             has_advanced = marks.commit_index > previous.commit_index
         else:
-            # A lost proposal never gets an answer, so it counts only while callers wait or send further ones.
+            # A lost proposal is never answered, so a missing answer counts only while callers wait or keep writing.
             is_writing = engine.awaits_leader or marks.sent_id > previous.sent_id
             if is_writing and marks.answered_id < earlier.sent_id:
                 return True
-            # The leader's answer is small. But the result of a command needs the entry itself, unlike an append to a plain log.
+            # A write can be late although the leader's small answer has arrived, because this node needs the entry
+            # itself to get a command's result. An append to a log without a state machine does not.
             if marks.commit_index < earlier.accepted_index and self._health.fitness().can_lag:
                 # One write must not count for the whole time in which this node catches up.
                 return True if now_ns - self._accepted_ns < WINDOW_NS // 2 else None
             has_advanced = marks.answered_id > previous.answered_id
-        # What has ended since a late sample is probably the late write itself.
+        # Progress directly after a late sample proves nothing, because it is probably the late write itself.
         return False if has_advanced and not self._was_late else None

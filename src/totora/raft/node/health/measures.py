@@ -30,7 +30,7 @@ BOUNDS_S: Final = (
 """Upper bounds of the buckets of a histogram, in seconds."""
 
 PAUSE_NS: Final = 10_000_000
-"""After a measured write, none is measured for this time. So measuring costs almost nothing under load."""
+"""The pause between two measurements of a write's duration, so that measuring costs almost nothing under load."""
 
 EVENTS_MAX: Final = 200
 """The number of recent log events that a node keeps in memory."""
@@ -126,7 +126,8 @@ class Measures:
 
     def became(self, leader: NodeId | None) -> None:
         """Record a change of the node's role or leader. `leader` is None if it knows none."""
-        self.commit_index = FAR_NS  # A new leader may replace the entries.
+        # Stop measuring the current commit, because a new leader may replace its entries.
+        self.commit_index = FAR_NS
         if leader is not None and (leader != self._leader or not self._has_leader):
             self.leaders_found += 1
         if leader is None and self._has_leader:

@@ -24,7 +24,7 @@ Operators raise the election timeout on slow networks.
 """
 
 RATE_MIN_BYTES: Final = 256 << 10
-"""The bytes per second that a good network line carries at least.
+"""The lowest throughput of a healthy network, in bytes per second.
 
 The wait for a commit grows by the time that its entries take at this rate, so load alone never makes the log stuck.
 """
@@ -55,7 +55,7 @@ class StuckLog:
             for peer, progress in leader.progress.items():
                 self._acked_bytes[peer] = progress.acked_bytes
             return False
-        # A follower that downloads a snapshot gets no entries, however good its line is.
+        # A follower that downloads a snapshot does not count, because it gets no entries however fast the network is.
         able = [
             peer
             for peer, progress in leader.progress.items()
@@ -66,7 +66,7 @@ class StuckLog:
         return has_quorum(state.configuration, lambda peer: peer in able and self._is_overdue(leader, peer))
 
     def _is_overdue(self, leader: Leader, peer: NodeId) -> bool:
-        """Whether a good line would have carried the awaited entries to this follower by now."""
+        """Whether a healthy network would have delivered the awaited entries to this follower by now."""
         progress = leader.progress[peer]
         # A follower that lags must get older entries first, so all that it is receiving extends its time.
         received_bytes = progress.acked_bytes - self._acked_bytes.get(peer, 0) + progress.arriving_bytes

@@ -18,7 +18,8 @@ COLLECT_NS_MAX: Final = 5_000_000
 
 
 class Flusher:
-    """Flushes after the first iteration of the event loop that brings no request of another client.
+    """Collects requests, and passes them to the engine after the first event-loop iteration in which no further client
+    has sent one.
 
     It sets no timer, so no request waits while the node is idle. A single client groups its requests itself, so it causes no
     further iteration.
@@ -35,7 +36,10 @@ class Flusher:
         self._until_ns = 0
 
     def flush_soon(self) -> None:
-        """Flush after this iteration. A group of this process must end with it, because its requests share one deadline."""
+        """Pass the collected requests to the engine after this iteration of the event loop.
+
+        A request group of this process cannot stay open for longer, because its requests share one deadline.
+        """
         self._until_ns = 0
         if not self._is_scheduled:
             self._is_scheduled, self._expects_more = True, False

@@ -118,7 +118,8 @@ class Statements:
         now = self._clock.now_ns()
         if (rules := self._raft.state.rules.get(leader)) is None:
             step.why = f"node {leader}, the leader, is not connected"
-        elif rules < Rule.SQL_CONNECTIONS:  # An earlier release would close the link.
+        elif rules < Rule.SQL_CONNECTIONS:
+            # A leader of an earlier release does not know `RunStatement`, and would close the link.
             step.why = _EARLIER_RULES
         elif self._send(leader, RunStatement(id, step.deadline_ns - now, step.body, step.is_repeated)):
             step.sent_to, step.sent_ns = leader, now
@@ -166,6 +167,7 @@ class Statements:
             refusal = outcome.why if isinstance(outcome, Unavailable) else str(outcome)
         elif self._send(peer, StatementAnswered(id, outcome)):
             return
-        else:  # A datagram may be too small for it.
+        else:
+            # Sending has failed, for example because the answer does not fit into a UDP datagram.
             refusal = f"the leader could not send an answer of {len(outcome):,} bytes to this node"
         self._send(peer, StatementAnswered(id, b"", refusal))
