@@ -68,7 +68,8 @@ class DatabaseFeatures(features.DatabaseFeatures):
     can_return_columns_from_insert = _since(3, 35)
     can_alter_table_drop_column = _since(3, 35, 5)
     supports_aggregate_order_by_clause = _since(3, 44)
-    max_query_params = 999  # This is the value of Django 5.2. Later releases would call `getlimit`.
+    # This is the fixed limit of Django 5.2. Later releases of Django would ask the connection with `getlimit`.
+    max_query_params = 999
     supports_json_field = True  # Django would test for JSON in a transaction, which waits for all writers.
     can_clone_databases = False
 
@@ -105,17 +106,19 @@ class DatabaseSchemaEditor(schema.DatabaseSchemaEditor):
                 super().__exit__(kind, *details)
             else:  # The base class would check the foreign keys first, and the failure of that would hide the cause.
                 BaseDatabaseSchemaEditor.__exit__(self, kind, *details)
-                if not self.connection.needs_rollback:  # An outer block may have failed too.
+                # If an outer `atomic` block has failed too, Django allows no statement until its rollback.
+                if not self.connection.needs_rollback:
                     self.connection.enable_constraint_checking()
 
 
 class DatabaseClient(BaseDatabaseClient):
     @classmethod
     def settings_to_cmd_args_env(cls, settings_dict: object, parameters: list[str]) -> tuple[list[str], Any]:
-        command = [sys.executable, "-m", "totora", "sql", *parameters]  # PATH may lack `totora`.
+        # Run totora as a module, because its executable may not be on the PATH.
+        command = [sys.executable, "-m", "totora", "sql", *parameters]
         if not (nodes := os.environ.get(DEV_NODES)):
             return command, None
-        # Unlike a service, the command line would ignore the node of a test.
+        # Pass the address of the test's node explicitly, because `totora sql`, unlike a service, would ignore it.
         unset = dict.fromkeys(map(variable_of, ClusterConfig.__struct_fields__), "")
         return command, unset | {variable_of("nodes"): nodes}
 
@@ -155,20 +158,23 @@ class DatabaseWrapper(base.DatabaseWrapper):
         self.settings_dict["NAME"] = self.settings_dict.get("NAME") or NO_FILE
 
     def get_connection_params(self) -> dict[str, Any]:
-        if problem := second_alias():  # Web servers run no system checks.
+        # Repeat this system check here, because web servers do not run Django's checks.
+        if problem := second_alias():
             raise ImproperlyConfigured(problem)
         return {**super().get_connection_params(), "database": None}
 
     @async_unsafe
     def get_new_connection(self, conn_params: dict[str, Any]) -> sqlite3.Connection:
-        self.get_database_version()  # Django expects an error here if it has no database.
+        # Contact the cluster now, because Django expects connecting to fail if there is no database.
+        self.get_database_version()
         chosen = database_of_process()
         defaults: dict[str, Any] = {} if chosen is database else {"timeout": TEST_TIMEOUT_S}
         connection = chosen.connect(**defaults | conn_params)
         cast(Connection, connection).follow_requests(current_request)
         for command in filter(str.strip, ("PRAGMA foreign_keys = ON", *self.init_commands)):
             connection.execute(command)
-        # For example, `loaddata` closes the connection of a migration that is not atomic.
+        # A new connection during a migration needs the PRAGMA again. For example, `loaddata` closes the connection of a
+        # migration that is not atomic.
         if self._is_migrating:
             connection.execute(f"PRAGMA {MIGRATION} = ON")
         return connection
@@ -245,9 +251,8 @@ class DatabaseWrapper(base.DatabaseWrapper):
     @contextmanager
     def _migrating(self) -> Generator[None]:
         """Mark the open transaction as a migration, and those that begin within this block."""
-        with (
-            self.cursor() as cursor
-        ):  # The inner cursor is used, so that tests which count queries do not see these.
+        # The PRAGMAs use the underlying cursor, so that tests which count Django's queries do not see them.
+        with self.cursor() as cursor:
             (was_marked,) = cursor.cursor.execute(f"PRAGMA {MIGRATION}").fetchone()
             cursor.cursor.execute(f"PRAGMA {MIGRATION} = ON")
         was_migrating, self._is_migrating = self._is_migrating, True

@@ -32,10 +32,12 @@ class _TestService(Service):
         patient = Settings(command_timeout_s=TEST_CASE_S_MAX, migration_timeout_s=TEST_CASE_S_MAX)
         super().__init__(machine=SqlDatabase(), settings=patient)
         self.node: Final = ExitStack()
-        for event in "slow_call", "still_running":  # Each `TestCase` would cause these warnings.
+        # Silence these warnings, which the long transaction of each `TestCase` would cause.
+        for event in "slow_call", "still_running":
             self.node.enter_context(_without_event(event))
         self.node.enter_context(self.testing())
-        atexit.register(self.node.close)  # Not every test runner destroys the database.
+        # Stop the node at exit, because not every test runner destroys the test database.
+        atexit.register(self.node.close)
 
     def _configured(self) -> NoReturn:
         """Refuse to connect to the real cluster, for a thread or an exit handler that outlives the temporary node."""

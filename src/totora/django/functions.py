@@ -23,7 +23,7 @@ MATCH_S_MAX: Final = 1.0
 LARGE_PATTERNS_MAX: Final = 8
 LARGE_PATTERN_CHARACTERS: Final = 2_000
 PATTERN_CHARACTERS_MAX: Final = 10_000
-# The time limit of `regex` does not cover the following work.
+# The following limits bound work that the timeout of `regex` does not cover.
 UNROLLED_CHARACTERS_MAX: Final = 250_000
 """The maximum length of a pattern once its repetitions are written out.
 
@@ -100,7 +100,8 @@ def _regexp(_original: object, pattern: str | None, text: object) -> bool | None
     if pattern is None or text is None:
         return None
     compiled, text = _compiled(pattern), str(text)
-    repeated = max([4, *map(len, _REPEATED_SETS.findall(pattern))])  # \w costs as much as 4 characters.
+    # The minimum is 4, because a class such as \w costs as much as a set of 4 characters.
+    repeated = max([4, *map(len, _REPEATED_SETS.findall(pattern))])
     if (len(pattern) + 256 * repeated) * len(text) > COMPARISONS_MAX:
         _refuse("a text is too long for this regular expression", "exclude that row, or use `contains`")
     try:
@@ -137,9 +138,8 @@ def _of_durations(original: _Function, connector: object, left: object, right: o
 def _add_number(values: list[object], value: object) -> None:
     if len(values) >= AGGREGATED_VALUES_MAX:
         _refuse(f"this aggregate has over {AGGREGATED_VALUES_MAX:,} values", "use fewer rows")
-    if isinstance(
-        value, str | bytes
-    ):  # Django cannot compute with texts or blobs, but would first keep all of them.
+    # Django cannot compute with texts or blobs, but would first keep all of them.
+    if isinstance(value, str | bytes):
         raise TypeError
     values.append(value)
 

@@ -82,7 +82,8 @@ class Rows:
         group: list[bytes] = []
         size_bytes, group_bytes = 0, self._sizes.group_bytes
         for row in rows:
-            # The hint is the length of a text or a blob. The encoder would end the process if it lacked memory.
+            # Check a large row before encoding it, because the encoder would end the process if it lacked memory.
+            # `length_hint` returns the length of a text or a blob.
             if (hint_bytes := sum(map(length_hint, row))) > group_bytes:
                 self._require_row(hint_bytes)
                 self._make_room(hint_bytes)

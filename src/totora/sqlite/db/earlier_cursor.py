@@ -35,12 +35,14 @@ class Cursor:
         total = 0
         for each in parameters:
             total += self.execute(sql, each).rowcount
-        self._total_rowcount = max(total, -1)  # Statements that count no rows have -1.
+        # A statement that counts no rows has a `rowcount` of -1, and the total must not fall below that.
+        self._total_rowcount = max(total, -1)
         return self
 
     def executescript(self, script: str, /) -> Self:
         for statement in statements_of(script):
-            for _ in self.execute(statement):  # A SELECT runs only as far as it is read.
+            # Read and discard all rows, because SQLite runs a SELECT only as far as it is read.
+            for _ in self.execute(statement):
                 pass
         return self
 
@@ -73,7 +75,8 @@ class Cursor:
 
     def close(self) -> None:
         connection = self._database._connection
-        if self._cursor is not None and connection is not None:  # The end of a call closes all its cursors.
+        # Without a connection, the command or query has ended, which has already closed all its cursors.
+        if self._cursor is not None and connection is not None:
             connection.close_cursor(self._cursor)
         self._cursor = None
         self._total_rowcount = None

@@ -35,7 +35,8 @@ class KeptCursor:
         return cursor
 
     def __getattr__(self, name: str) -> Any:
-        if name in self.__slots__:  # `copy` creates an object whose slots are still unset.
+        # `copy` creates an object whose slots are still unset. Forwarding their lookup would recurse without end.
+        if name in self.__slots__:
             raise AttributeError(name)
         return getattr(self._current(), name)
 

@@ -83,9 +83,8 @@ class PythonFunctions:
         self._require_time()
         try:
             return function(*arguments)
-        except (
-            sqlite3.NotSupportedError
-        ) as error:  # SQLite would replace the error's text with a generic one.
+        except sqlite3.NotSupportedError as error:
+            # Report the reason separately, because SQLite would replace the error's text with a generic one.
             self._refuse(str(error))
 
 

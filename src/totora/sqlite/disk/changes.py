@@ -41,7 +41,8 @@ It covers the header and the first table, which has the index of the last comman
 
 def mark_as_wrong(path: Path) -> None:
     """Durably mark this database as unusable, so that the next opening sets it aside. Raises OSError."""
-    with suppress(FileNotFoundError):  # The database was removed with its directory.
+    # If the directory has been removed, there is no database left to mark.
+    with suppress(FileNotFoundError):
         path.with_name(_MARK).touch()
         sync_directory(str(path.parent))
 
@@ -59,7 +60,8 @@ def set_aside_if_wrong(path: Path) -> None:
         return
     if path.exists():
         kept = path.with_name(_KEPT)
-        # Without a database, the directory may hold this file's WAL from a move that a crash has interrupted.
+        # `kept` is cleared only if it has an older database. Otherwise it may hold this file's WAL, from a move that a
+        # crash has interrupted.
         if (kept / path.name).exists():
             shutil.rmtree(kept)
         kept.mkdir(exist_ok=True)
@@ -125,9 +127,8 @@ class Changes:
         """Check that no other program has removed, replaced or overwritten the files. SQLite would not notice that."""
         if self._found is not None:
             raise self._found
-        written = (
-            self._written
-        )  # This is read again below, because another thread may copy the WAL meanwhile.
+        # `_written` is read both here and below, because another thread may copy the WAL into the file in between.
+        written = self._written
         try:
             file, wal, shm = os.stat(self._name), os.stat(self._wal_name), os.stat(self._shm_name)
         except FileNotFoundError:
@@ -221,8 +222,11 @@ class Changes:
         return _is_later(found.time_ns, written.time_ns) or written.start not in (None, found.start)
 
     def _look(self) -> _Written | None:
-        with suppress(OSError):  # `check_files` reports such an error.
-            if IS_POSIX:  # Windows updates the time of an open file at any later moment.
+        # An error is ignored here, because `check_files` reports a file that cannot be accessed.
+        with suppress(OSError):
+            # The modification time is useless on Windows, which may update it at any later moment while the file is
+            # open.
+            if IS_POSIX:
                 return _Written(os.stat(self._name).st_mtime_ns, self._flushing.read_start(_START_BYTES))
         return None
 

@@ -34,7 +34,8 @@ def check_pages(connection: sqlite3.Connection, pragma: str) -> str:
     if report.startswith(NULL_REPORT):
         with closing(true_reports(connection, pragma)) as reports:
             report = next(reports, "ok")
-    if _NO_MEMORY.search(report):  # SQLite lists that among the damaged pages.
+    # SQLite reports a lack of memory as if it were a damaged page.
+    if _NO_MEMORY.search(report):
         raise MemoryError("SQLite has no memory to read a page")
     return str(report)
 

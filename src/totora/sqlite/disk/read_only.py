@@ -30,15 +30,20 @@ _MESSAGES_AT_FIRST: Final = _MESSAGES | {
     sqlite3.SQLITE_READONLY: _NEEDS_RECOVERY,
     sqlite3.SQLITE_CANTOPEN: _NEEDS_RECOVERY,
 }
-"""The messages for errors of the first read. Later, the two further codes concern a copy or a temporary file."""
+"""The messages for errors of the first read, by SQLite's result code.
+
+Two of these codes are not in `_MESSAGES`, because after the first read they concern a copy or a temporary file.
+"""
 
 
 @contextmanager
 def read_only(file: Path) -> Generator[sqlite3.Connection]:
     """A connection that also sees the rows in the WAL. Raises OSError, and StorageError for what is wrong with the file."""
-    path = file.resolve()  # The WAL is beside the target of a link.
+    # Resolve symbolic links, because SQLite keeps the WAL beside the real file.
+    path = file.resolve()
     before = _state_of(path)
-    # SQLite would create the missing WAL and leave it behind, or fail in a read-only directory.
+    # A file in WAL mode without a WAL is opened as immutable. Otherwise SQLite would create a WAL and leave it behind,
+    # or fail in a read-only directory.
     is_immutable = _has_wal_mode(path) and not Path(f"{path}-wal").exists()
     uri = f"{path.as_uri()}?mode=ro&immutable={int(is_immutable)}"
     messages = _MESSAGES_AT_FIRST
@@ -51,10 +56,12 @@ def read_only(file: Path) -> Generator[sqlite3.Connection]:
         if (message := messages.get(code_of(error))) is None:
             raise
         raise StorageError(str(file), None, message.format(error)) from error
-    except UnicodeDecodeError as error:  # A message of SQLite quotes a damaged schema.
+    except UnicodeDecodeError as error:
+        # SQLite's error message cannot be decoded, because it quotes a damaged schema.
         raise StorageError(str(file), None, DAMAGED.format("its schema is not UTF-8")) from error
     finally:
-        # An immutable file is not locked, and a change may also have looked like damage.
+        # SQLite does not lock an immutable file, so check that it has not changed. Do so after an error too, because a
+        # change can look like damage.
         if is_immutable and _state_of(path) != before:
             raise StorageError(str(file), None, "it has changed meanwhile: stop the program that uses it")
 

@@ -16,7 +16,7 @@ COMMAND_SAVEPOINT: Final = "totora_command"
 
 _PRAGMAS: Final = frozenset(
     (
-        # For functions such as `pragma_table_info()`.
+        # These PRAGMAs are allowed for table-valued functions such as `pragma_table_info()`.
         "table_info",
         "table_xinfo",
         "index_list",

@@ -63,7 +63,8 @@ class Functions:
     def __init__(self, connection: sqlite3.Connection, refuse: Callable[[str], NoReturn]) -> None:
         self._refuse = refuse
         self.rules = RULES
-        # A replaced function hides the original, so another connection computes with given times.
+        # A replacement hides SQLite's own function, so calls with an explicit time are passed to this second
+        # connection.
         self._original = sqlite3.connect(":memory:", check_same_thread=False)
         for name in _REFUSED:
             connection.create_function(name, _ANY_ARGUMENTS, partial(self._call, name))
@@ -82,7 +83,8 @@ class Functions:
     def _exists(self, name: str) -> bool:
         try:
             self._call_original(name, (None, None))
-        except sqlite3.OperationalError:  # This SQLite is older than the function.
+        except sqlite3.OperationalError:
+            # This version of SQLite does not have the function yet.
             return False
         return True
 

@@ -73,7 +73,10 @@ class RecordedAuditor(StoredAuditor):
     continuation: Continuation
 
     def admit_foreign(self, batch: Batch) -> bool:
-        """Give the data the replay flag for these records. Returns whether that is durable, so that they may be repeated."""
+        """Mark the data as unconfirmed from this batch on, because another SQLite has made its records.
+
+        Returns whether that flag is on disk. Only then may the records be repeated.
+        """
         self._history.mark_unconfirmed(batch.first_index)
         self._progress.replayed_index = max(self._progress.replayed_index, batch.last_index)
         self._update()
@@ -124,7 +127,8 @@ class RecordedAuditor(StoredAuditor):
             self._ask_for_comparison()
 
     def _found_no_verdict(self, reports: dict[NodeId, StateReport]) -> None:
-        # A member that has not reported may have original data.
+        # Wait for the reports of all members, because a missing one may have the original data, which would settle the
+        # dispute.
         has_all = len(reports) > len(self._context.raft.link_peers)
         voters = {id: each for id, each in reports.items() if not each.is_quarantined}
         if has_all and (index := disputed_replays(voters)):
@@ -188,7 +192,9 @@ class RecordedAuditor(StoredAuditor):
         elif report.wanted_index and chosen == self._halt and peer not in self._choosers:
             self._choosers |= {peer}
             self.repair.begin_continuing()
-        if report.was_repaired:  # An operator waits for the end of the difference.
+        if report.was_repaired:
+            # End the pause between copies, because an operator has repaired that member, and waits for the difference
+            # to end.
             self._copy_ns = 0
         super().received(peer, report)
         self._review_halts()
@@ -270,10 +276,12 @@ class RecordedAuditor(StoredAuditor):
         for event, indexes in ("records_undone", undone), ("records_recounted", recounted):
             for start in range(0, len(indexes), LISTED_MAX):
                 self._context.log("warning", event, indexes=list(indexes[start : start + LISTED_MAX]))
-        # A record that uses the rowid of an undone one looks like any other. The log names all, also after a restart.
+        # Later records may use the rowid of an undone one, and cannot be told from the others. So the warning names the
+        # whole range, also after a restart.
         to_check = halt.index, batch.first_index - 1
         self._context.log("warning", "records_to_check", first=to_check[0], last=to_check[1])
-        # A saved state does not say in which way its records were passed, so only a comparison judges that.
+        # If a restored state already includes the entry, this node cannot tell which outcome it had. It is then not
+        # quarantined, and the next comparison decides.
         saved_index = min(self._progress.restored_index, self._checkpoints.index)
         if max(self.audit.continued_index, saved_index) < halt.index:
             self._quarantine(halt, f"the others have kept their own outcome for entry {halt.index:,}")
@@ -296,7 +304,8 @@ class RecordedAuditor(StoredAuditor):
         return self.is_foreign and is_following and self._context.clock.now_ns() < self._copy_ns
 
     def _review_mismatch(self, mismatch: Contradicted) -> None:
-        if self._is_pausing:  # No copy is coming, so calls need not wait.
+        if self._is_pausing:
+            # No state is copied from a member during the pause between repairs, so calls need not wait for one.
             mismatch.deadline_ns = 0
         super()._review_mismatch(mismatch)
 

@@ -100,11 +100,13 @@ class Continuation:
             search.declare()
 
     def _read(self, search: _Search, batches: list[Batch] | RaftError) -> None:
-        if isinstance(batches, RaftError):  # The node stops.
+        if isinstance(batches, RaftError):
+            # The log could not be read, which stops the node.
             return
         for batch in batches:
             halt, index = continued_in(batch), batch.first_index
-            # A restart or a snapshot may lie among these records.
+            # An entry for an earlier halt counts too, because this node may have restarted, or restored a snapshot,
+            # among the records that it covers.
             if halt is not None and (halt == search.halt or halt.index < search.halt.index):
                 self._audit.record_continued(index, partial(self._resume, search, index))
                 return
@@ -116,7 +118,8 @@ class Continuation:
         context, search.is_waiting = self._context, False
         if search.restore_count != context.progress.restore_count:  # A snapshot has replaced the data.
             return
-        if error is not None:  # The next search tries again.
+        if error is not None:
+            # The audit file could not be written, so the next search tries again.
             search.declare()
             return
         self._search, self.own.last_index = None, index

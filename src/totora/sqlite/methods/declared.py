@@ -32,7 +32,7 @@ from ...version_numbers import library_of, program_of
 T = TypeVar("T")
 
 _SIMPLE: Final = (bool, int, float, str, bytes, type(None))
-"""The result types that need not match an annotation which is also one of them.
+"""The scalar types. A scalar result is not checked against its annotation if that is scalar too.
 
 SQLite returns 1 for true, for example. Replicated objects have the same rule.
 """
@@ -58,9 +58,9 @@ class MethodType:
         self.name: Final = fixed_names.get(method.name, f"{kind.__name__}.{method.name}")
         hints = hints_of(kind, method)
         self.message: Any = message_of(kind, method, self.name, hints)
-        if (
-            not method.changes
-        ):  # A caller of release 0.8.0 describes no query, and no argument may be dropped.
+        # A query refuses unknown arguments. Callers of release 0.8.0 do not describe their queries, so such an argument
+        # would otherwise be dropped silently.
+        if not method.changes:
             self.message = msgspec.defstruct(self.name, (), bases=(self.message,), forbid_unknown_fields=True)
         if (text_of := getattr(kind, "__totora_texts__", {}).get(method.name)) is not None:
             self.message.__totora_text__ = text_of

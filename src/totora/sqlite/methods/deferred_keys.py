@@ -78,8 +78,9 @@ class DeferredKeys:
         for size in _SIZES:
             for are_counted in (False, True):
                 self._execute("SAVEPOINT totora_sign")
-                # Deleting orphans lowers the count until it is zero. So this ends at zero from 1 to `size` if their insert
-                # was not counted, and otherwise from `-size` to -1.
+                # Deleting `size` orphans lowers the count, but stops at zero. If their insert was not counted, the
+                # count reaches zero from any value between 1 and `size`. If it was counted, it does so from any value
+                # between `-size` and -1.
                 self._are_orphans = are_counted
                 self._execute(_ADD_CHILDREN.format(size))
                 self._are_orphans = True
@@ -93,7 +94,8 @@ class DeferredKeys:
     def describe_orphans(self) -> str:
         """Why a count below zero is refused. Call this on the data before the command. It may read all tables."""
         tables: list[str] = []
-        with suppress(sqlite3.OperationalError):  # The parent of another key may lack its index.
+        # The search fails if the parent of any foreign key lacks its index. The message then names no table.
+        with suppress(sqlite3.OperationalError):
             rows = self._connection.execute(_ORPHANS).fetchall()
             tables = [f"{table} (without a row in {parent})" for table, parent in rows]
         return (

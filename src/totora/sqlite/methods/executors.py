@@ -83,7 +83,8 @@ class Executors:
         It waits once in a term for each reason, so a member that is silent or cannot win does not stop the cluster.
         """
         state = self._state
-        if self._is_repairing():  # Records of the former data might not fit the new one.
+        if self._is_repairing():
+            # A repair is replacing the data, and records that were made on the old data might not fit the new data.
             return True
         if self.older_successor() is not None:
             return self._waits_for("successor")

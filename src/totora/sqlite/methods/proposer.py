@@ -135,7 +135,10 @@ class Proposer(Observer):
         self._stage: _Idle | _Executing | _Appending = _Idle()
         self._began_ns = 0
         self._lock_times: tuple[int, int | None] = 0, None
-        """For how long earlier groups have held the write lock, and since when it is held. One value, for other threads."""
+        """The total time for which earlier groups have held the write lock, and when it was taken if it is held now.
+
+        They form one tuple, so that other threads read a consistent pair.
+        """
         self._next_report_ns = 0
         self.usage: Final = Usage(self._state.id)
         self.transactions: Transactions | None = None
@@ -161,7 +164,9 @@ class Proposer(Observer):
     @property
     def running_ns(self) -> int:
         if self.transactions is not None and self.transactions.is_paused:
-            return 0  # A handover may wait for work, but not for a client.
+            # A transaction that waits for its client does not count as running, so that it does not delay a leadership
+            # transfer.
+            return 0
         return 0 if isinstance(self._stage, _Idle) else self._clock.awake_ns() - self._began_ns
 
     @property
@@ -200,11 +205,13 @@ class Proposer(Observer):
         now = self._clock.now_ns()
         appended: list[Proposed] = []
         for proposal in proposals:
-            if not proposal.arrived_ns:  # Otherwise it is a retry that has waited here for its original.
+            # A proposal that already has an arrival time is a retry, which has waited here for its original.
+            if not proposal.arrived_ns:
                 proposal.arrived_ns = now
                 self._order.heard(proposal.session & HOLDER_MASK, now)
             if is_appended(self._state, proposal):
-                appended.append(proposal)  # It is in the log already, so the core responds with its index.
+                # The proposal is in the log already, so the Raft core only responds with its index.
+                appended.append(proposal)
             elif self._waiting.has_original(proposal):
                 self._waiting.add_retry(proposal)
             else:
@@ -222,7 +229,8 @@ class Proposer(Observer):
             return
         now = self._clock.now_ns()
         self._give_back(self._order.take_absent(now))
-        # Senders would leave a node that stays silent. They should leave one that has stopped executing.
+        # Tell the senders that their calls are in progress, because they would leave a silent node. A node that has
+        # stopped executing stays silent, so that they do leave.
         if not isinstance(self._stage, _Idle) or self._clock.awake_ns() - self._began_ns < 2 * RUN_NS:
             self._report_executing(now)
         self._wake()
@@ -339,7 +347,7 @@ class Proposer(Observer):
     def _begin(self) -> None:
         context, origin = self._context, self._origin()
         if origin is None or self._executors.holds_calls():
-            # The senders try again in a moment.
+            # This node cannot execute calls now. The refusal "transfer" makes their senders retry shortly.
             self._refuse(self._waiting.take_all(with_parts=False), "transfer")
             return
         if context.progress.applied_index < self._state.log.last_index:
@@ -391,7 +399,8 @@ class Proposer(Observer):
             return
         is_current = origin == self._origin()
         if is_current and group.needed_rules > library_of(self._state.log.summary.machine_version):
-            # The calls run again after this entry, which keeps earlier releases away from their records.
+            # First append an entry that raises the required feature level, which keeps earlier releases from applying
+            # these records. The calls run again after that entry.
             self._context.engine.keep_time(machine_version=library_version(group.needed_rules))
             is_current = False
         if is_current and is_complete and self._grow(group):
@@ -483,7 +492,8 @@ class Proposer(Observer):
         if stage.origin != self._origin():
             self._finish(group, is_current=False)
         elif library_of(self._state.log.summary.machine_version) < Rule.LARGE_RECORDS:
-            # No member may return to a release that cannot apply pieces.
+            # First raise the feature level that the log requires, so that no member returns to a release that cannot
+            # apply pieces.
             self._context.engine.keep_time(machine_version=library_version(Rule.LARGE_RECORDS))
         elif not pieces.must_wait:
             taken = pieces.take()
@@ -491,9 +501,9 @@ class Proposer(Observer):
                 self._finish(group, is_current=True, after=pieces.after, pieces=taken)
                 return
             self._append(pieces.after, taken, [])
-            pieces.after = (
-                self._last_piece_index
-            )  # If another entry has come between, the pieces begin again.
+            # Remember where the pieces end. If another entry comes between them, they are appended again from the
+            # first.
+            pieces.after = self._last_piece_index
             self._wake()
 
     @property
@@ -507,6 +517,7 @@ class Proposer(Observer):
             not isinstance(self._stage, _Appending)
             and 0 < self._last_piece_index == self._state.log.last_index
         ):
-            # An upgrade would refuse that entry, and its trial would wait for it. The upgrade begins again afterwards.
+            # End any upgrade first, because it would refuse the new entry while its trial waits for that entry. The
+            # upgrade begins again afterwards.
             self._context.engine.upgrade(UpgradeEnded())
             self._context.engine.keep_time()

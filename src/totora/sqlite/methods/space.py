@@ -32,7 +32,7 @@ _CACHE_BYTES: Final = WRITER_CACHE_KIB << 10
 
 @encoded_as("totora.sqlite.methods.space:NoSpace")
 class NoSpace(TransactionLost):
-    """The write does not fit. Giving up its connection also frees what it has added to the WAL."""
+    """A write does not fit on the leader's disk. Closing its connection also frees what it has added to the WAL."""
 
 
 class SpaceCheck:
@@ -65,11 +65,13 @@ class SpaceCheck:
         has_grown = size_bytes - self._checked_bytes >= SMALL_BYTES or self._unchecked_ns >= BRIEF_NS
         if has_grown or self._is_near_limit or (is_last and self._is_large):
             self._checked_bytes, self._unchecked_ns = size_bytes, 0
-            with suppress(OSError):  # The log and the store report a disk that fails.
+            # If the disk fails, the check is skipped, because the log and the store report that failure themselves.
+            with suppress(OSError):
                 needed_bytes = self._needed_bytes(writer, record_bytes, self._node.settings.segment_bytes)
                 self._is_large = needed_bytes > 0
                 if self._is_large and (disk := disk_usage()).total_bytes:  # Some file systems report no size.
-                    # A commit cannot tell its client why it has failed, so each further statement is checked then.
+                    # Near the limit, each further statement is checked, because a commit cannot tell its client why it
+                    # has failed.
                     self._is_near_limit = disk.free_bytes < 2 * (needed_bytes + _CACHE_BYTES)
                     if disk.free_bytes < needed_bytes:
                         raise NoSpace(
@@ -77,7 +79,9 @@ class SpaceCheck:
                             f"has only {disk.free_bytes >> 20:,} MiB free (free disk space, or change at most 250 rows "
                             "at once)"
                         )
-        if is_last and not self._is_large:  # A large write may yet be undone, and its retry must look large.
+        # The size is not remembered after a large write, because that write may yet be undone, and its retry must count
+        # as large too.
+        if is_last and not self._is_large:
             self._store.known_pages = pages
 
     def _needed_bytes(self, writer: sqlite3.Connection, record_bytes: int, segment_bytes: int) -> int:

@@ -33,7 +33,8 @@ class StatementCache:
         `sqlite3` cannot clear its cache, so empty statements take all places.
         """
         if self._long and sum(map(len, self._long)) > LONG_CHARACTERS_MAX:
-            with suppress(sqlite3.Error, MemoryError):  # After an interruption, a later call tries again.
+            # If this fails, for example after an interruption, a later call tries again.
+            with suppress(sqlite3.Error, MemoryError):
                 for number in range(_PLACES):
                     self._connection.execute(f"{OWN}/* {number} */")
                 self._long.clear()

@@ -67,7 +67,7 @@ class Watchdog:
                     self._is_watching = False
                     return
                 self._was_used = False
-                # This is repeated, because an interruption just before a statement has no effect.
+                # Interrupt at every check, because an interruption that comes just before a statement has no effect.
                 if self._is_abandoned is not None and self._is_abandoned():
                     self.has_interrupted = True
                     self._connection.interrupt()

@@ -65,9 +65,11 @@ def without_implicit_tables(script: str) -> str:
     script = script.removeprefix("\ufeff")
     try:
         statements = list(statements_of(script))
-    except ValueError:  # Running the script reports the wrong character with its line.
+    except ValueError:
+        # The script has an invalid character. Running it will report that character with its line.
         return script
-    # After one of these, a name may have stood for two tables. `.schema` prints none of them.
+    # After DROP, ALTER or ROLLBACK, one name may stand for two different tables, so the script is left alone. `.schema`
+    # prints none of these statements.
     if any(next(tokens_of(each), "") in ("drop", "alter", "rollback") for each in statements):
         return script
     implicit = implicit_among(statements)

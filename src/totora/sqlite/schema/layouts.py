@@ -60,5 +60,6 @@ def layout_of(connection: sqlite3.Connection, table: str) -> Layout:
     is_key_the_rowid = bool(key) and not index
     if is_key_the_rowid:
         return Layout(table, columns, "NOT INDEXED", (*key, *rowid_names))
-    # If columns have all names of the rowid, no statement can read it, and only its order matters.
+    # If the user's columns hide all names of the rowid, no statement can read it, so only the order of the rows must be
+    # kept.
     return Layout(table, (*rowid_names[:1], *columns), "NOT INDEXED", rowid_names)

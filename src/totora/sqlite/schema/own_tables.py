@@ -18,7 +18,7 @@ OWN_TABLES: Final = frozenset(("totora_state", "totora_results", "totora_rowid",
 OWN: Final = "/* totora */ "
 """Begins the statements of totora, so that they differ from the user's in a trace and in the cache."""
 
-# An insert into a table with rowids would change `last_insert_rowid()`, which the user's commands can read.
+# The first two tables are WITHOUT ROWID, so that inserts do not change `last_insert_rowid()`, which commands can read.
 _DEFINITIONS: Final = (
     "CREATE TABLE totora_state (id PRIMARY KEY, applied_index, version, scripts_checksum, last_rowid, owner) WITHOUT ROWID",
     "CREATE TABLE totora_results (first_index INTEGER PRIMARY KEY, data BLOB) WITHOUT ROWID",
@@ -28,7 +28,7 @@ _DEFINITIONS: Final = (
 
 
 class Position(NamedTuple):
-    """How far the data has come. It is the same on all replicas.
+    """The log index and the schema version that a database has reached. They are the same on all replicas.
 
     version: the version of the program that the tables are for; 0: they do not exist yet.
     scripts_checksum: of the scripts that have built these tables.
@@ -91,7 +91,8 @@ class OwnTables:
         yield
         self.execute("INSERT INTO totora_rowid VALUES (?)", last_rowid)
         self.execute("DELETE FROM totora_rowid")
-        # The insert has made a counter, which replicas compare and commands can read.
+        # Remove the AUTOINCREMENT counter that the insert has created, because replicas compare it and commands can
+        # read it.
         self.execute("DELETE FROM sqlite_sequence WHERE name = 'totora_rowid'")
 
     def owner(self) -> str | None:

@@ -35,7 +35,7 @@ _EARLY_TOKEN: Final = re.compile(
 )
 """The tokenizer for entries before `Rule.SQLITE_PARAMETERS`. The argument `is_early` selects it."""
 
-# Early releases of Python 3.11 keep the position of a failed lookahead within `*+`, so this has none.
+# This pattern has no lookahead, because early releases of Python 3.11 keep the position of a failed one within `*+`.
 _SIMPLE_STATEMENT: Final = re.compile(
     r"""(?: [^;'"`\[/\-:@$\#]++ | '[^']*+' | "[^"]*+" | -[0-9] )*+ ;""", re.VERBOSE
 )
@@ -179,7 +179,9 @@ def without_tables(sql: str, tables: Iterable[str]) -> str:
             ) if rowids and table in names:
                 edited = f"{edited[: token.start()]} {_SCHEMA_COLUMNS} {edited[token.end() :]}"
             case ["*", "from" | ",", *_] if rowids:
-                return sql  # This star may stand for several tables, and would show the further column.
+                # Leave the statement unchanged, because this star may stand for several tables, and would show the
+                # added rowid column.
+                return sql
             case _:
                 pass
     listed = ", ".join(f"'{table}'" for table in tables)
@@ -209,11 +211,13 @@ def select_of_columns(sql: str) -> str:
             with_clause = kept.copy()
         kept += gap, text
         if [word.lower() for word in kept[-5:-1:2]] == ["indexed", "by"]:
-            del kept[-6:]  # The tables may lack their indexes.
+            # Remove INDEXED BY, because the SELECT may run on copies of the tables that have no indexes.
+            del kept[-6:]
         elif not depth and text.lower() == "returning":
             kept = [*(with_clause or ()), " SELECT"]
         elif not depth and text.lower() in ("union", "intersect", "except") and not changed_table(outer):
-            return "".join(kept[:-1])  # The first part has the types.
+            # The first SELECT of a compound statement determines the types of its columns.
+            return "".join(kept[:-1])
     table = changed_table(outer)
     return "".join(kept) + (f" FROM {table}" if table else "")
 
@@ -251,7 +255,10 @@ def _next_semicolon(script: str, offset: int) -> re.Match[str] | None:
 
 
 def first_line_of(script: str, offset: int) -> tuple[int, str]:
-    """How many lines after this offset the next statement begins, and its beginning for a message."""
+    """Locate the next statement after `offset`, for an error message.
+
+    Returns the number of line breaks before the statement, and the beginning of its first line.
+    """
     starts = (token.start() for token in _TOKEN.finditer(script, offset) if token.lastgroup != "comment")
     start = next(starts, offset)
     beginning = script[start : start + SHOWN_CHARACTERS_MAX].partition("\n")[0]

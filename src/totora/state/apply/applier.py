@@ -48,7 +48,8 @@ from .stages import (
 )
 from .threaded_queries import ThreadedQueries
 
-__totora_calls_user__ = True  # `place_in` looks for the user's line only inside the calls of this module.
+# This flag tells `place_in`, which finds the user's line in a stack, that this module calls the user's code.
+__totora_calls_user__ = True
 
 SLICE_STEPS_MAX: Final = 1_024
 SLICE_NS: Final = 5_000_000
@@ -134,7 +135,7 @@ class Applier:
         self._is_replaying = True
         """Whether all batches of commands so far were older than this start."""
 
-        # The scheduling of slices.
+        # These attributes schedule the slices. A slice is the applier's work in one callback of the event loop.
         self._turn = partial(around.guard, self._slice)
         self._scheduled = False
         self._portion: Timer | None = None
@@ -142,7 +143,7 @@ class Applier:
         self._pauses = 0
         self._due: list[_Due] = []
 
-        # The callers.
+        # These parts track the progress, and the commands and queries that wait for it.
         self.progress = progress = Progress()
         self.calls = calls = Calls(lambda name: self.warn("wake_missed", object=name), self.wake)
         self.long_calls: Final = LongCalls(local, self._clock, lambda: progress.applied_index)
@@ -159,7 +160,7 @@ class Applier:
         self._threaded: Final = self.queries.threaded
         self.gate: Final = self._new_gate()
 
-        # The batches.
+        # These parts load the committed batches and execute them.
         self._run = local.new_run(self.warn, around.latest_version)
         self.source: Final = CommittedBatches(
             around.reader, progress, settings.threshold(chunk_bytes), self.wake
@@ -222,7 +223,7 @@ class Applier:
         self.wake()
 
     def lend(self, on_replaced: Callable[[], None]) -> None:
-        """Lend the state to another thread, and execute and answer nothing until `take_back`.
+        """Give another thread exclusive use of the state, and execute and answer nothing until `take_back`.
 
         Call this between two batches.
 
@@ -265,7 +266,8 @@ class Applier:
         stage = self.progress.stage
         assert isinstance(stage, Restoring), "each restore has suspended the applier"
         stage.count -= 1
-        if stage.count:  # A later snapshot replaces this one.
+        if stage.count:
+            # Another restore is pending, and will replace this state again.
             return
         self.progress.restart(index)
         self._run.moment = None
@@ -358,14 +360,15 @@ class Applier:
             steps_left -= done
             if not steps_left or self._clock.awake_ns() >= progress.until_ns:
                 return False
-            # Queries go before the next long command.
+            # A long command has just finished. End the slice, so that queries can run before the next long command.
             if continues_command and not isinstance(progress.stage, InSteps):
                 return False
         return True
 
     def _step(self, steps: int) -> int:
         """Do the next work of the current stage. Returns the number of steps, or 0 if nothing can be done now."""
-        if self.queries.runner.unfinished is not None:  # The rest of the slice belongs to that query.
+        if self.queries.runner.unfinished is not None:
+            # Report all steps as used, so that the unfinished query gets the rest of the slice.
             return steps
         stage = self.progress.stage
         if isinstance(stage, InSteps):
@@ -402,7 +405,9 @@ class Applier:
         batch = self.source.upcoming.popleft()
         if batch.kind == Kind.ENTRIES:
             return self._begin_commands(batch, self._executed, steps)
-        if batch.kind == Kind.EFFECTS:  # Executing their calls again could change what was acknowledged.
+        if batch.kind == Kind.EFFECTS:
+            # The calls of this batch must not be executed again, because they could have other effects than the
+            # acknowledged ones.
             raise ConfigurationError(
                 f"entry {batch.first_index:,} has the effects of replicated objects, which this state machine cannot "
                 "apply: start the node with those objects"
@@ -419,7 +424,10 @@ class Applier:
         return any(self.progress.applied_index < due.last_index < batch.first_index for due in self._due)
 
     def _postpone_due(self, batch: Batch) -> None:
-        """Make the calls of `at` for earlier entries wait for this batch too, because it follows chunks of effects."""
+        """Postpone the callbacks that `at` has scheduled for earlier entries until this batch is applied.
+
+        The batch follows chunks of effects, from which it must not be separated.
+        """
         for due in self._due:
             if due.last_index < batch.first_index:
                 due.on_later(batch)
@@ -457,7 +465,8 @@ class Applier:
             if (yield from self.migrator.upgrade(batch, may_migrate=not self.progress.is_unusable)):
                 self.progress.changed_index = batch.last_index
         except ConfigurationError as error:
-            if self._observer is None:  # No member can supply the state.
+            # Without an observer, nothing can fetch the state of another member instead, so the error is final.
+            if self._observer is None:
                 raise
             self._observer.cannot_execute(batch, error)
             self.progress.is_unusable = True
@@ -543,7 +552,7 @@ class Applier:
         if self.calls.parked.queries:
             self.calls.parked.changed()
 
-    # -- reports, and the end
+    # -- logging and stopping
 
     def _report_replay(self, batch: Batch) -> None:
         """Tell the observer of a replay, if this batch, for which code of the user runs, is older than this start."""

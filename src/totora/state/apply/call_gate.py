@@ -116,7 +116,7 @@ class CallGate:
 
     def _remembered(self, index: LogIndex, count: int) -> Sequence[object] | RaftError:
         signature = self._local.signature
-        # The errors of objects must not be created on the event loop.
+        # With None, errors stay encoded. The errors of methods must not be recreated on the event loop.
         packages = None if signature.has_calls else signature.packages
         found = self._local.state.kept.find(index, count, packages)
         return OutcomeUnknown(f"applied at {index}; its result is not kept") if found is None else found

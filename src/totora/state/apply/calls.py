@@ -36,7 +36,7 @@ PART_BATCHES: Final = 256
 """The results of this many batches are one part of a snapshot."""
 
 GRACE_NS: Final = 50_000_000
-"""A query that was never woken is repeated after its timeout, if the state machine is free within this time."""
+"""How long after its timeout a query that was never woken may still get a last attempt."""
 
 C = TypeVar("C", Query, "_Range")
 
@@ -81,7 +81,7 @@ class KeptResults:
 
     @property
     def limit_index(self) -> LogIndex:
-        """The index before which the limits allow no results to be kept."""
+        """The index before which results are not kept, because of `RESULTS_MAX` or `RESULTS_BYTES_MAX`."""
         if not self._batches:
             return 0
         if self._size_bytes >= RESULTS_BYTES_MAX:
@@ -165,7 +165,8 @@ class Calls:
         return min(self._earliest_ns, self.parked.deadline_ns())
 
     def _next(self, deadline_ns: int) -> int:
-        # The deadline of a call that has ended would stay, and cost each later call a timer that is due at once.
+        # If no other call waits, the earliest deadline belongs to a call that has ended, so it is replaced too.
+        # Otherwise each later call would set a timer that is due at once.
         if deadline_ns < self._earliest_ns or not self.count:
             self._earliest_ns = deadline_ns
         self._number += 1
@@ -218,7 +219,10 @@ class Calls:
         query.respond(answer)
 
     def awaits_report(self, query: Query, *, in_group: bool) -> bool:
-        """Whether a query that is about to begin must wait for `Caller.awaits_report`. Then it becomes ready again later."""
+        """Return whether a query must wait until the report of its start has been sent to its client.
+
+        If so, the query is set aside, and becomes ready again after the report.
+        """
         if query.caller is None or not query.caller.awaits_report(self._reported, in_group=in_group):
             return False
         query.begin_attempt()
@@ -238,7 +242,7 @@ class Calls:
         self.ready.insert(after, query)
 
     def ask_again(self, query: Query) -> None:
-        """Let a query that has left this object wait for its index again."""
+        """Queue a query again that was taken out for an attempt. It runs once its index is applied."""
         self._next(query.deadline_ns)
         self.count += 1
         heappush(self._queries, query)
@@ -286,7 +290,7 @@ class Calls:
         while queries and queries[0].index <= index and not self.is_held:
             self.ready.append(heappop(queries))
 
-    # -- time, and the end
+    # -- timeouts and stopping
 
     def expire(self, now: int, applied_index: LogIndex) -> None:
         """End all calls whose deadline has passed. Parked queries become ready for a last attempt instead."""

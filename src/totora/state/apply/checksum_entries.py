@@ -61,7 +61,7 @@ class ChecksumEntry(msgspec.Struct, frozen=True, array_like=True):
         fits.
         """
         replace = msgspec.structs.replace
-        # A length takes up to 3 more bytes.
+        # Reserve 3 bytes, because MessagePack's length prefix grows by up to that much when a field is filled.
         room = max_bytes - len(_ENCODE(replace(self, digests=b"", checksums=b""))) - 3
         return (
             _ENCODE(replace(self, digests=self.digests[:room], checksums=self.checksums[:room]))

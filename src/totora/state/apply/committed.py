@@ -50,7 +50,8 @@ class CommittedBatches:
 
     def _loaded(self, batches: list[Batch] | RaftError) -> None:
         self._is_loading = False
-        if isinstance(batches, RaftError):  # The reader has stopped the node.
+        if isinstance(batches, RaftError):
+            # The log could not be read, and the reader has already stopped the node.
             return
         self._take(batches)
         # A snapshot has replaced the state meanwhile, so other batches must be loaded.

@@ -58,7 +58,7 @@ class Failures:
                     f"this node has another entry type than its cluster: entry {index}: "
                     f"{self._local.codec.explain_payload(payload, wrong)}"
                 ) from wrong
-            # A client process may send anything. All members have this entry type, so all of them pass it over.
+            # A client has sent an invalid command. All members have the same entry type, so all of them skip it.
             self._warn("entry_passed_over")
             return DecodeFailed(index, str(wrong))
         return CommandFailed(index, error)

@@ -98,7 +98,7 @@ class LocalMachine:
 
     @property
     def has_catalog(self) -> bool:
-        """Whether the state itself records the types of its values."""
+        """Whether the state has a catalog, which is its own record of the types of its values."""
         return False
 
     def new_run(
@@ -194,8 +194,9 @@ class LocalMachine:
     def way_back(
         self, summary: LogSummary, in_force: int, *, runs_once: bool
     ) -> tuple[str | None, str | None]:
-        """Return what stands against going back to the previous release: `why_not_back` and `back_unless` of the
-        status.
+        """Return the obstacles to a downgrade to the previous release, for the status.
+
+        The two values become its fields `why_not_back` and `back_unless`.
         """
         return None, None
 

@@ -136,7 +136,8 @@ class MachineState:
             for name in RESTORE_MARKS:
                 marks.enter_context(resolve_name(name)())
             restore: Callable[[Iterator[bytes]], object] = machine.restore
-            # If its body has not run, the node must stop. It would serve the former state, and its next snapshot would save that.
+            # The node must stop if `restore` has returned without running its body, as a coroutine function does.
+            # Otherwise the node would serve the former state, and its next snapshot would save that state.
             require_finished(f"{type(machine).__name__}.restore", restore(self._measured(parts)))
 
     def begin_replay(self) -> None:

@@ -14,7 +14,10 @@ from .local_machine import LocalMachine, RecordedMigrations
 from .progress import Progress
 
 MIGRATION_DRAWS: Final = 1 << 64
-"""The count of random numbers at which migrations begin, so that they get others than the commands of their batch."""
+"""The position in a batch's random sequence at which migrations begin to draw.
+
+It is so high that they get other numbers than the commands of that batch.
+"""
 
 
 class Migrator:

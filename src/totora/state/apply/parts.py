@@ -128,7 +128,8 @@ class CustomCapture(PlainCapture):
             return False
         began_ns = now_ns()
         until_ns = began_ns + min(step_ns, self._left_ns)
-        for part in map(bytes, self._unread):  # A command or the next part may change a buffer.
+        # Copy each part, because it may be a buffer that a command, or the reading of the next part, changes.
+        for part in map(bytes, self._unread):
             self._ahead.append(part)
             self._ahead_bytes += len(part)
             if self._ahead_bytes > AHEAD_BYTES:
@@ -167,7 +168,7 @@ class StateParts:
         return chain(pieces_of(self._head), _pieces(map(self._count, self.capture.fragments())))
 
     def footer(self) -> Iterator[Piece]:
-        """The last pieces, after all others were verified."""
+        """Return the chunks that end the snapshot. Call this after all other chunks were verified."""
         return iter(())
 
     def _count(self, fragment: Fragment) -> Fragment:

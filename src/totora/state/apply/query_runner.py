@@ -12,7 +12,8 @@ from ..machine.steps import Steps, Unfinished, advance
 from .local_machine import LocalMachine
 from .long_calls import LongCalls
 
-__totora_calls_user__ = True  # `place_in` looks for the user's line only inside the calls of this module.
+# This flag tells `place_in`, which finds the user's line in a stack, that this module calls the user's code.
+__totora_calls_user__ = True
 
 
 @dataclass(frozen=True, slots=True)

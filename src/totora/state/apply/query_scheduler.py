@@ -58,7 +58,7 @@ class QueryScheduler:
         return EncodedQuery(message, partial(_decoded, self._codec, query))
 
     def judge(self, query: object) -> tuple[bool, bool]:
-        """Whether a query is code of totora, and whether it is provably short."""
+        """Return two flags: whether the query's method is totora's own code, and whether it is provably short."""
         if self.threaded is None:
             return False, False
         method = self.threaded.method_of(query)
@@ -121,7 +121,8 @@ class QueryScheduler:
                 return
             if not self.has_ready or self._clock.now_ns() >= until_ns:
                 return
-            if continues_query and self.runner.unfinished is None:  # Commands go before the next long query.
+            # A long query has just finished, so let commands run before the next long query.
+            if continues_query and self.runner.unfinished is None:
                 return
 
 

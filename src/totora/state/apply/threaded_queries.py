@@ -130,7 +130,8 @@ class _Group:
             threaded.answer = self._answer_of(threaded, is_for_client=query.caller is not None)
         except Exception as error:
             threaded.error = error
-        except BaseException as error:  # A query has no effect, so it need not end the process.
+        except BaseException as error:
+            # Even SystemExit becomes an ordinary error, because a query has no effect and need not end the process.
             is_ours = isinstance(error, CallInterrupted)
             threaded.error = RuntimeError(f"{threaded.method.name} raised {type(error).__name__}")
             threaded.error.__cause__ = None if is_ours else error
@@ -146,7 +147,9 @@ class _Group:
             answer = error
         except RaftError as error:
             if is_for_client and not self._source.is_passive(error):
-                raise error_of(failure(0, error)) from None  # This is all that the client would get of it.
+                # Replace the error by the plain copy that the client would get, so that the event loop runs no code of
+                # the user to describe it.
+                raise error_of(failure(0, error)) from None
             raise
         except Exception as error:
             answer = QueryFailed(error)
@@ -155,7 +158,7 @@ class _Group:
 
 @dataclass(slots=True, eq=False)
 class _Slow:
-    """A query that has kept its thread.
+    """A slow query, which goes on in its thread after the event loop has stopped waiting for it.
 
     index: the last entry that it sees.
     wakes, generation: what has been woken since it began, and `Parked.generation` at that time.
@@ -247,7 +250,11 @@ class ThreadedQueries:
         return has_ended
 
     def _take(self) -> tuple[list[Query], int]:
-        """The next group, and the number of other queries between them. Those stay ready, and must run before the next group."""
+        """Take the next group of ready queries that need a thread.
+
+        Returns the group, and the number of other queries that were passed over. Those stay ready, and must run before
+        the next group.
+        """
         calls, queries, passed = self._calls, list[Query](), 0
         for _ in range(GROUP_MAX):
             if passed >= len(calls.ready):
@@ -315,7 +322,9 @@ class ThreadedQueries:
         query.end_attempt()
         if (damage := _threaded(query).view.damage) is None:
             self._calls.ask(query)
-        else:  # The stop of the node ends this query, so that its client asks another one.
+        else:
+            # The query has found damaged data, which stops the node. The query stays queued until that stop ends it, so
+            # that its client asks another node.
             self._damage = damage
             self._calls.ask_first(query)
 
@@ -430,7 +439,7 @@ class ThreadedQueries:
         old = _threaded(query)
         new = ThreadedQuery(old.message, old.method)
         index = max(query.index, self._former_index)
-        # The refusal of a statement says that it was too slow, which this one was not.
+        # Drop the prepared refusal of an SQL statement, because it would wrongly say that the statement was too slow.
         refusal = None if is_statement(old.message) else query.refusal
         self._calls.ask_again(replace(query, ask=new, index=index, refusal=refusal))
         self._calls.reached(self._host.readable_index())

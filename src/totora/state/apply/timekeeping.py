@@ -243,8 +243,11 @@ class Timekeeper(Observer):
     def _check_deadline(self) -> None:
         state = self._engine.raft.state
         if not isinstance(state.role, Leader) or self._applied_index < state.log.last_index:
-            return  # Another node leads, or an entry is in flight, and `applied` follows.
-        # During an upgrade, the state may be that of a tentative migration. `applied` follows then too.
+            # Only a leader that has applied its whole log checks deadlines. `applied` checks again after the next
+            # entry.
+            return
+        # Deadlines are ignored during an upgrade, because the state may be that of a migration that will be undone.
+        # `applied` is called again afterwards.
         deadline_ns = None if state.role.upgrade else self._time.next_deadline()
         if deadline_ns is None:
             return

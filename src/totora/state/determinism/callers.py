@@ -47,7 +47,7 @@ def caller_of(frame: FrameType | None) -> FrameType | None:
 
 def _passes_on(frame: FrameType) -> bool:
     code = frame.f_code
-    # A dataclass has such an `__init__`, for example.
+    # A generated `__init__`, such as that of a dataclass, has a file name like "<string>".
     is_generated = code.co_name == "__init__" and code.co_filename.startswith("<")
     names = frame.f_globals
     return is_generated or names.get("__name__") in TRANSPARENT or "__totora_transparent__" in names

@@ -29,7 +29,8 @@ from typing import Any, Final, NamedTuple, TypeAlias
 from ...schema.models import is_model
 from .callers import EXEMPT
 
-__totora_transparent__ = True  # `caller_of` skips the frames of the replacements.
+# This flag makes `caller_of` skip the frames of this module when it looks for the user's code.
+__totora_transparent__ = True
 
 CLOCKS: Final = (
     "time", "time_ns", "monotonic", "monotonic_ns", "perf_counter", "perf_counter_ns", "process_time", "process_time_ns",
@@ -113,7 +114,8 @@ def _ask(source: Source, frame: FrameType, real: Any) -> tuple[list[Report], Any
 
 def _notify(source: Source, real: Any = None) -> Any:
     """Run the reports, and return the function to call."""
-    __tracebackhide__ = True  # pytest shows the user's line last
+    # pytest hides this frame, so that a traceback ends with the user's line.
+    __tracebackhide__ = True
     reports, function = _ask(source, sys._getframe(1), real)
     for report in reports:
         report()
@@ -160,7 +162,8 @@ def _source_of(value: Any) -> Source | None:
         return source and source._replace(arguments_max=source.arguments_max - len(value.args))
     if kind is BuiltinFunctionType and _is_class(value.__self__) and issubclass(value.__self__, dt.date):
         return _DATE_SOURCES.get(value.__name__)
-    if kind is MethodType and type(value.__func__) is not FunctionType:  # Such a method may not be hashable.
+    # A method that wraps another kind of callable may not be hashable, so it cannot be looked up in `_SOURCES`.
+    if kind is MethodType and type(value.__func__) is not FunctionType:
         return None
     return _SOURCES.get(value) if id(kind) in _KINDS else None
 
@@ -169,7 +172,7 @@ def _is_class(value: object) -> bool:
     return issubclass(type(value), type)
 
 
-# -- the places that keep them
+# -- the places that refer to clocks and random functions
 
 
 class _Place(NamedTuple):
@@ -188,7 +191,8 @@ class _Place(NamedTuple):
         return is_known
 
     def restore(self) -> None:
-        if self.read() is self.watched:  # Leave it alone if other code has replaced it since.
+        # If other code has stored another value in this place meanwhile, that value stays.
+        if self.read() is self.watched:
             self.write(self.real)
 
 
@@ -267,7 +271,8 @@ def _in_function(function: FunctionType) -> Iterator[_Place]:
 
 
 def _content(cell: CellType) -> object:
-    with suppress(ValueError):  # The cell is empty.
+    # Reading a cell raises ValueError if its variable has no value.
+    with suppress(ValueError):
         return cell.cell_contents
     return None
 
@@ -313,7 +318,8 @@ def _in_dates() -> Iterator[_Place]:
         return classmethod(call)
 
     for kind in dt.datetime, dt.date:
-        _dictionary_of(kind)  # An error must come before anything is replaced.
+        # If the dictionary of the class cannot be reached, fail here, before any of its functions is replaced.
+        _dictionary_of(kind)
         for name, source in _DATE_SOURCES.items():
             if (real := vars(kind).get(name)) is not None:
                 yield _Place(
@@ -350,7 +356,7 @@ def _in_generators() -> Iterator[_Place]:
 
 
 class _Unseeded:
-    """Runs the reports if a generator is used before it gets a seed or a state, also after the block.
+    """Reports a random generator that is used before it gets a seed or a state, even after `intercepted` has ended.
 
     Attributes of this one generator hide its methods until then, so that other generators are not slowed down.
     """
@@ -387,7 +393,10 @@ class _Unseeded:
 _FIXED: Final = [*_in_dates(), *_in_generators()]
 
 _known: Final[dict[str, tuple[ModuleType, int, list[_Place]]]] = {}
-"""The places in each module. They are searched again when its number of names changes."""
+"""A cache of the references to clocks and random functions in each module.
+
+A module is searched again when its number of names changes.
+"""
 
 
 def _in_all_modules() -> list[_Place]:
@@ -401,7 +410,7 @@ def _in_all_modules() -> list[_Place]:
     return places
 
 
-# -- replacing them
+# -- installing and removing the replacements
 
 _listeners: Final[list[Listener]] = []
 _undo: Final = ExitStack()

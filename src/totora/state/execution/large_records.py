@@ -65,7 +65,8 @@ class AfterPieces(bytes):
 def decode_with_steps(payload: bytes) -> tuple[Recorded, Iterable[Step]]:
     """Decode an entry and its steps, which are in the entry itself or in the pieces before it. Raises ValueError."""
     entry = decode_recorded(payload)
-    if entry.steps_checksum is None:  # Any pieces before it are those of an interrupted leader.
+    if entry.steps_checksum is None:
+        # The entry contains its steps. Any pieces before it were left by an interrupted leader, and are ignored.
         return entry, entry.steps
     if not isinstance(payload, AfterPieces) or zlib.crc32(payload.steps.data) != entry.steps_checksum:
         raise ValueError(INCOMPLETE)
@@ -100,7 +101,8 @@ class RecordPieces:
         whole: all steps of the record, if the caller has them. They then need no second copy.
         """
         piece = batch.only_payload()
-        if is_first_piece(piece):  # The leader begins again, or has given up.
+        if is_first_piece(piece):
+            # Drop any earlier pieces, because the leader has restarted or abandoned their record.
             self.clear()
         if not piece:
             return

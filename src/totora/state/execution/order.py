@@ -190,7 +190,8 @@ class CallOrder:
 
     def _take_in_turn(self, group: deque[Work], next_sequences: dict[int, int]) -> None:
         if self._ends_group is not None:
-            # No client saves up time, so all overdue ones are equal. Each moves here once, however long it waits.
+            # Waiting earns a client no extra time, so all overdue clients get the same priority, 0. Each client is
+            # moved to `_overdue` only once, however long it waits.
             while self.line and self.line[0][0] <= self._previous_share_ns:
                 heappush(self._overdue, (0, *heappop(self.line)[1:]))
             self._previous_share_ns, self._is_group_ended = self._share_ns, False
@@ -204,7 +205,8 @@ class CallOrder:
                 break
             heappop(line)
             self._chosen.append(client)
-            # A client saves up no time while it waits. If it is early, no other one wants the time before its turn.
+            # If the client is chosen before it is due, no other client wants the time until then, so `_share_ns` skips
+            # that time. If it is chosen late, its `due_ns` is raised, because waiting earns no extra time.
             if client.due_ns > self._share_ns + TURN_NS:
                 self._share_ns = client.due_ns
             elif client.due_ns < self._share_ns:

@@ -28,7 +28,7 @@ MATCHES_MAX: Final = 256
 """How many decoded interfaces of other releases, and how many comparisons of their calls, are cached."""
 
 Route: TypeAlias = Callable[[list[NodeId]], bool]
-"""Gets the peers that understand a call, and returns whether one of them will serve it."""
+"""A function that takes the peers that understand a call, and returns whether one of them will serve it."""
 
 
 class CallConverter:

@@ -69,7 +69,8 @@ class Releases:
     def link_lost(self, peer: NodeId) -> None:
         if peer == self._successor:
             self._successor = None
-        elif peer == self._raft.leader_id:  # Every member counts this, because any of them may lead next.
+        elif peer == self._raft.leader_id:
+            # Every member counts the leadership that has just ended, because any member may lead next.
             self._count_turn(peer)
         self.digests.pop(peer, None)
         self.others.pop(peer, None)
@@ -105,7 +106,9 @@ class Releases:
 
     @property
     def yields(self) -> bool:
-        """Whether this node must not use its priority, because it would have to transfer the leadership again."""
+        """Whether this node has handed the leadership to another release, and must not use its priority to take it
+        back.
+        """
         return self._successor is not None
 
     def hand_over(self, peers: list[NodeId]) -> bool:

@@ -83,7 +83,7 @@ class Waiting:
         return finished + [work.rest for work in (*group, *self._order.queued())]
 
     def last_attempts(self, group: Iterable[Work]) -> list[Proposed]:
-        """For each client that understands reports, the attempt that will get the last response."""
+        """Return the latest attempt of each client's last waiting proposal, if the client understands reports."""
         attempts = map(self.last_attempt, self.unappended(group))
         by_client = {each.session & HOLDER_MASK: each for each in attempts if each.is_divisible}
         return list(by_client.values())

@@ -135,7 +135,8 @@ class Work:
 
     def end_turn(self) -> None:
         """Discard the effects of the calls that are not appended, so that they are executed again in another turn."""
-        self.items = self.items[: self.appended]  # A new list, which an abandoned job cannot add to.
+        # The slice creates a new list, so that an abandoned job, which still has the old list, cannot add effects.
+        self.items = self.items[: self.appended]
         self.turn_start = self.appended
         self.must_end = False
 

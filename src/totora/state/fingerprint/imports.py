@@ -23,7 +23,8 @@ def imports_in(source: bytes, package: str) -> frozenset[str]:
     for text in (source.decode(errors="replace"), *lazy):
         for dots, origin, names in _IMPORT.findall(_IGNORED.sub("", text)):
             base = ".".join([*parents[: len(parents) + 1 - len(dots) if dots else 0], origin]).strip(".")
-            for name in ("", *re.findall(r"[\w.]+", names)):  # `import a.b` also gives access to `a`.
+            # The parent packages of each name are included, because `import a.b` also gives access to `a`.
+            for name in ("", *re.findall(r"[\w.]+", names)):
                 parts = accumulate(name.split("."), "{}.{}".format)
                 found.update(f"{base}.{each}".strip(".") for each in parts)
     return frozenset(found)

@@ -90,7 +90,8 @@ class Walk:
             self._visit(value)
 
     def _visit(self, value: Any) -> None:
-        kind: type = type(value)  # `isinstance` would make a lazy proxy load its target.
+        # This uses `type`, because `isinstance` would make a lazy proxy load its target.
+        kind: type = type(value)
         if kind is FunctionType:
             self._visit_function(value)
         elif issubclass(kind, type):
@@ -115,7 +116,7 @@ class Walk:
     def _visit_function(self, function: FunctionType) -> None:
         code, scope, module = function.__code__, function.__globals__, module_of(function)
         self._waiting.append(vars(function).get("__wrapped__"))
-        # Python 3.14 generates `__annotate__` functions.
+        # `__annotate__` functions are skipped, because Python 3.14 generates them for annotations.
         if code.co_name == "__annotate__" or not self._add_module(module):
             return
         parameters = {"": function.__defaults__, **(function.__kwdefaults__ or {}), **variables_of(function)}
@@ -124,7 +125,8 @@ class Walk:
         if self._source_of(module) and not is_generated:
             self.facts.add(f"{code.co_name} {code.co_firstlineno}")
             self._add_parameters(function, parameters)
-        elif not (self._source_of(module) and is_reserved(code.co_name)):  # Skip what `dataclass` adds.
+        # Special methods that were generated, such as the `__init__` of a dataclass, are skipped.
+        elif not (self._source_of(module) and is_reserved(code.co_name)):
             self.facts.add(describe(code))
             self._add_parameters(function, parameters if self._source_of(module) else parameters | used)
         variables = [*parameters.values(), *used.values()]
@@ -153,7 +155,8 @@ class Walk:
             if self._is_of_user(module) and (source := self._source_of(module)):
                 self.facts.add(str(zlib.crc32(source)))
                 waiting |= imports_in(source, _locate(module).package) - self._module_names
-        self.facts.add("user")  # Even a module without source must not count as `LIBRARY_ONLY`.
+        # This fact keeps the fingerprint from being `LIBRARY_ONLY`, even if the user's module has no source.
+        self.facts.add("user")
         return True
 
     def _is_of_user(self, module: str) -> bool:
@@ -216,7 +219,8 @@ class _Location(NamedTuple):
 def _locate(module: str) -> _Location:
     """Find a module without importing it. Whether a function has imported it yet must make no difference."""
     with suppress(KeyError, AttributeError):
-        get = object.__getattribute__(sys.modules[module], "__dict__").get  # `vars` loads a lazy module.
+        # This avoids `vars`, which would make a lazily imported module load itself.
+        get = object.__getattribute__(sys.modules[module], "__dict__").get
         return _Location(
             get("__file__") or "", get("__package__") or "", get("__loader__"), get("__path__") or ()
         )
@@ -263,5 +267,6 @@ def describe(value: Any) -> str:
     if kind is frozenset:
         return ",".join(sorted(map(describe, value)))
     if kind is int:
-        return hex(value)  # `repr` limits the number of digits.
+        # `repr` would raise ValueError for an integer with very many digits, but `hex` has no such limit.
+        return hex(value)
     return repr(value) if kind in _CONSTANTS else ""

@@ -39,7 +39,8 @@ def variables_of(function: FunctionType) -> dict[str, object]:
     """The variables of a closure."""
     found: dict[str, object] = {}
     for name, cell in zip(function.__code__.co_freevars, function.__closure__ or (), strict=True):
-        with suppress(ValueError):  # The cell is empty.
+        # Reading a cell raises ValueError if its variable has no value.
+        with suppress(ValueError):
             found[name] = cell.cell_contents
     return found
 

@@ -90,7 +90,7 @@ class Buckets(MutableMapping[str, V]):
         return f"Buckets({dict(self)!r})"
 
     def _bucket_of(self, key: str) -> dict[str, V]:
-        """The bucket for this key. Only a restore may change it."""
+        """Return the bucket for this key without copying it, so only a restore may change the result."""
         return self._buckets[crc32(key.encode()) % BUCKETS]
 
     def _own(self, number: int) -> None:

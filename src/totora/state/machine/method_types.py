@@ -66,7 +66,8 @@ class MachineAnnotations(NamedTuple):
             return hint
         if hint is str or hint is bytes:
             return _AS_MESSAGEPACK[hint]
-        return hint if _encoding_problem(hint) is None else Any  # A client refuses an unusable type.
+        # A type that cannot be encoded is replaced by Any, because a client would refuse it.
+        return hint if _encoding_problem(hint) is None else Any
 
     def warn_of_unusable(self, *, has_entry_type: bool) -> None:
         """Warn about each annotation that cannot be used to encode or decode its values.
@@ -121,7 +122,8 @@ def _resolved(written: Any, scope: dict[str, Any]) -> Annotation:
 
 
 def _query_problem(hint: Any) -> str | None:
-    if hint in (object, Never, NoReturn):  # These hints name no class that a value could lose.
+    # These hints are accepted, because they promise no particular class that decoding would have to restore.
+    if hint in (object, Never, NoReturn):
         return None
     return _encoding_problem(hint) or _variable_problem(hint)
 

@@ -54,7 +54,8 @@ class Digests:
 
 
 def _normalized(encoded: bytes) -> bytes:
-    with suppress(TypeError, ValueError):  # This fails if records are the keys of a dictionary, for example.
+    # The encoding stays as it is if it cannot be normalized, for example because records are the keys of a dictionary.
+    with suppress(TypeError, ValueError):
         encoded = encode(_canonical(msgspec.msgpack.decode(encoded)))
     return encoded
 

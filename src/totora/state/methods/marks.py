@@ -44,7 +44,8 @@ class _Marks(list[Mark]):
         names = list(members)[list(members).index(name) :]
         for mark in self:
             if mark.name not in members:
-                # A decorator below the mark may have dropped the name. It is then the next method of the body.
+                # A decorator below totora's may have lost the function's name. The function is then taken to be the
+                # next method that the class body has defined.
                 following = next(iter(names[mark.position :]), "")
                 is_method = _is_method(members.get(following))
                 mark.name = following if is_method and not following.startswith("__") else ""
@@ -123,7 +124,8 @@ def _require_unwrapped(name: str, member: object, mark: Mark) -> None:
                 f"the migration {name} is replaced, so it never runs: give each new migration its own name"
             )
             warnings.warn(mark.problem, RuntimeWarning, stacklevel=1)
-    elif not (isinstance(member, mark.kind) and hasattr(member, _MARK)):  # A transparent proxy works.
+    elif not (isinstance(member, mark.kind) and hasattr(member, _MARK)):
+        # The member no longer passes for the result of totora's decorator, as a transparent proxy of it would.
         raise ConfigurationError(
             f"another decorator hides the {mark.decorator} {name}: write @{mark.decorator} above all other decorators"
         )

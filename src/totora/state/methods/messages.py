@@ -65,7 +65,8 @@ def _message(tag: str, parameters: Iterable[Parameter], hints: Mapping[str, Any]
     named: list[Any] = []
     for parameter in parameters:
         hint = hints[parameter.name]
-        with suppress(TypeError, NameError):  # A query that only nodes call may have any type.
+        # An unsupported type is no error here, because a query that only nodes call may have arguments of any type.
+        with suppress(TypeError, NameError):
             hint = with_unions(hint)
         field: tuple[Any, ...] = (parameter.name, hint)
         field = field if parameter.default is parameter.empty else (*field, parameter.default)

@@ -38,7 +38,8 @@ def query_schema(message: type) -> Schema:
     """The schema of the arguments of a query."""
     try:
         return result_schema(message)
-    except ConfigurationError:  # A query that only nodes call may have any type.
+    except ConfigurationError:
+        # An unsupported type is no error here, because a query that only nodes call may have arguments of any type.
         return Schema("any")
 
 
@@ -68,8 +69,8 @@ def read_result(values: bytes, written: bytes, read: bytes) -> bytes:
     if not written or not read or written == read:
         return values
     matching = matching_of(written, read, Purpose.RESULT)
-    if (
-        matching.missing and matching.extra
-    ):  # The field may have been renamed, so its default would be a wrong value.
+    if matching.missing and matching.extra:
+        # One field is missing and another is unknown, so a field may have been renamed. Its default would then be a
+        # wrong value.
         raise Mismatch(matching.missing[0])
     return listed([matching(values[1:])])

@@ -86,7 +86,8 @@ class BackupCheck:
 
     def _step(self, done: Callable[[], None]) -> None:
         context, now = self._context, self._context.clock.now_ns()
-        # This node may itself need long to read its data, or to finish a snapshot.
+        # Extend the deadline while this node makes progress in reading its data or in finishing a snapshot, because
+        # either can take long.
         saved_index = self._replica.checkpoints.index
         if context.saver.step_count != self._step_count and saved_index == self._saved_index:
             self._step_count = context.saver.step_count
@@ -127,12 +128,14 @@ class BackupCheck:
         report = reports.latest.get(peer)
         if report is None or report is self._old_reports.get(peer):
             return None
-        # Release 0.7.0 has no `data`, and may report agreement without a comparison.
+        # A report without `data` comes from release 0.7.0, which may report agreement without having compared anything.
         if report.is_quarantined or report.data is None:
             return Agreement.UNCOMPARED
         if self.is_halted:
             return Agreement.HALTED if halt_of(report) == halt_of(own) is not None else Agreement.DIFFERENT
-        if halt_of(report) is not None:  # Another engine may explain a halt or a difference.
+        if halt_of(report) is not None:
+            # If the peer's SQLite or program has changed, that may explain its halt, which then proves no difference in
+            # the data.
             return Agreement.UNCOMPARED if is_changed(report) else Agreement.DIFFERENT
         for view in reversed(own.views):
             if view.point_index > self._first_index and (theirs := reports.view_of(peer, view.index)):

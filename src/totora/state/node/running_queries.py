@@ -172,7 +172,8 @@ class ClientQuery:
         return self._report_sent is not None
 
     def queued(self) -> None:
-        # A client that knows that its query is queued no longer asks for it, so the start must be reported.
+        # The start of this query must now be reported, because its client stops asking about a query that it knows to
+        # be queued.
         self._is_quiet = False
         if self._report_sent is not None:
             self._lost_turns += 1
@@ -220,11 +221,12 @@ class ClientQuery:
                 # Report that the query has run, or the client would conclude that this node cannot begin queries.
                 self._report("running")
         elif isinstance(answer, Unavailable) and self._scheduler.do_commands_wait:
-            # A client must not leave because of its own query. One report tells it that.
+            # If a running query of the same client may have caused this refusal, report that query, so that the client
+            # does not leave this node because of it.
             own = next((each for each in self._all.running if each.client is self.client), None)
             if own is not None:
                 own.explain()
         respond(answer)
-        # Until the answer is sent, a loss of this node would count against the query.
+        # Send the answer at once. If this node crashed before that, the client would suspect this query as the cause.
         if self._reported == "running" and not self._in_group:
             self.client.flush()

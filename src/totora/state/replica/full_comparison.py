@@ -116,7 +116,8 @@ class FullComparison:
         if self._wants_snapshots and not self.missing:
             self._collect_snapshots(reports)
         self.derived_difference = _derived_difference(reports)
-        if is_complete:  # Earlier answers may be outdated, so the last ones must all confirm.
+        if is_complete:
+            # Forget this round of reports, because they may become outdated. All members must confirm within one round.
             self._auditor.reports.polled.clear()
         if self.missing:
             self._auditor.ask_members()
@@ -153,7 +154,8 @@ class FullComparison:
         if point_index > self._index and checksums_index not in self._entries:
             self._entries = [*self._entries[1 - VIEWS_MAX :], checksums_index]
         if self._has_points and now >= self._point_ns:
-            # A member that is saving its state skips a comparison point. Each wait is longer, so that a slow one gets its turn.
+            # A member that is saving its state skips a comparison point, so further points are requested. The wait
+            # between them doubles, so that even a slow member can finish in time.
             longest_ns = ATTEMPT_INTERVALS * self._checkpoints.interval_ns
             self._wait_ns = max(context.settings.election_min_ns, min(2 * self._wait_ns, longest_ns))
             self._point_ns = now + self._wait_ns
@@ -182,8 +184,7 @@ def _first_difference(reports: Mapping[NodeId, StateReport | None]) -> str | Non
     for id, report in reports.items():
         if report is not None and (found := report.diverged or report.unacknowledged):
             return f"node {id} reports a difference: {found}"
-        if (
-            report is not None and report.is_quarantined
-        ):  # Release 0.3.0 reports a quarantine without a description.
+        # Release 0.3.0 reports a quarantine without a description.
+        if report is not None and report.is_quarantined:
             return f"node {id} differs from a majority"
     return None

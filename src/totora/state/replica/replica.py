@@ -109,7 +109,8 @@ class Replica(Observer):
             # Waiting could deadlock, because the caller may start the other members only after this node.
             if auditor.awaits_members:
                 return
-            if self._local.halt_reason is not None:  # The replay cannot end, but the others need its vote.
+            if self._local.halt_reason is not None:
+                # A halted node cannot finish its replay. It must start anyway, because the other members need its vote.
                 return
             await self.context.wait(lambda _: None, BUSY_TICK_NS)
 
@@ -213,9 +214,8 @@ class Replica(Observer):
         self.writer.tick()
         if self.context.raft.role_name == "leader":
             self.writer.request_point(self.auditor.unconfirmed_index)
-            if (
-                self.checkpoints.is_disputed and self._has_skipped_point
-            ):  # Only a comparison ends the dispute.
+            if self.checkpoints.is_disputed and self._has_skipped_point:
+                # Request a comparison in place of the skipped one, because only a comparison can end the dispute.
                 self.writer.request_new_point()
         self._write_checksums()
         self._arm()

@@ -125,7 +125,7 @@ class StoredApplier(Applier):
     def _pass_internal(self, batch: Batch) -> Steps[None]:
         yield from super()._pass_internal(batch)
         if batch.first_index <= self._last_index_at_start:
-            # Forget a failed migration from before this start, which may have corrected the script.
+            # Forget a migration that failed before this start, because the program may now have a corrected script.
             self.local.record_migration(None)
         self._on_passed(batch)
 
@@ -137,7 +137,7 @@ class StoredApplier(Applier):
         """
         yield from self.migrator.upgrade(batch, may_migrate=True)
 
-    # -- runs
+    # -- executing batches in the machine's thread
 
     def _begin_batch(self, steps: int) -> int:
         if self.local.halt_reason is not None:
@@ -168,7 +168,8 @@ class StoredApplier(Applier):
         self._jobs.submit(ignore, partial(self._end_upgrade, stage))
 
     def _end_upgrade(self, stage: InThread, _: None) -> None:
-        if self.progress.stage is not stage:  # A snapshot replaces the state.
+        if self.progress.stage is not stage:
+            # The restore of a snapshot has begun since this job was submitted, so the job's outcome is obsolete.
             return
         self.progress.stage = BETWEEN_BATCHES
         finish(self._pass_internal(self.source.upcoming.popleft()))
@@ -219,14 +220,16 @@ class StoredApplier(Applier):
 
         Nothing is stored about this. A restart reaches the entry again, and may have another engine.
         """
-        if self.progress.stage is not stage:  # A snapshot replaces the state.
+        if self.progress.stage is not stage:
+            # The restore of a snapshot has begun since this job was submitted, so the job's outcome is obsolete.
             return
         self.progress.stage = BETWEEN_BATCHES
         self.local.halt_reason = (
             f"this node cannot repeat entry {index:,}: {error}. {error.remedy}, or run `totora repair` for it"
         )
         self.review_release()
-        self.wake()  # A repair may wait for the end of the run.
+        # Wake the applier, because a repair may be waiting for the end of this job.
+        self.wake()
 
     def _fail_run(self, stage: InThread, error: BaseException) -> None:
         index = self._data.current_index
@@ -237,7 +240,8 @@ class StoredApplier(Applier):
         self.failures.fail_locally(index, self.local.name_of(next(payloads, b"")), error)
 
     def _end_run(self, stage: InThread, executed: Sequence[Executed]) -> None:
-        if self.progress.stage is not stage:  # A snapshot replaces what the run has done.
+        if self.progress.stage is not stage:
+            # The restore of a snapshot has begun since this job was submitted, so the job's outcome is obsolete.
             return
         self.progress.stage = BETWEEN_BATCHES
         for each in executed:

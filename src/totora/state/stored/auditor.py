@@ -181,7 +181,8 @@ class StoredAuditor(Auditor):
         """
         if self._history.has_vote or self.majority.is_outvoted or self._checkpoints.is_disputed:
             return True
-        if not self._local.takes_snapshots:  # The backup has only the log.
+        if not self._local.takes_snapshots:
+            # Without snapshots, a backup contains only the log, so doubts about the data do not matter.
             return True
         if self._sees_original and self._can_compare:
             self._ask_for_comparison()
@@ -241,7 +242,9 @@ class StoredAuditor(Auditor):
         history = self._history
         history.add_unchecked(commands)
         if history.is_empty and self._has_members and self._comparer.can_compare_beside_commands:
-            history.mark_unconfirmed(commands.start)  # The fingerprint of a program does not show every edit.
+            # The data needs a comparison even if the program looks unchanged, because its fingerprint does not show
+            # every edit.
+            history.mark_unconfirmed(commands.start)
         self._progress.replayed_index = commands[-1]
         self._results = _Open()
         self._update()
@@ -253,7 +256,8 @@ class StoredAuditor(Auditor):
 
     def restored(self) -> None:
         history, progress = self._history, self._progress
-        if progress.restore_count or history.is_empty:  # The file is a new one.
+        if progress.restore_count or history.is_empty:
+            # The data is new or has been replaced, so a failed check of the former file no longer applies.
             self.audit.failed_check = None
         if not progress.restore_count:  # This is the start of the node, and no later restore.
             return
@@ -266,7 +270,7 @@ class StoredAuditor(Auditor):
         history.inherit(self._state.saved_replayed_index, progress.restored_index)
         if history.own_index is not None:
             history.own_index = max(history.own_index, progress.restored_index)
-        # If this is a repair, its end must be noted first.
+        # The update is deferred, so that a repair that has caused this restore can record its end first.
         self._context.clock.call_soon(partial(self._context.guard, self._update))
 
     # -- the members
@@ -360,7 +364,8 @@ class StoredAuditor(Auditor):
     def need(self) -> Need | None:
         history = self._history
         if self._is_judged:
-            # A restart must repeat the refusal, so that is recorded first.
+            # After a fatal mismatch, a repair waits until the history is on disk, because a restart must refuse this
+            # data too.
             return super().need() if self.audit.has_history or not self.replay.is_fatal else None
         if not (self._first_index and self._knows_members) or history.unchecked_index:
             return None
@@ -408,7 +413,8 @@ class StoredAuditor(Auditor):
         context, raft, progress = self._context, self._context.raft, self._progress
         is_own = self._history.is_own(self._history.unchecked_index)
         if raft.leader_id is None:
-            if isinstance(self._results, _Requested):  # The next leader gets the full time.
+            if isinstance(self._results, _Requested):
+                # Forget the request for results, so that the next leader gets the full time to log them.
                 self._results = _Open()
             return not is_own
         if raft.leader_id == raft.id:
@@ -427,7 +433,7 @@ class StoredAuditor(Auditor):
 
     @property
     def _is_held_in_vain(self) -> bool:
-        """Whether a member shows that the program of this node gives the held commands their original effect."""
+        """Whether calls wait needlessly, because a member with original data ran these commands with this program."""
         history = self._history
         return not history.is_inherited and self._is_own_at_member(self._or_blocked(history.held_index))
 
@@ -516,9 +522,8 @@ class StoredAuditor(Auditor):
         return report.data is not None or self._comparer.has_same_method(report.program, None)
 
     def _seek_evidence(self) -> None:
-        self._evidence_ns = min(
-            self._evidence_ns, self._context.after_timeouts(1)
-        )  # The calls that have waited come first.
+        # Wait for one timeout before asking for a comparison, so that the calls that were held back are served first.
+        self._evidence_ns = min(self._evidence_ns, self._context.after_timeouts(1))
         if self._context.clock.now_ns() < self._evidence_ns:
             return
         if self._can_compare and self._comparer.can_compare_beside_commands and self._sees_original:
@@ -575,7 +580,8 @@ class StoredAuditor(Auditor):
     def _review_mismatch(self, mismatch: Contradicted) -> None:
         if mismatch.is_fatal and not self.audit.has_history:
             return
-        # The member may still check its own replay, or a download from another one may have failed.
+        # Extend the wait for a member's state, because that member may still be checking its own replay, or a download
+        # from another member may have failed.
         if mismatch.is_fatal and self._expects_state and not self.repair.restore_has_failed:
             mismatch.deadline_ns = max(mismatch.deadline_ns, self._context.after_timeouts(1))
         super()._review_mismatch(mismatch)

@@ -60,7 +60,9 @@ class StoredComparer(Comparer):
 
     @property
     def _waits_at_points(self) -> bool:
-        return False  # The state may be large, and its results are checked.
+        # Commands never wait for a comparison of stored data, because the data may be large, and their results are
+        # compared anyway.
+        return False
 
     @property
     def compares_regularly(self) -> bool:
@@ -97,7 +99,8 @@ class StoredComparer(Comparer):
         replay_differs = 0 < wrong <= self._progress.replayed_index
         if replay_differs and (has_other_type or self.is_foreign(entry)):
             history.hold(replayed_index)
-        # A new field may explain another result. Then that is no evidence against the data, just as it is none for it.
+        # A new field in the result type may explain a different result. Such a result is evidence neither for nor
+        # against the data.
         may_hide_field = self.is_foreign(entry) and self._hides_fields
         if has_other_type or (wrong and may_hide_field and self._may_have_fields(wrong)):
             return
@@ -137,7 +140,8 @@ class StoredComparer(Comparer):
 
     def _reach_point(self, index: LogIndex) -> None:
         if not self._history.may_serve:
-            # Calls wait, and a read of the whole state would delay them. The state may be replaced anyway.
+            # Skip this comparison. Calls are waiting, reading the whole state would delay them, and the state may be
+            # replaced anyway.
             self.point_index, self.checksums, self._recorded = index, {}, None
         else:
             super()._reach_point(index)
@@ -149,7 +153,7 @@ class StoredComparer(Comparer):
         """
         if content_code is None:
             return program == self._context.program or self._content_code == LIBRARY_ONLY
-        # The code of one program differs between versions of Python.
+        # An equal program is enough, because the fingerprint of the same method differs between versions of Python.
         return content_code == self._content_code or (content_code != 0 and program == self._context.program)
 
     def _is_evidence(self, entry: ChecksumEntry, *, is_equal: bool) -> bool:

@@ -29,7 +29,8 @@ from .failures import may_be_of_storage
 from .outcomes import KEPT_BYTES_MAX, BatchOutcomes, Executed
 from .sqlite_hooks import NO_HOOKS, hooks_of
 
-__totora_calls_user__ = True  # `place_in` looks for the user's line only inside the calls of this module.
+# This flag tells `place_in`, which finds the user's line in a stack, that this module calls the user's code.
+__totora_calls_user__ = True
 
 RUN_NS: Final = 50_000_000
 """A transaction ends with the batch that reaches this time, because callers and queries wait for it."""
@@ -194,7 +195,7 @@ class StoredData:
         self._rules = rules
 
     def try_version(self, version: int, rules: int, is_abandoned: Callable[[], bool]) -> str | None:
-        """Run the `scripts` up to this version, and undo them. Returns their error."""
+        """Run the migration scripts up to this version, and undo them. Return why they have failed, or None."""
         self.running = "stored trial", version
         try:
             return self._hooks.try_version(version, rules, is_abandoned)
@@ -255,7 +256,8 @@ class StoredData:
 
     def _failed_commands(self) -> FailedCommands | None:
         stored_index = self.applied_index()
-        # A machine that writes later may still lack a successful command, which must come again.
+        # Failed commands may be skipped after a crash only if the stored data includes all successful ones. A machine
+        # that delays its writes may still lack one, which must then be executed again.
         if self._succeeded_index <= stored_index < self.current_index:
             return FailedCommands(stored_index, self.current_index)
         return None

@@ -28,7 +28,8 @@ class EngineSnapshot:
         self._last_index = context.raft.log.last_index
         """The former SQLite may have applied the entries up to this one."""
         self._next_ns = 0
-        if data.was_restored or not data.opened_index:  # This SQLite builds the file.
+        if data.was_restored or not data.opened_index:
+            # The present SQLite builds the whole file, so no extra snapshot is needed.
             self._audit.snapshot_engine = self._engine
         # Clear the record, because a return to the former SQLite needs a snapshot too.
         elif self._audit.snapshot_engine != self._engine:
@@ -38,7 +39,7 @@ class EngineSnapshot:
         context, now = self._context, self._context.clock.now_ns()
         if self._audit.snapshot_engine == self._engine:
             return
-        # A leader may have removed entries that were not committed.
+        # The log may have become shorter, because a new leader can remove entries that were not committed.
         self._last_index = min(self._last_index, context.raft.log.last_index)
         if context.snapshot_index >= self._last_index:
             self._audit.snapshot_engine = self._engine

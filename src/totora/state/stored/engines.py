@@ -16,7 +16,10 @@ from ...types import NodeId, Term
 
 
 class _Announcement(msgspec.Struct, frozen=True):
-    """The note in an entry of the leader. It is no array, so it does not decode as a checksum entry."""
+    """The leader's engine and the checksums of its scripts, as it announces them in an internal entry.
+
+    It is not encoded as an array, so it cannot be mistaken for a checksum entry.
+    """
 
     leader: NodeId
     engine: str
@@ -62,9 +65,8 @@ class EngineCheck:
             last_index = raft.log.last_index
             own = _Announcement(raft.id, self._engine, self._scripts)
             self._node.engine.keep_time(msgspec.msgpack.encode(own))
-            if (
-                raft.log.last_index == last_index
-            ):  # The leader cannot append now, so the next tick tries again.
+            if raft.log.last_index == last_index:
+                # The leader cannot append now, so the next tick tries again.
                 return
         self._announced = raft.current_term, linked
 

@@ -22,7 +22,10 @@ class FailureRecorder:
         self._is_writing = False
 
     def tick(self) -> None:
-        """Record the commands if they were the last ones at the previous tick too. After an error, the next tick tries again."""
+        """Write the latest failed commands to the audit file, once they have not changed for a whole tick.
+
+        If the write fails, the next tick tries again.
+        """
         failed = self._state.failed
         is_due = failed == self._seen and failed not in (None, self._audit.stored.failed)
         self._seen = failed

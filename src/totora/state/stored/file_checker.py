@@ -34,7 +34,7 @@ class FileChecker:
         self._thread: Final = None if calls is None else calls.new()
         self._waiting: list[_Resolve] = []
         self._served: list[_Resolve] = []
-        """The requests that are older than the present check, which answers them."""
+        """The requests that the running check will answer, because they arrived before it began."""
         self._is_checking = False
 
     @property
@@ -89,7 +89,8 @@ class FileChecker:
                 or context.progress.is_restoring
                 or context.progress.restore_count != restore_count
             ):
-                self._is_checking = False  # The new file is checked instead.
+                # Discard the result, because the file has been replaced. The new file is checked instead.
+                self._is_checking = False
                 return
             # An unfinished check says nothing about the file, so only the callers learn of it.
             if unfinished is not None:

@@ -101,7 +101,10 @@ class History:
 
     @property
     def record(self) -> HistoryRecord:
-        """What a restart must know. The replay of an unchanged program is left out, so that it needs no write."""
+        """The part of this history that is stored for the next start.
+
+        The replay of an unchanged program is left out, so that it needs no write.
+        """
         unchecked_index = 0 if self.is_own(self.unchecked_index) else self.unchecked_index
         return HistoryRecord(
             self._program,

@@ -49,7 +49,10 @@ _WITHOUT_INDEX: Final = {
     "pass_time": "let a command remove what has expired",
     "skip_numbers": "derive numbers from the index, which never repeats",
 }
-"""Methods that change a state outside of a command, and what replaces them."""
+"""The methods that a stored machine must not have, each with advice on what to do instead.
+
+They would change the state outside of a command.
+"""
 
 
 def require_usable(machine: object) -> None:

@@ -59,7 +59,7 @@ class StoredLongCalls:
         if (call := self._call) is None:
             return None
         do_entries_wait = self._progress.applied_index < self._raft.commit_index
-        # During these calls, commands wait before they become entries.
+        # These kinds of calls delay commands that are not in the log yet, which the commit index does not show.
         is_ahead = call.activity.kind in ("stored trial", "command at the leader")
         return call.problem if do_entries_wait or is_ahead else None
 

@@ -84,7 +84,7 @@ class _Source:
         self.threads_per_method_max = threads.per_method_max
 
     def analyze(self, message: type) -> Method:
-        # Even a short query may wait for the disk, which the event loop must not.
+        # No query counts as short, because any query may wait for the disk, and must not block the event loop.
         return Method(message.__name__, is_own=False, is_short=False, may_get_thread=True, is_pinned=False)
 
     def message_to_decode_later(self, query: bytes) -> type | None:

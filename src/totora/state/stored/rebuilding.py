@@ -33,7 +33,8 @@ class Rebuilder:
     ) -> None:
         self._opened, self._context, self._local, self._auditor = node.opened, context, local, auditor
         self._jobs: Final = Jobs(local, context.guard)
-        # A simulated host has no other programs, and these jobs would only slow its runs down.
+        # The file is not watched in a simulation, where no other program can change it and the checks would only cost
+        # time.
         self._is_watching: Final = local.data.has_own_file and node.ports.missing_file is not None
         self._checked_ns = 0
         self._is_checking = False
@@ -53,7 +54,8 @@ class Rebuilder:
         self._checked_ns = self._context.clock.now_ns()
 
     def _changed(self, change: FileChanged) -> None:
-        if change is not self._change:  # Each job that was waiting reports the same change.
+        # Rebuild only once, although each job that was waiting reports the same change.
+        if change is not self._change:
             self._change = change
             self._rebuild(str(change))
 

@@ -83,7 +83,8 @@ class StoredGate(CallGate):
             end = start + (recall.size or batch.count)
             self._end(recall, outcomes if isinstance(outcomes, OutcomeUnknown) else outcomes[start:end])
 
-        void: Any = recall.unknown  # Otherwise mypy takes it for the only type of the result.
+        # Without `Any`, mypy would infer the job's result type from this value alone.
+        void: Any = recall.unknown
         self._jobs.submit(partial(self._read, recall, batch), recalled, void=void)
 
     def _read(self, recall: _Recall, batch: Batch) -> Sequence[object] | OutcomeUnknown:

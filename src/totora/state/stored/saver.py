@@ -57,7 +57,8 @@ class StoredSaver(StateSaver):
         self._state.thread.submit(partial(self._read, job.pieces), partial(self._has_read, job))
 
     def _end_rest(self, job: SaveJob) -> None:
-        self._group_ended_ns = self._clock.awake_ns()  # A rest is no reason for a long group.
+        # Restart the measurement, so that the deliberate pause does not earn the next group more time for reading.
+        self._group_ended_ns = self._clock.awake_ns()
         super()._end_rest(job)
 
     def _capture(self, job: SaveJob) -> None:

@@ -100,11 +100,12 @@ class StoredState(MachineState):
         if time is None:  # The snapshot belongs to a log without a state machine, which the restore reports.
             return True
         saved_time, saved_index = split_time(time)
-        # The data lacks a migration. With methods, that needs the entry of its version, which the node would not pass
-        # again.
+        # The data is older if it lacks a migration of the snapshot. A class with methods runs a migration only at the
+        # entry of its version, which the node would not apply again.
         if self._has_methods and self.thread.call(self._data.applied_version) < _version_in(saved_time):
             return True
-        # The index 0 says nothing about the data. A state that was in memory has it too, and so has a part of a restore.
+        # Data with the index 0 always counts as older. A snapshot of a state that was kept in memory has that index
+        # too, and so has an unfinished restore.
         return self.is_empty or self._data.opened_index < (saved_index or 0)
 
     def continue_after(self, pieces: Iterator[bytes]) -> None:
@@ -128,7 +129,8 @@ class StoredState(MachineState):
         # After `totora restore`, the indexes of later commands of the former cluster are skipped.
         if index <= saved_index or _batch_at(store, index).kind != Kind.ENTRIES:
             raise _foreign(f"{has_index}, and that entry is no command")
-        # The data does not prove that an entry is committed, because it may be foreign nevertheless.
+        # The data's index does not prove that an entry is committed, because the data may belong to another log in
+        # spite of the checks above.
         known_index = min(index, recovered.commit_index)
         if known_index <= saved_index:
             return saved_index
@@ -137,9 +139,9 @@ class StoredState(MachineState):
     # -- failed commands
 
     def pass_over(self, failed: FailedCommands) -> None:
-        if (
-            failed.stored_index == self._data.opened_index
-        ):  # Otherwise the data is newer, or has lost commands.
+        # The record of failed commands applies only at its own index. With another index, the data is newer or has lost
+        # commands.
+        if failed.stored_index == self._data.opened_index:
             self._data.passed_index = failed.last_index
 
     @property

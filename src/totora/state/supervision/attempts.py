@@ -43,7 +43,7 @@ _CURRENT: Final = struct.Struct("<QQ112s")
 _ENDED: Final = struct.Struct("<QQQ")
 _NO_CALL: Final = bytes(16)
 _UNNAMED: Final = struct.pack("<QQ", 1, 0)
-"""The file has this instead of `_NO_CALL` once short commands run without a note."""
+"""The file's note that a short command may be running without being named. It replaces `_NO_CALL` then."""
 
 
 def why_blocking(name: str) -> str:
@@ -191,9 +191,12 @@ class Attempts:
         if not isinstance(cause, MemoryError | StorageError):
             self.largest = None
             self._idle = _NO_CALL
-        if not isinstance(cause, MemoryError):  # A call that still runs has written nothing to the log.
+        # A call that still runs can have exhausted the memory, but cannot have caused a storage error, because it has
+        # written nothing to the log.
+        if not isinstance(cause, MemoryError):
             self.end()
-        self._memory = bytearray(len(self._memory))  # The file may soon belong to the next start.
+        # Stop writing to the mapped file, because the next start of the node may soon use it.
+        self._memory = bytearray(len(self._memory))
 
     def _write(self) -> None:
         note = self.running or self.largest or self._idle

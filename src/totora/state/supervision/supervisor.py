@@ -116,7 +116,7 @@ class Supervisor:
         return max((call.abandoned_ns for call in self.calls), default=0)
 
     def problems(self) -> list[str]:
-        """The end of a sentence about each call that harms others. It may be called from any thread."""
+        """Describe each call that harms other calls, as the end of a sentence. Any thread may call this."""
         return list(filter(None, (call.problem() for call in list(self.calls))))
 
     def was_paused(self, ran_ns: Callable[[], int]) -> bool:
@@ -276,7 +276,8 @@ class SupervisedCall:
     def _unwatch(self) -> None:
         if self._watch is not None:
             self._watch.timer.cancel()
-            self._watch = None  # Free the terms, which refer to the job, and so to all its effects.
+            # Drop the watch, because it refers to the job, and would keep all of the job's effects in memory.
+            self._watch = None
             del self._supervisor.calls[self]
 
     def _release(self) -> None:

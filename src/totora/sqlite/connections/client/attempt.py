@@ -166,7 +166,8 @@ class Attempt:
     def _send_sign(self) -> None:
         if self._is_open() and not self._has_ended:
             self._schedule_sign()
-            with suppress(RaftError):  # The next step reports the error.
+            # A failed heartbeat is ignored, because the transaction's next request reports the error.
+            with suppress(RaftError):
                 _ignore_error(self._send(Step(self._id, self._token, 0, "alive", mode=self.mode), ANSWER_S))
 
     async def answers_in(self, reply: Reply, answer_s: float) -> list[Answer]:
@@ -298,7 +299,8 @@ class Attempt:
 
         self._has_ended = True
         if not self._outcome.done():
-            with suppress(RuntimeError):  # The client was closed.
+            # RuntimeError means that the client's event loop is closed, so nothing can be sent.
+            with suppress(RuntimeError):
                 self._outcome.get_loop().call_soon_threadsafe(send)
 
 

@@ -76,7 +76,9 @@ def converted(
             yield from rows
     finally:
         if local is not None:
-            local.close()  # Otherwise a cycle would keep its memory until the next collection of garbage.
+            # Close the database now, because a reference cycle would keep it in memory until the next garbage
+            # collection.
+            local.close()
 
 
 def _taken(place: deque[_Local]) -> _Local | None:

@@ -21,7 +21,8 @@ from .conversion import converted
 
 KEPT_MAX: Final = 1_024
 
-# Since 3.41, a view shows an affinity for some expressions, and for a column of a compound statement.
+# These names may not be declared types. Since SQLite 3.41, a view reports them as the type of some expressions, and of
+# a column of a compound statement.
 _AFFINITIES: Final = frozenset(("", "ANY", "BLOB", "INT", "INTEGER", "NUM", "REAL", "TEXT"))
 _COMPOUND: Final = re.compile(r"\b(union|intersect|except|values)\b", re.IGNORECASE)
 
@@ -39,7 +40,8 @@ def converted_directly(
     for rows in answer.groups():
         if not columns:
             yield from rows
-        # SQLite has its own text for a float, and versions of Python differ in empty values.
+        # These rows must pass through SQLite, because it has its own format for floats, and versions of Python convert
+        # empty values differently.
         elif any(type(row[at]) in (float, bytes) or row[at] == "" for at, _ in columns for row in rows):
             group = Answer(answer.names, rows, definitions=answer.definitions)
             yield from converted(sql, group, detect_types, text_factory, functions)

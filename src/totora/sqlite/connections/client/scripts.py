@@ -65,14 +65,15 @@ def answers_to(connection: ScriptTarget, texts: Sequence[str]) -> Iterator[Answe
         try:
             answers = connection._execute_group(group)
         except sqlite3.Error as error:
-            if (
-                not is_open
-            ):  # The error has also undone the earlier statements of the group, which SQLite would keep.
+            if not is_open:
+                # The error has also undone the earlier statements of the group, which SQLite would keep.
                 yield from answers_to(connection, group[: statements_before(error)])
             raise
         yield from map(Answer.checked, answers)
         done += len(answers)
-        if len(group) > 1:  # A leader of 0.9.0 executes only the first, so the others travel in vain.
+        # Adapt the size of the next group to the number of answers. A leader of 0.9.0 executes only the first statement
+        # of a group, so the others would be sent in vain.
+        if len(group) > 1:
             count = min(max(2 * len(answers), count // 2), STATEMENTS_MAX)
 
 
@@ -89,7 +90,10 @@ def _group_of(texts: Sequence[str], words: list[str], is_open: bool) -> Sequence
 
 
 def _require_room(texts: Sequence[str], words: list[str], start: int) -> None:
-    """Refuse the transaction from here on if no record can hold it. Otherwise it would keep other writers waiting in vain."""
+    """Refuse the script's transaction that begins at `start` if its writes cannot fit into one record.
+
+    Otherwise it would keep other writers waiting, only to fail later.
+    """
     ends = ("commit", "end", "rollback", *(["release"] if words[start] != "begin" else []))
 
     def continues(at: int) -> bool:

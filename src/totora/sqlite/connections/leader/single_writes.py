@@ -92,10 +92,11 @@ class SingleWrites:
 
         try:
             return executing(self._database, partial(self._data.run_command, record, conditions))
-        except (TransactionLost, NoRoom, Exception):  # `end_call` reports a failure of the storage.
-            if (
-                is_late()
-            ):  # SQLite cannot interrupt every statement, and a retry would block the leader again.
+        except (TransactionLost, NoRoom, Exception):
+            # Catching every error hides no failure of the storage, because `end_call` reports that afterwards.
+            # A write that has exceeded the whole timeout fails for good. SQLite cannot interrupt every statement, so a
+            # retry would block the leader again.
+            if is_late():
                 raise CommandInterrupted("it did not end within command_timeout_s") from None
             return None
 

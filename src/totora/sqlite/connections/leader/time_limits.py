@@ -113,7 +113,8 @@ def slacks_of_calls(works: Iterable[Work], now_ns: int) -> Iterator[int]:
             if TRANSACT in work.names and name_of_call(call) == TRANSACT:
                 continue  # A transaction's real timeout is in its steps, and not in its command.
             if waited_ns < timeout_ns:
-                # Other proposals carry only the longest timeout of their client.
+                # A proposal that is not divisible carries only the longest timeout of its client, so the time left for
+                # this call is unknown.
                 yield affordable_wait_ns(timeout_ns) - waited_ns if proposal.is_divisible else 0
         # A client that has no room for another proposal may be holding calls back; see `Proposals._may_join`.
         in_flight[work.client] += min(proposal.count, 2)

@@ -1,4 +1,4 @@
-"""Remembers which blocks of GET requests have tried to write, so that their next run takes the write lock first.
+"""Remembers which transaction blocks of GET requests have tried to write, so their next run takes the write lock first.
 
 A block that reads a busy row and then writes it would otherwise fail whenever another run of it has committed in between.
 """
@@ -15,7 +15,10 @@ BLOCKS_MAX: Final = 4_096
 
 @dataclass(slots=True)
 class Block:
-    """A place in the program where a transaction begins. All threads share it, and the run that ends last decides."""
+    """A place in the program where a transaction begins.
+
+    All threads share this object, so the transaction that ends last sets `wrote_last_time`.
+    """
 
     wrote_last_time: bool = False
 

@@ -100,7 +100,7 @@ class Confirmer(Observer):
             with suppress(OSError):
                 os.unlink(self._directory / SOCKET_NAME)
 
-    # -- doubts
+    # -- stopping local reads while the data may be wrong
 
     def review(self) -> str | None:
         """Withdraw all confirmations if the file must not be read, or has been replaced.
@@ -151,7 +151,9 @@ class Confirmer(Observer):
     def _accept(self, listener: socket.socket) -> None:
         try:
             worker, _ = listener.accept()
-        except OSError:  # Without a free descriptor, the listener would stay readable.
+        except OSError:
+            # Stop accepting for a while. Without a free file descriptor, the listener would stay readable, and the
+            # event loop would spin.
             self._loop.remove_reader(listener.fileno())
             self._context.clock.call_at(self._context.after_timeouts(1), self._watch_listener)
             return
@@ -188,7 +190,7 @@ class Confirmer(Observer):
 
     def _receive(self, worker: socket.socket) -> None:
         with suppress(OSError, RaftError):
-            # A worker has one question at a time.
+            # A worker may have only one request pending. Anything else closes its socket.
             if worker.recv(2) == CONFIRM and worker not in self._asking:
                 self._asking[worker] = None
                 self._requests.confirm_read(CONFIRM_S, partial(self._await_index, worker))
@@ -234,7 +236,9 @@ class Confirmer(Observer):
 
 
 def _listen(listener: socket.socket, address: str) -> None:
-    remove_if_present(address)  # The node has the lock of the directory, so this is left from a crash.
+    # This node holds the lock of the data directory, so an existing socket file can only be left from a crash.
+    remove_if_present(address)
     listener.bind(address)
-    os.chmod(address, 0o600)  # Nobody can connect before `listen`.
+    # Setting the permissions after `bind` is safe, because nobody can connect before `listen`.
+    os.chmod(address, 0o600)
     listener.listen(WORKERS_MAX)

@@ -59,6 +59,6 @@ class Question(NamedTuple):
         return cls(next_moment(), _last_answer, now_ns())
 
     def covers(self, first_read: int) -> bool:
-        """Whether its confirmation suffices for a read that begins now."""
+        """Whether the node's answer to this question is recent enough for a read that begins now."""
         is_recent = now_ns() < self.time_ns + VALID_NS
         return self.moment > first_read and self.last_answer is _last_answer and is_recent

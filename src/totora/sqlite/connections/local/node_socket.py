@@ -58,14 +58,16 @@ class NodeSocket:
         if not self._asking.acquire(timeout=2 * ANSWER_S):
             raise Unusable(_LATE)
         try:
-            # The threads that have waited for the lock share one question.
+            # A confirmation that another thread has requested since this one arrived is recent enough, so waiting
+            # threads share it.
             if self._confirmed.moment < arrival:
                 question = Question.now()
                 self._socket.send(CONFIRM)
                 self._receive()
                 self._confirmed = question
         except BaseException:
-            self.close()  # A late answer must not count for the next question.
+            # Close the socket, so that a late answer is not taken for the answer to the next request.
+            self.close()
             raise
         finally:
             self._asking.release()
@@ -84,7 +86,8 @@ class NodeSocket:
 
     def _poll(self, *, for_data: bool) -> bool:
         if sys.platform != "win32" and (descriptor := self._socket.fileno()) >= 0:
-            poll = select.poll()  # Threads cannot share a poll object.
+            # Each call creates its own poll object, because threads cannot share one.
+            poll = select.poll()
             poll.register(descriptor, select.POLLIN if for_data else select.POLLHUP)
             return bool(poll.poll(ANSWER_S * 1_000 if for_data else 0))
         return True

@@ -1,4 +1,6 @@
-"""`Pool`: the readers of a process. It lends them after a confirmation, and closes them in any doubt.
+"""`Pool`: manages this process's read-only connections to the file of its host's node.
+
+It hands one out after the node has confirmed that the file is current, and closes them if that is in doubt.
 
 A thread watches them, because a read keeps the node from reusing its WAL, and an open file keeps its space when it is replaced.
 """
@@ -68,7 +70,7 @@ class Pool:
 
     def take(self, cluster_id: bytes, purpose: Purpose, first_read: int) -> Reader | None:
         """Lend a reader whose file is current enough, or return None if the read must go through the cluster."""
-        # A server such as uWSGI forks without telling Python.
+        # Check for a fork at each call, because a server such as uWSGI forks without running Python's fork handlers.
         if self._process != this_process():
             self._begin_process()
         reader = None
@@ -126,7 +128,7 @@ class Pool:
             raise Unusable("it still reads former files of its node")
         if self._node.greeting.cluster_id == cluster_id:
             return self._node
-        # There is no pause, because other connections of the process may belong to that cluster.
+        # Local reads are not paused, because other connections of this process may belong to the node's cluster.
         self._log("its node belongs to another cluster")
         return None
 
@@ -135,9 +137,9 @@ class Pool:
         reader.end_transaction()
         with self._lock:
             if reader.failure is not None:
-                self._failures = (
-                    FAILURES_MAX  # Log it at once, because reads of other tables would reset the count.
-                )
+                # Make `_pause` log this failure at once, because successful reads of other tables would reset the
+                # count.
+                self._failures = FAILURES_MAX
                 self._pause("it has failed to read the file of its node: run `totora check-file`")
             if reader.node is self._node and not reader.is_interrupted and len(self._idle) < IDLE_READERS_MAX:
                 self._idle.append(reader)
@@ -148,7 +150,7 @@ class Pool:
     def _pause(self, why: str) -> None:
         with self._lock:
             self.disconnect()
-            # Threads that fail together count once.
+            # A failure during a pause is not counted, so threads that fail together count as one failure.
             self._failures += not self.is_paused
             self._paused_until_ns = now_ns() + PAUSE_NS
             if self._failures > FAILURES_MAX:
@@ -172,7 +174,8 @@ class Pool:
         if not self._is_watching:
             try:
                 new_thread(self._watch, "totora-local-reads").start()
-            except RuntimeError:  # The process ends, or has too many threads.
+            except RuntimeError:
+                # No thread can start, because the process is exiting or has too many threads.
                 raise Unusable("it cannot start a thread") from None
             self._is_watching = True
 

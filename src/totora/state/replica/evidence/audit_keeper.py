@@ -107,9 +107,8 @@ class AuditKeeper:
                 context.log(
                     "warning", "checkpoint_failed", index=context.progress.applied_index, cause=str(error)
                 )
-            if error is None and not (
-                self.is_durable and self.has_history
-            ):  # More was found during the write.
+            if error is None and not (self.is_durable and self.has_history):
+                # Write the file again, because more findings have arrived during this write.
                 self.write()
             else:
                 self._on_written()

@@ -146,9 +146,8 @@ class Comparer:
     def _compare_results(self, index: LogIndex, entry: ChecksumEntry) -> None:
         wrong, mine = self._progress.digests.compare(entry)
         if not differing_names(self._local.signature.result_types, entry.result_types):
-            if (
-                index <= self._start_index
-            ):  # A release with these result types has served before this start, and has given the warning then.
+            if index <= self._start_index:
+                # Drop the warning, because a release with these result types has already given it before this start.
                 self.warning = None
             self._judge_results(index, entry, wrong, mine)
         elif 0 < wrong <= self._progress.replayed_index and not self._local.takes_snapshots:
@@ -175,7 +174,8 @@ class Comparer:
                 index, entry, mine, f"entry {wrong:,}{self._commands(wrong, wrong)} has another result"
             )
         elif wrong and self._local.is_in_memory and not self._local.state.is_canonical:
-            # No comparison of the states would find this later.
+            # Report the difference now. Equal states of this machine may have different checksums, so no later
+            # comparison of the states would reveal it.
             difference = (
                 f"entry {wrong:,}{self._commands(wrong, wrong)} has another result than at the leader"
             )
@@ -215,9 +215,11 @@ class Comparer:
                 self.checksums, self.has_loss = job.checksums, self._context.saver.loss is not None
                 self.on_changed()
                 self._context.guard(self._compare_states)
-                applier.wake()  # A leader writes its checksum entries at the end of a slice of the applier.
+                # Wake the applier, because a leader writes its checksum entries only after the applier has run.
+                applier.wake()
 
-        if must_wait:  # The result of a replay is neither read nor saved before this comparison.
+        if must_wait:
+            # Pause, because the replayed state must be neither read nor saved before it has been compared.
             applier.pause()
         if takes_checkpoint:
             self._checkpoints.take(taken)
@@ -234,7 +236,8 @@ class Comparer:
         is_comparable = self._local.state.is_canonical or (self.is_replayed and self.is_changed)
         differing = differing_names(mine, entry.checksums) if is_comparable else []
         names = [name for name in differing if not name.startswith(STRICT)]
-        # A program that may be unchanged gets no alarm. It takes the state of a member, which is right in both cases.
+        # If a change of the program is only assumed, no difference is reported. The node takes the state of a member
+        # instead, which is right whether or not the program has changed.
         if names and not self._is_change_assumed:
             self._differs(
                 index, entry, pack({name: mine.get(name, 0) for name in names}), self._described(entry, names)
@@ -289,7 +292,9 @@ class Comparer:
 
 
 def _had_loss(entry: ChecksumEntry, ordinary: Iterable[str]) -> bool:
-    """Whether the state of the leader that wrote this entry allowed no checkpoints. An edit may have fixed that since.
+    """Whether the leader that wrote this entry had a value that a saved state would not restore.
+
+    Such a state allows no checkpoints. An edit of the program may have fixed that since.
 
     ordinary: names of ordinary checksums of this node. Release 0.3.0 shows a loss only by leaving them out.
     """

@@ -42,7 +42,9 @@ class ProvenanceKeeper:
     def is_changed(self, *, is_replay: bool) -> bool:
         if self._audit.is_unexplained:
             return False
-        if self._logged_by == "nobody":  # The program before this start is the best guess.
+        if self._logged_by == "nobody":
+            # The log does not say which program has executed the commands, so assume the one that ran before this
+            # start.
             return is_replay and (self._may_be_edited or self._comparer.is_changed)
         return self._logged_by == "another"
 

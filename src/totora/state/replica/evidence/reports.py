@@ -120,7 +120,7 @@ class Reports:
         progress = role.progress.get(peer) if isinstance(role, Leader) else None
         if progress is None or progress.phase != "snapshot":
             return False
-        # A node takes no new snapshot during a repair.
+        # The leader needs an existing snapshot that it may send, because it takes no new one during a repair.
         return not self._may_send() or progress.snapshot is None
 
     def forget(self) -> None:

@@ -61,7 +61,8 @@ class SkippedCheckpoint:
         if recorded is None:
             self._end(f"the last checkpoint cannot be read: {error}")
         elif self._context.saver.is_busy or not self._is_needed:
-            # The other job may be the copy that a repair returns to, so it is not cancelled.
+            # Wait instead of cancelling the saver's current job, which may be writing the copy to which a failed repair
+            # returns.
             self._try_again(recorded)
         else:
             self._context.saver.start(SaveJob(None, partial(self._context.guard, self._compare, recorded)))

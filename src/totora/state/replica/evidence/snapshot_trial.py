@@ -47,7 +47,8 @@ class SnapshotTrial:
             if not job.is_cancelled:
                 self._index, self._replay = index, job.checksums
 
-        # Do not cancel the other job, which may write the copy to which a failed repair returns.
+        # Starting a job would cancel the saver's current one, which may be writing the copy to which a failed repair
+        # returns.
         if self._saver.is_busy:
             self._is_reading = False
         else:
@@ -69,7 +70,9 @@ class SnapshotTrial:
         def compare(first: SaveJob) -> None:
             if not first.checksums or first.checksums == self._replay:
                 end(not first.checksums)
-            else:  # A snapshot with the time or a random number differs even from the next one.
+            else:
+                # Read the state a second time. If these two snapshots differ too, they contain something like the time
+                # or a random number, so different bytes do not prove different states.
                 read(lambda second: end(not second.checksums or second.checksums == first.checksums))
 
         def reached() -> None:

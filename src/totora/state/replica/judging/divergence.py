@@ -119,7 +119,7 @@ class Auditor:
 
     @property
     def awaits_members(self) -> bool:
-        """Whether the replay does not begin before other members run."""
+        """Whether this node waits for the other members to run before it replays old commands."""
         return False
 
     @property
@@ -175,7 +175,7 @@ class Auditor:
         """Whether calls or a repair wait for the auditor, so that `tick` should run more often."""
         return self.is_verifying or self.repair.is_pending
 
-    # -- what it knows
+    # -- what the node knows about its state
 
     @property
     def quarantine(self) -> str | None:
@@ -350,7 +350,8 @@ class Auditor:
             self.contradicted(view.index, why, is_fatal=judged == "edited")
 
     def _precedes_catalog(self, finding: Finding) -> bool:
-        """Whether a finding concerns an old comparison point of another program, before the state had a catalog.
+        """Whether a finding concerns a comparison by another program, from before the state recorded its types (its
+        catalog).
 
         A difference there proves nothing. This program may have other initial values, which are replaced when the
         leader copies its state for the first catalog.
@@ -365,9 +366,8 @@ class Auditor:
             self._compared_states(finding)
             if self._local.state.is_canonical:
                 view = replace(view, point_index=point_index)
-            elif (
-                self._local.is_in_memory
-            ):  # For data on disk without canonical checksums, nothing was compared.
+            elif self._local.is_in_memory:
+                # For data on disk without canonical checksums, nothing was compared.
                 view = replace(view, point_index=point_index, snapshot_checksum=self.comparer.last_checksum)
         if self._accepted_index < view.index <= self._context.raft.commit_index:
             self.reports.add_view(view if self.may("count") else replace(view, is_replayed=True))
@@ -437,7 +437,8 @@ class Auditor:
     @property
     def is_changed(self) -> bool:
         if isinstance(self.replay.stage, OnTrial):
-            return True  # Only a changed program has a trial, and its bytes may differ in each process.
+            # Only a changed program gets a `SnapshotTrial`, and the bytes of its snapshots may differ in each process.
+            return True
         return self._provenance.is_changed(is_replay=self.comparer.is_replayed or self.replay.has_mismatch)
 
     def ask_members(self, *, was_repaired: bool = False) -> None:
@@ -472,7 +473,8 @@ class Auditor:
         elif self.reports.views[verdict.index].is_replayed and not replay.has_mismatch:
             self.contradicted(verdict.index, difference, is_fatal=False)
         elif verdict.kind == "outvoted" and not (replay.has_mismatch and self._is_mismatch_expected):
-            if replay.is_unchecked:  # Calls are refused from now on, so they need not wait.
+            if replay.is_unchecked:
+                # Stop holding calls back for the check of the replay, because an outvoted node refuses them anyway.
                 replay.trust()
             majority.outvoted(verdict.index, difference)
 
@@ -487,9 +489,8 @@ class Auditor:
         if self.audit.copied_from is None or self._local.has_catalog:
             return 0
         views = [view for view in self.reports.views.values() if view.index > self._provenance.copied_index]
-        if (
-            self.comparer.compares_regularly
-        ):  # Without regular comparisons of the states, equal results must suffice.
+        # Without regular comparisons of the states, equal results must suffice.
+        if self.comparer.compares_regularly:
             views = [view for view in views if view.point_index]
         return max((view.index for view in views), default=0)
 

@@ -110,7 +110,8 @@ class MajorityJudge:
     @property
     def _remedy(self) -> str:
         context = self._context
-        if len(context.raft.configuration.members) == 1:  # This happens after a recovery, for example.
+        # A node can find itself the only member after a recovery, for example. Nobody can then supply a state.
+        if len(context.raft.configuration.members) == 1:
             return "move its *.checkpoint files and AUDIT elsewhere while it is stopped, because it is the only member"
         if not (self._local.is_in_memory or self._local.takes_snapshots):
             return "restart it without the data of its machine, which the log builds again"

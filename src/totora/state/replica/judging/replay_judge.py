@@ -111,7 +111,10 @@ class Contradicted(Mismatch):
 
 @dataclass(slots=True)
 class OnTrial(Contradicted):
-    """Only the bytes of a custom snapshot differ, so there is no alarm unless the trial shows another state."""
+    """The stage of a replay that differs only in the bytes of a custom machine's snapshot.
+
+    No difference is reported unless `trial` shows that the states differ too.
+    """
 
     trial: SnapshotTrial
 
@@ -226,7 +229,8 @@ class ReplayJudge:
         return may_be_new and self._comparer.is_foreign(entry)
 
     def note_writer(self, entry: ChecksumEntry) -> None:
-        # If the program has gone back, the checkpoint of the later one decides instead.
+        # After a return to an earlier program, its own old entries do not count. The replay is judged by the checkpoint
+        # of the later program instead.
         if not (self._comparer.is_foreign(entry) or self._start.has_gone_back):
             self._has_run_before = True
 
@@ -234,12 +238,13 @@ class ReplayJudge:
     def has_replayed_before(self) -> bool:
         """Whether this program has run on this log without the checkpoint of another member, so it is unchanged."""
         context = self._context
-        if not self._local.is_in_memory:  # Data on disk may have had the older commands before.
+        if not self._local.is_in_memory:
+            # Data on disk may already have included the older commands, so this program need not have executed them.
             return False
         may_have_taken = context.allows_checkpoints and bool(context.raft.link_peers)
         return self.wrote_last_checksums and not (may_have_taken or self._start.has_gone_back)
 
-    # -- unchecked
+    # -- replays that have not been compared yet
 
     def replaying(self) -> None:
         """Note that the applier begins a batch of commands that are older than this start.
@@ -296,7 +301,9 @@ class ReplayJudge:
         if raft.leader_id is None or (context.saver.is_busy and self._comparer.is_changed):
             check.deadline_ns = context.after_timeouts(1)
         if raft.leader_id is None or self._local.time.term < raft.current_term:
-            return  # The log may have more checksum entries.
+            # Keep waiting until an entry of the current term is applied, because more checksum entries may come before
+            # it.
+            return
         is_impossible = not raft.link_peers or raft.log.summary.rules < Rule.MARKS
         is_shared = isinstance(check, _EqualToReplay) and all(
             reports.view_of(peer, check.checksums_index) for peer in reports.peers
@@ -309,7 +316,7 @@ class ReplayJudge:
             self.trust()
             self._on_changed()
 
-    # -- contradicted
+    # -- replays that differ from the checksums in the log
 
     def review_mismatch(self) -> None:
         """End the wait for a member's state at its deadline: stop the node, or let it serve and report the mismatch."""
@@ -443,7 +450,6 @@ class ReplayJudge:
         if isinstance(stage := self.stage, OnTrial):
             self.awaits_trial = True
             stage.trial.conclude(partial(self._concluded_trial, stage, self._reports.disputed_index, copy))
-        elif (
-            isinstance(stage, Contradicted) and stage.is_remembered
-        ):  # A trial may have ended during the repair.
+        elif isinstance(stage, Contradicted) and stage.is_remembered:
+            # A trial may have ended during the repair.
             self._repair.replaced.keep(copy)

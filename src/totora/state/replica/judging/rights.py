@@ -35,13 +35,13 @@ _DENIED: Final[dict[str, tuple[Right, ...]]] = {
     "unchecked results": ("log",),
     # A replay is not compared yet with the checkpoint of a later program.
     "gone back": ("answer", "save"),
-    # Data on disk is unchecked, or calls wait for the original.
+    # The data on disk has not been compared yet, or calls wait for a member's original data.
     "held data": ("answer", "vouch", "supply"),
     # A replay had another outcome, and calls wait for the state of a member.
     "contradicted": ("answer", "lead", "count", "log", "vouch", "send", "supply", "save", "migrate"),
     # A replay had another outcome, but no member has supplied a state, so the node serves its own.
     "reported": ("count", "vouch"),
-    # A majority has another state. `decide` ends its vote.
+    # A majority has another state. `decide` stops counting this node in comparisons.
     "outvoted": ("lead", "log", "send", "supply", "migrate"),
     # The node is outvoted, and has recorded that on disk.
     "quarantined": ("admit",),

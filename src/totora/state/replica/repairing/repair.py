@@ -156,7 +156,10 @@ class _Continuing:
 
 @dataclass(slots=True)
 class _Verifying:
-    """The whole file is here, and is about to get its name. So the loss of the source no longer ends the repair."""
+    """The stage in which the downloaded checkpoint is verified, before it gets its final file name.
+
+    The file is complete, so losing the source no longer ends the repair.
+    """
 
     plan: _Plan
     download: Snapshot
@@ -183,7 +186,7 @@ class _Request:
 
 @dataclass(slots=True)
 class _Asking:
-    """The members are asked until `until_ns`, unless all answer before.
+    """The wait for the members' reports before a repair chooses its source. It ends at `until_ns` at the latest.
 
     has_compared: a comparison was requested.
     """
@@ -300,13 +303,14 @@ class Repair:
         if stage.download is not None:
             return stage.download, context.engine.snapshots.fetching
         report = self._reports.latest.get(stage.plan.source, StateReport())
-        # An offered file is fetched when the log of this node has reached it.
+        # Growth of the log counts as progress, because an offered checkpoint is fetched only once this node's log has
+        # reached its index.
         reached_index = min(
             context.raft.commit_index, context.raft.log.durable_index, index_of(report.checkpoint)
         )
         return report.saved_steps, reached_index, stage.plan.halt and report.applied_index
 
-    # -- when, and from whom
+    # -- choosing the time and the source of a repair
 
     def request(
         self, source: NodeId | None, claim: Claim, resolve: Callable[[RepairStatus | RaftError], None]
@@ -315,7 +319,8 @@ class Repair:
 
         Raises RepairFailed.
         """
-        # The repair of another member may have let this node begin the same one by itself.
+        # A request may join a running repair from the same source, because this node may have begun that repair by
+        # itself after another member was repaired.
         if self._request is not None or (self.is_running and source not in (None, self.source)):
             raise RepairFailed("another repair is in progress")
         if source is not None and source not in self._reports.peers:
@@ -365,7 +370,7 @@ class Repair:
             applied = (report.applied_index for report in self._reports.latest.values())
             self._judge.compare_after(max(claim.index, context.raft.commit_index, *applied))
         if claim.cause == "contradicted" and self._reports.is_awaited(claim.index):
-            # A slow member may yet show that this node is right.
+            # Wait longer for the missing reports, because a slow member may yet show that this node's state is right.
             asking.until_ns = max(asking.until_ns, min(until_ns, asking.began_ns + COMPARE_NS))
         is_complete = (
             choice.sources and not choice.lacks_comparison and self._reports.have_judged(claim.index)
@@ -437,7 +442,8 @@ class Repair:
 
     def _begin(self, source: NodeId, need: Need, halt: Halt | None = None) -> None:
         if self._checkpoints.quarantine is not None or self._checkpoints.is_disputed:
-            need = need._replace(is_routine=False)  # An operator has yet to judge this state.
+            # This repair is not routine, because it replaces a state that an operator has yet to judge.
+            need = need._replace(is_routine=False)
         former = () if need.was_served else self._checkpoints.former
         self._stage = stage = _Copying(_Plan(source, need, former, self._audit.copied_from, halt))
         self.replaced.make_room(partial(self._checked_room, stage), is_routine=need.is_routine)
@@ -480,7 +486,8 @@ class Repair:
             plan.position, plan.moved_ns = position, now
         limit_ns = STALL_NS * self._stall_factor
         if now >= plan.moved_ns + limit_ns:
-            # The source may need longer for one step, or run a release that reports no progress.
+            # Give the next attempt more time, because the source may need longer for one step, or run a release that
+            # reports no progress.
             self._stall_factor = min(2 * self._stall_factor, STALL_FACTOR_MAX)
             own_work: dict[type, str] = {
                 _Copying: "saving its own state",
@@ -607,9 +614,8 @@ class Repair:
             if not self._start_needs(plan, checkpoint, has_fallback=fallback is not None):
                 self._remove(checkpoint)
             if fallback is None or copies is None:
-                if (
-                    self._local.state.restore_failure is not None
-                ):  # The node has had no usable state before either.
+                if self._local.state.restore_failure is not None:
+                    # The node had no usable state before this repair either, so the failure need not stop it.
                     return str(error)
                 if plan.need.refusal is not None and isinstance(error, ConfigurationError):
                     raise plan.need.refusal from error
@@ -638,7 +644,8 @@ class Repair:
     def _returned(self, index: LogIndex, failure: str) -> None:
         self.restore_has_failed = True
         self._applier.restored(index)
-        self._checkpoints.save_again()  # The download has replaced any checkpoint with the same index.
+        # Save the state again, because the download has overwritten any checkpoint of this node with the same index.
+        self._checkpoints.save_again()
         self.give_up(f"this node cannot use the state of node {self.source}: {failure}")
 
     def _restored(self, plan: _Plan, checkpoint: Snapshot) -> None:

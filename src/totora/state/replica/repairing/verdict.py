@@ -209,7 +209,8 @@ def _source_of(id: NodeId, reports: _Reports) -> NodeId:
         provenance = reports[id].provenance if id in reports else None
         if provenance is not None and provenance.copied_from is not None:
             id = provenance.copied_from
-    return min(chain[chain.index(id) :])  # Two members may have copied each other.
+    # Members that have copied each other form a cycle. Its smallest ID then stands for all of them.
+    return min(chain[chain.index(id) :])
 
 
 def confirms_copy(id: NodeId, index: LogIndex, reports: _Reports, configuration: Configuration) -> bool:
@@ -217,7 +218,8 @@ def confirms_copy(id: NodeId, index: LogIndex, reports: _Reports, configuration:
     states, source = _States(reports, index), _source_of(id, reports)
     group = states.group(id)
     if source in reports and states.have_compared(id, source) and states.agree(id, source) is None:
-        return True  # Even equal states have different snapshots, so no comparison will show more.
+        # Accept the copy. Even equal states of this machine have different snapshots, so no comparison will show more.
+        return True
     has_other_holder = any(_source_of(peer, reports) != source for peer in group - states.replays)
     return has_other_holder or group >= {member.id for member in configuration.members}
 
@@ -258,7 +260,8 @@ class _States:
                 return True
             if not is_equal and mine.checksum != theirs.checksum:
                 return False
-        # A restart drops the views of a dispute, but not the dispute.
+        # If both members report a divergence, they count as different, because a restart keeps that flag but drops the
+        # results of the comparisons.
         return False if all(each.diverged for each in reports) else None
 
     def group(self, id: NodeId) -> set[NodeId]:
@@ -295,7 +298,7 @@ def may_continue(halted: Collection[NodeId], reports: _Reports, configuration: C
 
 
 def passed_halt(halted: Collection[NodeId], reports: _Reports) -> list[NodeId]:
-    """The members that have applied the record at which these have halted."""
+    """Return the members that have applied the record at which the `halted` members have stopped."""
     halt = halt_of(reports[min(halted)])
     return sorted(id for id, each in reports.items() if halt is not None and each.applied_index >= halt.index)
 

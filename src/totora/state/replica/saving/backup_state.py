@@ -48,7 +48,8 @@ def save_for_backup(
         resolve(LOG_ONLY)
     elif index is not None:
         checkpoints.request(index, taken, on_progress=on_progress)
-    elif local.halt_reason is not None:  # The node will not reach its commit index.
+    elif local.halt_reason is not None:
+        # A new checkpoint would wait for the commit index, which a halted node will not reach.
         use_last_checkpoint(context, checkpoints, resolve, local.halt_reason)
     else:
         checkpoints.request(context.raft.commit_index, taken, may_reuse=True, on_progress=on_progress)
@@ -76,9 +77,12 @@ def use_last_checkpoint(
 
 def _needs_checkpoint(context: Context, *, has_user_classes: bool) -> bool:
     local, summary = context.local, context.raft.log.summary
-    if not local.takes_snapshots or summary.rules < Rule.MARKS:  # Earlier releases cannot read such a backup.
+    # Releases before the feature level `Rule.MARKS` cannot read a backup that has a checkpoint.
+    if not local.takes_snapshots or summary.rules < Rule.MARKS:
         return False
-    if not local.is_in_memory:  # The log may give other data, for example with another SQLite.
+    # Data on disk is always included, because executing the log again may give other data, for example with another
+    # SQLite.
+    if not local.is_in_memory:
         return True
     # After an upgrade, the snapshot and the log may need code that a release with a `Baseline` deletes.
     is_upgraded = program_of(local.time.version) > 1

@@ -195,7 +195,7 @@ class Checkpoints:
         """The last entry that may have changed the state, if only by renewing a lease."""
         return max(self._progress.changed_index, self._progress.command_index)
 
-    # -- taking one
+    # -- taking a checkpoint
 
     def tick(self) -> None:
         """Take a checkpoint if one is due."""
@@ -272,7 +272,9 @@ class Checkpoints:
 
         def taken(job: SaveJob) -> None:
             if job.is_incomplete and not job.is_inexact and job.failure is None:
-                self.save_again()  # The label is written first, and has wrongly called the file complete.
+                # Save again, because the file's label was written before the state, and wrongly says that the file is
+                # complete.
+                self.save_again()
             elif not job.is_cancelled:
                 if job.failure is None:
                     self._saved_label = label

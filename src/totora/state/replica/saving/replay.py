@@ -33,7 +33,8 @@ async def replay(plan: Replay, local: LocalMachine, node: NodeContext, kind: typ
     # This wraps the same machine, but has its own time and kept results.
     temporary = type(local)(local.machine, local.codec, local.signature)
     replayed, is_same = None, False
-    with suppress(Exception):  # The checkpoint replaces whatever a failed attempt has left.
+    # An error of the replay is ignored, because the checkpoint then replaces whatever the replay has left.
+    with suppress(Exception):
         if plan.read_base is not None:
             await on_worker(ports.keeper, partial(temporary.state.restore_unchecked, plan.read_base()))
         local.state.begin_replay()
@@ -56,9 +57,8 @@ def _are_same(local: LocalMachine, replayed: Iterator[bytes], plan: Replay) -> b
     try:
         return local.state.are_same(replayed, saved)
     finally:
-        deque(
-            replayed, maxlen=0
-        )  # Exhaust the iterator, which would keep this state in memory during a restore.
+        # Exhaust the iterator, because it would otherwise keep the replayed state in memory during a restore.
+        deque(replayed, maxlen=0)
 
 
 async def _restore(
