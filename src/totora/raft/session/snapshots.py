@@ -85,7 +85,7 @@ class Download:
         if snapshot != self.snapshot:
             self.end()
         if peer != self.peer:
-            self._repeat_factor = 1
+            # `_repeat_factor` stays, because chunks of the former download may still fill this node's line.
             self._asked.clear()
         if not self._asked:
             self._silent_since_ns = now
