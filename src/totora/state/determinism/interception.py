@@ -152,7 +152,7 @@ _KINDS: Final = frozenset(map(id, (BuiltinFunctionType, FunctionType, MethodType
 def _source_of(value: Any) -> Source | None:
     """Return the `Source` if a value is a clock or a random function, or else None.
 
-    Like all code below, this avoids `isinstance`, which would make a lazy proxy load its target.
+    This avoids `isinstance`, which would make a lazy proxy load its target.
     """
     kind: type = type(value)
     if kind is _Watched:
