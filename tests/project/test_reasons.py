@@ -19,6 +19,7 @@ from support.ports import free_addresses
 from support.waiting import eventually, run
 from tests.cli.statuses import status as healthy
 from tests.deploy.desk import Desk
+from tests.machinery import probe
 from tests.project.reasons import script_finds
 from totora import Client, Node, PeerStatus, RaftError, Settings, TransferFailed
 from totora.cli.commands import backup, health, members, status, transfer
@@ -150,7 +151,7 @@ def test_lack_of_a_leader_is_said_once():
 
 def test_slow_call_that_has_ended_is_no_problem():
     with Cluster(1) as cluster:
-        cluster.host(cluster.start().leader()).running._started().delays.add_call("add", 10**9)
+        probe.runtime(cluster.host(cluster.start().leader()).running).delays.add_call("add", 10**9)
         (sentence,) = (found := statuses_in(cluster.world))[1].slow
         assert sentence in describe_calls(found)
         assert sentence not in diagnose(found)

@@ -6,6 +6,7 @@ from contextlib import contextmanager
 import msgspec
 import pytest
 
+from tests.machinery import probe
 from totora import ChangeFailed, Settings
 from totora.sim import Cluster
 
@@ -73,7 +74,7 @@ def drop_large_packets(cluster):
 
 
 def hang_disk(cluster):
-    cluster.start(3).host(3).running._started().ports.keeper.stall()
+    probe.runtime(cluster.start(3).host(3).running).ports.keeper.stall()
 
 
 def line(cluster):
