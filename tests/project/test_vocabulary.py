@@ -1,4 +1,4 @@
-"""Identifiers and file names use the standard terms of the field."""
+"""Identifiers, file names and texts for users use the standard terms of the field."""
 
 from __future__ import annotations
 
@@ -8,6 +8,8 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
+
+from support.source import SOURCE
 
 ROOT = Path(__file__).parents[2]
 
@@ -74,3 +76,66 @@ def test_identifiers_use_standard_terms() -> None:
 )
 def test_only_whole_words_are_refused(name: str, word: str | None) -> None:
     assert refused_word(name) == word
+
+
+SHORT_WORD = re.compile(r"\b(turns?|rules|pieces?)\b", re.IGNORECASE)
+"""The source's own words for the write lock, the feature level and a chunk, which users should not have to learn."""
+
+ALLOWED_PHRASES = (
+    # These have their ordinary meanings.
+    r"\bin turn\b",
+    r"\b[Tt]urn (?=[\w \"]*\b(into|off)\b)",
+    "Rules for Servers",
+    # These are fields of `--json`, and a key of the simulator's counts.
+    "rules, rules_in_force",
+    "^in pieces$",
+    # These errors can be the replicated outcome of a command.
+    "^send smaller pieces$",
+    "^what imports have sent in pieces$",
+)
+
+COMMENT_OR_STRING = re.compile(r"""#.*|"{3}(?s:.*?)"{3}|"(?:[^"\\\n]|\\.)*"|'(?:[^'\\\n]|\\.)*'""")
+
+
+def texts_for_users(source: str) -> Iterator[str]:
+    """Yield the strings of a module, but of its docstrings only those that are the help of a command."""
+    for match in COMMENT_OR_STRING.finditer(source):  # Parsing all files would take several seconds.
+        before = source[source.rfind("\n", 0, match.start()) + 1 : match.start()].strip()
+        is_docstring = match[0].startswith('"""') and before in ("", "r")
+        if not is_docstring and not match[0].startswith("#"):
+            yield re.sub(r"\{[^{}]*\}", "{}", match[0].strip("\"'"))
+    if "import click" in source:
+        for node in ast.parse(source).body:
+            if isinstance(node, ast.FunctionDef) and any(
+                re.match(r"\w+\.(command|group)\b", ast.unparse(each)) for each in node.decorator_list
+            ):
+                yield ast.get_docstring(node) or ""
+
+
+def texts_with_short_words(source: str) -> list[str]:
+    # A string without a space is taken for a name, such as that of a field.
+    texts = [text for text in texts_for_users(source) if " " in text and SHORT_WORD.search(text)]
+    return [text for text in texts if SHORT_WORD.search(re.sub("|".join(ALLOWED_PHRASES), "", text))]
+
+
+def test_texts_for_users_use_standard_terms() -> None:
+    found = [
+        f"{path.relative_to(SOURCE)}: {text}"
+        for path in SOURCE.rglob("*.py")
+        for text in texts_with_short_words(path.read_text("utf-8"))
+    ]
+    assert not found, "\n".join(["say write lock, feature level or chunk:", *found])
+
+
+@pytest.mark.parametrize(
+    ("source", "is_refused"),
+    [
+        ('print(f"{version}rules {level}")', True),
+        ('HELP = """Wait\nfor the turn."""', True),
+        ('import click\n@click.command()\ndef send():\n    """Send a piece."""', True),
+        ('import click\ndef send():\n    """Send a piece."""', False),
+        ('print(f"feature level {rules}", fields["rules"])  # "the rules"', False),
+    ],
+)
+def test_only_texts_for_users_are_refused(source: str, is_refused: bool) -> None:
+    assert bool(texts_with_short_words(source)) == is_refused

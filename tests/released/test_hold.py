@@ -75,7 +75,7 @@ def test_held_release_goes_back(package, tmp_path):
         with pytest.raises(AssertionError, match=r"Forum\.tag to version 2 raised KeyError"):
             site.operate("finalize")
         status = site.operate("status")
-        assert "version 1 and rules 5 are in force" in status
+        assert "version 1 and feature level 5 are in force" in status
         assert "no record of its types" in status, "going back works, but the status cannot prove it"
         assert "version 1 stays in force, because the migration Forum.tag" in status
         assert site.nodes[1].ask("snapshot") == "True"
@@ -245,6 +245,8 @@ def test_members_of_an_earlier_release_confirm_a_comparison(package, tmp_path):
         site.start("second", 2, is_old=True)
         assert site.nodes[1].ask("lead") == "1"
         site.start("second", 3, is_old=True)
-        eventually_in_thread("version 2 is in force", lambda: "version 2 and rules" in site.operate("status"))
+        eventually_in_thread(
+            "version 2 is in force", lambda: "version 2 and feature level" in site.operate("status")
+        )
         assert "migrated" in site.state()
         assert site.operate("acknowledge", "--id", "2").strip() == "node 2 has nothing to acknowledge"

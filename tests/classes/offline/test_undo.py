@@ -411,7 +411,7 @@ def test_earlier_rules_note_no_keys_and_the_plan_says_so(monkeypatch):
         bad = put(started(site), a=2)
         good = put(site, a=2)
         said = site.run("undo", bad).stdout
-        assert f"up to entry {good}, the log has the rules of an earlier totora" in said
+        assert f"up to entry {good}, the log has the feature level of an earlier totora" in said
         assert "0 conflicts" in said
 
 
@@ -984,5 +984,5 @@ def test_dry_run_of_a_large_record_appends_nothing(execute_on):
         site.write({2: "b"})
         before = site.index()
         said = site.run("import", saved(Path("large.jsonl"), [LARGE]), "--dry-run").stderr
-        assert ("not checked whether it can be sent in pieces" in said) == (execute_on == "all")
+        assert ("not checked whether it can be sent in chunks" in said) == (execute_on == "all")
         assert site.index() == before

@@ -367,7 +367,7 @@ def test_values_of_release_0_4_0_are_known_unless_they_run_code(values, is_promi
 
 def test_earlier_rules_refuse_no_marked_addition():
     former, new = catalog_of(OLD, is_recorded=True), VALUES["an enum member with `added=`"]
-    assert "rules 6 do not refuse it" in obstacle_after(former, new, 1, 6)
+    assert "feature level 6 does not refuse it" in obstacle_after(former, new, 1, 6)
     assert obstacle_after(former, new, 1, 7) is None
 
 

@@ -520,7 +520,7 @@ def test_status_shows_versions_and_whether_going_back_is_possible():
         await site.roll(BROKEN, 1, 2, hold=True)
         numbers, text = shown()
         assert numbers == ["2", "2", "1"]
-        assert "version 1 and rules" in text
+        assert "version 1 and feature level" in text
         assert "going back to version 1 is possible until `totora finalize`" in text
         await site.roll(BROKEN, 3, hold=True)
         with pytest.raises(ConfigurationError, match=FAILURE):

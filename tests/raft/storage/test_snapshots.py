@@ -284,9 +284,9 @@ def test_chunks_must_be_in_order() -> None:
     incoming.write(0, DATA[:70])
     incoming.write(70, b"")
     assert incoming.size_bytes_received == 70
-    with pytest.raises(ProtocolError, match="a piece at 71, and 70 bytes are here"):
+    with pytest.raises(ProtocolError, match="a chunk at 71, and 70 bytes are here"):
         incoming.write(71, b"x")
-    with pytest.raises(ProtocolError, match="a piece at -1"):
+    with pytest.raises(ProtocolError, match="a chunk at -1"):
         incoming.write(-1, b"x")
     with pytest.raises(ProtocolError, match=f"bytes of a file of {len(DATA)}"):
         incoming.write(70, DATA[70:] + b"x")

@@ -140,7 +140,7 @@ def test_lost_turn_names_the_remedy_also_if_its_repetition_is_locked_out():
     async def _(world, client, leader, follower):
         paused = await appending(follower.machine, 1, timeout_s=0.5)
         await appending(leader.machine, 2, timeout_s=5)
-        with pytest.raises(sqlite3.OperationalError, match=r"^database is locked.*`timeout`.*another turn"):
+        with pytest.raises(sqlite3.OperationalError, match=r"^database is locked.*`timeout`.*not regained"):
             await paused.commit()
 
 

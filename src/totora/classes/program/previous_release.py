@@ -277,7 +277,7 @@ class PreviousRelease:
             types = self._types[name]
             what = "a value that a later version has added"
             if types.is_transactional and rules < Rule.MARKED_VALUES:
-                yield f"{name}.{stored} can get {what}, because rules {rules} do not refuse it"
+                yield f"{name}.{stored} can get {what}, because feature level {rules} does not refuse it"
             if _is_addition(schema, types.initial.get(stored), version):
                 yield f"{name}.{stored} begins with {what}"
             if types.is_transactional:

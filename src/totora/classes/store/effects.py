@@ -203,7 +203,7 @@ class EffectsReader:
             if is_first:
                 self._pieces = bytearray()
             if self._pieces is None:
-                raise ValueError("the first piece of these effects is missing")
+                raise ValueError("the first chunk of these effects is missing")
             self._pieces += data
             data = self._pieces
         if is_last and piece[0] & OF_RANGES:  # Row ranges belong to no call, so nothing is awaited.

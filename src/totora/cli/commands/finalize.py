@@ -33,6 +33,6 @@ def finalize(options: ClusterOptions, force: bool) -> None:
             print(to_json(msgspec.to_builtins(done)))
         else:
             version = f"version {done.version_in_force} and " if done.version else ""
-            print(f"{version}rules {done.rules_in_force} are in force")
+            print(f"{version}feature level {done.rules_in_force} {'are' if version else 'is'} in force")
 
     ask(options, finalizing)

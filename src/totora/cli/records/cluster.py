@@ -396,7 +396,7 @@ async def _in_pieces(
                 break
             if end >= len(data):
                 return conflicts
-    raise InvalidRequest("the leader has lost the pieces of a large record several times: try again")
+    raise InvalidRequest("the leader has lost the chunks of a large record several times: try again")
 
 
 def _positions(sources: Sequence[Source]) -> dict[tuple[str, str], int]:

@@ -138,7 +138,7 @@ class Import:
             refusal := await self._cluster.why_no_pieces(is_dry_run=self._choices.is_dry_run)
         ):
             raise Failed(
-                f"{self._too_large}; it cannot be sent in pieces ({refusal}): remove it, or use totora restore"
+                f"{self._too_large}; it cannot be sent in chunks ({refusal}): remove it, or use totora restore"
             )
 
     def notes(self) -> Iterator[str]:
@@ -147,7 +147,7 @@ class Import:
             yield from self.past.notes()
         yield from (f"warning: {each}" for each in self._unique.warnings())
         if self._too_large is not None and self._choices.is_dry_run and not self._cluster.has_catalog:
-            yield f"warning: {self._too_large}; it was not checked whether it can be sent in pieces: {PIECES_NEED}"
+            yield f"warning: {self._too_large}; it was not checked whether it can be sent in chunks: {PIECES_NEED}"
 
     async def _note_point(self, line: Line) -> None:
         until = self._choices.until

@@ -158,7 +158,7 @@ class LaterChanges:
         """The warnings to print before the selected entries are undone."""
         if self.unnoted_until:
             yield (
-                f"up to entry {self.unnoted_until:,}, the log has the rules of an earlier totora: if a command there has "
+                f"up to entry {self.unnoted_until:,}, the log has the feature level of an earlier totora: if a command there has "
                 "assigned the value that a record or a field had, or deleted a missing one, that conflict cannot be seen"
             )
         if version := self.undone_version:

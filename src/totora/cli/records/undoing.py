@@ -200,7 +200,7 @@ class Undo:
         if write is not None and (why := await self._cluster.why_no_pieces(is_dry_run=is_dry_run)):
             raise Failed(
                 f"{self._label(write)} cannot return: its former and its present value need {_size_of([write]):,} bytes, "
-                f"an entry has room for {self._room_bytes:,}, and they cannot be sent in pieces ({why}): assign or delete it "
+                f"an entry has room for {self._room_bytes:,}, and they cannot be sent in chunks ({why}): assign or delete it "
                 "yourself, and then undo the rest with --conflicts keep"
             )
 

@@ -276,7 +276,8 @@ def describe_release(found: Statuses) -> list[str]:
     if not (is_held or any(each.version > 1 for each in upgrades)):
         return []
     version, rules = upgrades[-1].version_in_force, upgrades[-1].rules_in_force
-    in_force = f"{f'version {version} and ' if version else ''}rules {rules} are in force"
+    level = f"feature level {rules}"
+    in_force = f"version {version} and {level} are in force" if version else f"{level} is in force"
     targets = [f"version {version}"] if any(each.version > version for each in upgrades) else []
     targets += ["the previous totora"] if any(each.rules > rules for each in upgrades) else []
     for each in upgrades:

@@ -177,7 +177,7 @@ class Loan:
                 turn.request_id, time_ns, request.payload, *request.level, request.timeout_ns, has_query=True
             )
         else:
-            assert turn.position is not None, "a command claims only a turn in an open session"
+            assert turn.position is not None, "a command claims a connection only in an open session"
             message = turn.position.call(turn.request_id, request.payload, request.timeout_ns)
         (data,) = frame(_ENCODE(message))
         try:

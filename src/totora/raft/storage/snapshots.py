@@ -229,7 +229,7 @@ class Incoming(_Unfinished):
         Raises ProtocolError, and writes nothing, if there is a gap before the chunk or it extends beyond the file.
         """
         if not 0 <= offset <= self._end:
-            raise ProtocolError("snapshot", f"a piece at {offset:,}, and {self._end:,} bytes are here")
+            raise ProtocolError("snapshot", f"a chunk at {offset:,}, and {self._end:,} bytes are here")
         if offset + len(data) > self.snapshot.size_bytes:
             raise ProtocolError(
                 "snapshot", f"{offset + len(data):,} bytes of a file of {self.snapshot.size_bytes:,}"

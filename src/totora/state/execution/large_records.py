@@ -17,7 +17,7 @@ from .pieces import OF_RECORD, is_first_piece
 RECORD_BYTES_MAX: Final = 128 << 20
 """The maximum size of the steps of a transaction. Each node holds them in memory until their entry is committed."""
 
-INCOMPLETE: Final = "the pieces with its statements are incomplete"
+INCOMPLETE: Final = "the chunks with its statements are incomplete"
 
 _LENGTH: Final = struct.Struct("<I")
 _ENCODE: Final = msgspec.msgpack.Encoder().encode
