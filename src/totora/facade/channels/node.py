@@ -37,7 +37,7 @@ from ...raft.session.channel import REQUESTS_MAX, Channel, Ticket
 from ...raft.session.requests import AppendRequest, ClientRequest, Err, IndexRange, Ok, Response
 from ...raft.system.log_messages import log_event
 from ...raft.system.loops import new_event_loop
-from ...types import Address, Entry, NodeId, NodeStatus
+from ...types import Address, Entry, NodeId, NodeStatus, format_address
 from ..node import Node
 
 T = TypeVar("T")
@@ -78,6 +78,7 @@ class _Pair(Generic[T]):
         self.appends: Final = node._appends
         self.serving: Final = node._serving
         self._id: Final = node._id
+        self._log_fields: Final = {"node": node._id, "node_address": format_address(node._nodes[node._id])}
         self._has_receiver = True
         self._is_channel_final = False
         self.lock = threading.Lock()
@@ -168,7 +169,9 @@ class _Pair(Generic[T]):
         if errors := [each.error for each in unread if isinstance(each, Err)]:
             cause = f"{type(errors[0]).__name__}: {errors[0]}"
             log_event(
-                logging.ERROR, "error_not_received", {"node": self._id, "count": len(errors), "cause": cause}
+                logging.ERROR,
+                "error_not_received",
+                {**self._log_fields, "count": len(errors), "cause": cause},
             )
 
     def call_soon(self, callback: Callable[[], None]) -> None:
