@@ -8,7 +8,7 @@ import pytest
 from sqlalchemy.util import await_only, greenlet_spawn
 
 from tests.machinery.levels import by_level
-from tests.sqlite.connections.play import appending, play
+from tests.sqlite.connections.play import append, appending, play
 from totora.sim.workloads.sqlite_overload import ENDLESS
 from totora.sqlite.connections.client.errors import statements_before
 from totora.sqlite.connections.client.scripts import answers_to
@@ -68,6 +68,32 @@ def test_inner_block_that_does_not_get_the_write_lock_fails_alone():
         db.execute(INSERT)
         db.commit()
         assert db.execute("SELECT * FROM parents").fetchall() == [(1,)]
+
+
+@pytest.mark.parametrize("pause_s", [0.4, 1.5])
+def test_short_pauses_between_savepoints_do_not_add_up_to_a_long_one(pause_s):
+    @with_connection
+    def _(db, leader, follower):
+        db.execute("BEGIN IMMEDIATE")
+        db.execute("SELECT count(*) FROM lines")
+        other = leader.world.task(append(leader.machine, 5, 5))
+        for _ in range(round(3 / pause_s)):
+            db.execute("SAVEPOINT a")
+            await_only(leader.world.sleep(pause_s))
+            db.execute("RELEASE a")
+        db.execute(INSERT)
+        db.commit()
+        await_only(other)
+        assert db.execute("SELECT * FROM parents").fetchall() == [(1,)]
+
+
+def test_query_only_allows_savepoints():
+    @with_connection
+    def _(db, *_):
+        for each in "PRAGMA query_only = 1", "BEGIN", "SAVEPOINT a", "SELECT 1", "ROLLBACK TO a", "RELEASE a":
+            db.execute(each)
+        with pytest.raises(sqlite3.OperationalError, match="readonly"):
+            db.execute(INSERT)
 
 
 def test_position_of_an_error_in_a_script_does_not_count_savepoints_twice():
