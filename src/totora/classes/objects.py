@@ -243,7 +243,7 @@ class Objects:
         return agree(self.group, change)
 
     def end_agreement(self) -> Steps[None]:
-        """Stop using the catalog and the types that the log has recorded (`views.end_catalog`)."""
+        """Stop using the list of objects and types that the log has recorded (`views.end_catalog`)."""
         return end_catalog(self.program)
 
     # -- snapshots
@@ -277,17 +277,17 @@ class Objects:
         return Capture(self.in_use(), PlainValues).verify_all().checksums
 
     def in_use(self) -> dict[str, Replicated]:
-        """The listed objects, and the timers and keys once they have a state."""
+        """Return the objects of `objects=[...]`, and those built-in ones, such as the timers, that have a state."""
         return {name: each for name, each in self.objects.items() if name in self.listed or is_used(each)}
 
     def assume(self, catalog: Catalog) -> None:
-        """Use the catalog of the data directory for snapshots of earlier releases, which have none."""
+        """Use the data directory's schemas to read the snapshots of earlier releases, which contain none."""
         self.saving.assumed = catalog
 
     def may_refuse(self, parts: Iterator[bytes], assumed: Catalog | None) -> bool:
         """Whether `restore` may refuse a snapshot. This changes nothing.
 
-        assumed: the catalog of the data directory, for a snapshot that has none.
+        assumed: the schemas that the data directory has recorded, for a snapshot that has none.
         """
         return may_refuse(parts, self.program.catalog(), assumed or Catalog())
 

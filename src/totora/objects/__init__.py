@@ -15,6 +15,9 @@
 - `queues`: a replicated job queue.
 - `requests`: methods and iterators of objects such as `Dict` and `Queue`, for both asyncio tasks and threads.
 - `values`: conversion of the values of dictionaries, sets and queues.
+
+A *lease* is the right to a lock or job, which expires unless its process renews it. Its *handle* is the object that the
+program gets for it, and its *owner* is the thread or task that took it.
 """
 
 from ..classes.ready_made.locks import Holder

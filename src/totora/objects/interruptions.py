@@ -32,7 +32,7 @@ A_co = TypeVar("A_co", bound=Awaitable[Any], covariant=True)
 
 
 class Interruptible(Protocol):
-    """The handle of a lease."""
+    """The object through which a program holds a lease, such as a `Held` or a `Task`."""
 
     def _interrupted(self, error: BaseException, *, may_repeat: bool = False) -> None:
         """Give the lease back after an exception. Any thread may call this.
@@ -124,7 +124,7 @@ class Handover:
         return outcome
 
     def give_back(self) -> None:
-        """Give back the lease if the call has already produced a handle.
+        """Give back the lease if the call has already acquired it.
 
         A call that has no outcome yet needs nothing here, because the portal to the event loop cancels it.
         """

@@ -47,7 +47,7 @@ from .values import Values
 V = TypeVar("V")
 
 CONFIRM_NS: Final = 1_000_000_000
-"""The time between two confirmations if nothing changes, and between two attempts during an outage."""
+"""How often an idle mirror confirms that it is up to date, and how often it retries during an outage."""
 
 WAIT_S: Final = 30.0
 """The timeout of the query that waits for a change."""

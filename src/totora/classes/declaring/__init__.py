@@ -26,4 +26,7 @@
 - `transaction_calls`: runs commands and queries in a transaction, and checks their results.
 - `transactional`: `Transactional`, the base class whose commands take effect completely or not at all.
 - `waiting`: waking by key: a query names what it waits for, and is repeated only after that has changed.
+
+A *plain* class derives from `Replicated` but not from `Transactional`, so every node executes its commands. A *chain*
+is a sequence of timers, each set by the one before. An object's *group* is what all objects of its state machine share.
 """

@@ -1,6 +1,7 @@
 """Wrappers that check, copy or translate the result of a method, for plain and transactional classes.
 
-Replicas compare the results of the commands that every node executes. So the wrappers depend on the rules of the entry.
+Replicas compare the results of the commands that every node executes. So the wrappers depend on the feature level of
+the log entry.
 """
 
 from __future__ import annotations
@@ -74,7 +75,7 @@ def copying_result(
 
 
 def _returning_models(function: Callable[..., Any]) -> Callable[..., Any]:
-    """Wrap a command that returns pydantic models, so that replicas do not compare its result under earlier rules.
+    """Wrap a command that returns pydantic models, so that its result is not compared at earlier feature levels.
 
     Releases before `Rule.MODEL_RESULTS` get an error in place of such a result, which would look like a divergence.
     """

@@ -91,7 +91,7 @@ class CallType:
         return function
 
     def _checked(self, unchecked: Callable[..., Any], tag: str, *, is_of_user: bool) -> Callable[..., Any]:
-        """Add the wrappers for the result, from the innermost one on, and then the transaction.
+        """Wrap a method in the checks and conversions of its result, and then in its transaction.
 
         This also sets `types`.
         """

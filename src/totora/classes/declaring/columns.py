@@ -21,8 +21,8 @@ class Column(StandIn):
     """The descriptor that reads and writes the row of an attribute that is not a table.
 
     It takes the place of the initial value in the class, and still returns that value when it is read on the class. The
-    object's `__dict__` has the attribute only before its row exists, or if a command has put it there under earlier
-    rules.
+    object's `__dict__` has the attribute only before its row exists, or if a command has put it there at an earlier
+    feature level.
     """
 
     def __init__(self, kind: type, name: str) -> None:

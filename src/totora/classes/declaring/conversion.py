@@ -25,7 +25,7 @@ _POSITIONS: Final = count()
 
 
 def is_before_conversion(replica: Replicated) -> bool:
-    """Whether the version in force precedes the one in `converted=`."""
+    """Whether the cluster's program version is still below the one in the `converted=` of the object's class."""
     return replica.__totora__.version < replica.__totora_converted__
 
 
@@ -43,7 +43,7 @@ def follow_conversion(replica: Replicated, version: int) -> None:
 
 
 def is_converting(store: Store) -> bool:
-    """Whether a table acts as a dictionary."""
+    """Whether a table still acts as a dictionary, because its class is being converted from a plain one."""
     return store.new_draft is _OrderedDraft
 
 
@@ -84,7 +84,7 @@ class _OrderedRows(Rows):
 
 
 class _OrderedDraft(Draft):
-    """The draft of a table that still acts as a dictionary.
+    """One transaction's view of a table that still acts as a dictionary, while its plain class is being converted.
 
     Loops run over a real dictionary of the keys, so that they have its order and its errors. Copying that dictionary
     for each command would cost too much. So the draft changes it at once, and `drop` undoes the changes.

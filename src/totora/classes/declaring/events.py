@@ -1,10 +1,11 @@
 """The events of users' objects on a node. `totora.Events` is the interface (docs/design/timers.md).
 
-With a catalog in the log, the database keeps the latest events, and their object shares that `Stream`. Otherwise they
-are an ordinary attribute, and how many a replica keeps depends on its program, so only the answer to a listener may
-depend on that.
+Once the log has recorded the program's objects and types (its `Catalog`), the database keeps the latest events, and
+their object shares that `Stream`. Otherwise they are an ordinary attribute, and how many a replica keeps depends on its
+program, so only the answer to a listener may depend on that.
 
-While commands run once, the events are `EncodedEvents`, so that only a reader runs the code of their classes.
+While only the leader executes commands, the events are `EncodedEvents`, so that only a reader runs the code of their
+classes.
 
 The length of a history of events may change with a release. So commands can read only the latest position, and only
 replicas that keep equally many events compare them.
@@ -108,7 +109,7 @@ class EventLog(Declaration):
         yield suffix, (events[skipped:], History())
 
     def compared_from(self, count: int) -> tuple[int, str]:
-        """The index of the first compared event among this many, and the suffix of their checksums."""
+        """Return the index of the first of `count` events that replicas compare, and a suffix for checksum names."""
         return max(0, count - self.limit), f"[-{min(count, self.limit)}:]"
 
     def shown(self, value: Any) -> Any:
@@ -168,14 +169,14 @@ class EventLog(Declaration):
             self._forget_equal(replica)
 
     def restore_encoded(self, replica: Replicated, value: msgspec.Raw) -> None:
-        """Take the value of the attribute in a snapshot, without decoding an event. Raises ValueError."""
+        """Restore the object's events from their value in a snapshot, without decoding them. Raises ValueError."""
         self._store_encoded(replica, *_DECODE_STORED(value))
 
     def _store_encoded(self, replica: Replicated, events: list[msgspec.Raw], history: History) -> None:
         self.share(replica, Stream(list(map(bytes, events)), history))
 
     def share(self, replica: Replicated, stream: Stream) -> EncodedEvents:
-        """Let the object read these events, including those that are added to the stream later."""
+        """Let the object read its events from this stream of the database, including those that are added later."""
 
         def decode(event: bytes) -> Any:
             try:
@@ -273,7 +274,8 @@ class EventLog(Declaration):
                     f"position {after:,} of {replica.__totora__.name}.{self.name} is not in the backup from which this "
                     "cluster was restored: read the current state and its position, and continue from there",
                 )
-            if after == first - 1:  # A listener continues from here after the error above.
+            # A listener that has read the current position after a restore from a backup continues from here.
+            if after == first - 1:
                 after = before
         if after == history.last:
             raise not_yet(replica, "there is no new event", key=self)

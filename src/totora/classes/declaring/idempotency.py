@@ -143,7 +143,8 @@ class Keys(Replicated):
         if results.raised or not used.result_id:
             self._add_outcome(used.key, self._with_type(results, used.command))
             return KeptOutcome(results)
-        if used.result_id not in self.result_types:  # A restore forgets the types that no outcome has.
+        # A restore drops the result types that no stored outcome uses, so this type may have to be added again.
+        if used.result_id not in self.result_types:
             for schema in (used.result_type, group_of(self).stored.result_type(used.command)):
                 self.result_types[id_of_type(schema)] = schema
         self._add_outcome(used.key, used.result_id + msgspec.msgpack.encode(results))

@@ -69,7 +69,7 @@ class Baseline:
 
 
 def replicas_of(objects: Iterable[Listed]) -> list[Replicated]:
-    """The replicated objects of a list, ready for a new owner. Raises ConfigurationError."""
+    """Return the replicated objects of a list, ready for a new node or client. Raises ConfigurationError."""
     replicas = list(_flat(objects))
     for replica in replicas:
         _enter(replica)

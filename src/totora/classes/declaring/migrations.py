@@ -120,7 +120,7 @@ def migrations_of(kind: type, since: int = 1) -> dict[str, int]:
 
 
 def named_migrations(owner: str, kind: type, since: int, removed: int) -> tuple[Migration, ...]:
-    """List the migrations of an object for its catalog.
+    """List the migrations of an object for the `Catalog`, the stored description of the program.
 
     Raises ConfigurationError if two have the same number and first name, because the catalog could not tell them apart.
     """

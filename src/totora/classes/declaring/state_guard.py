@@ -24,7 +24,10 @@ _ADVICE: Final = {
 }
 
 _guarded: Final = WeakKeyDictionary[type, int]()
-"""The number of guarded objects of each class. A node that the simulator kills never removes its guards."""
+"""For each class, the number of its objects whose use of the state is reported (`guard`).
+
+A node that the simulator kills never removes its guards.
+"""
 
 
 def guard(replica: Replicated, report: Callable[[str], None]) -> None:

@@ -213,7 +213,7 @@ class StoredCalls:
 
 @lru_cache(maxsize=256)
 def _is_in_force(since: int, version: int, rules: int) -> bool:
-    """Whether a command that needs the version `since` is available at this version and these rules.
+    """Whether a command that needs the version `since` is available at this version and feature level.
 
     The answer is cached, because each timer and each call with an idempotency key needs it.
     """

@@ -1,4 +1,4 @@
-"""`TimerTypes`: the schema that wrote the call of each timer, where commands run once (docs/design/schemas.md).
+"""`TimerTypes`: the schema with which the leader encoded the call of each timer (docs/design/schemas.md).
 
 IDs rise, so one record covers all timers that a release sets for a command.
 
@@ -71,7 +71,7 @@ class TimerTypes(Replicated):
             self.add(TimerTyped(id, name, schema))
 
     def discard(self, name: str, version: int) -> None:
-        """Let the pending timers run without a withdrawn parameter, such as "Ledger.pay.tip"."""
+        """Let the pending timers run without a parameter that `version` has removed, such as "Ledger.pay.tip"."""
         command, _, parameter = name.rpartition(".")
 
         @cache
@@ -123,9 +123,9 @@ class TimerTypes(Replicated):
         return _match(name, written, reader, database.in_force(catalog.version) if catalog else ALL_VERSIONS)
 
     def is_unchanged(self, id: int, command: str, reader: Interface) -> bool:
-        """Whether a release has the type that wrote a timer.
+        """Whether the release `reader` has the same argument types as the release that set this timer.
 
-        It then understands the call, whatever its arguments are.
+        If so, it understands the timer's call, whatever the arguments are.
         """
         try:
             return self._match(command, self.written(id, command), reader).arguments is None

@@ -57,7 +57,7 @@ FORMER_SLOWEST_PERCENT: Final = 99
 COUNTERS: Final = ("last", "now_ns", "age_ns")
 
 OWN_IDS: Final = 1 << 62
-"""The first ID for the timers that totora's own objects set in their commands, once the log requires rules 7.
+"""The first ID for the timers that totora's own objects set in their commands, once the log requires feature level 7.
 
 They need their own range: every node executes those commands, so the leader does not know their timers yet when it
 gives IDs to the timers of later commands.
@@ -112,7 +112,7 @@ class Timers(Replicated):
         return cast(Schedules, group_of(self).objects[SCHEDULES])
 
     def time_at(self, utc_ns: int, age_ns: int, rules: int) -> int:
-        """The time for a batch with this clock reading, this age and these rules."""
+        """Compute the time that commands see, from a batch's clock reading, log age and feature level."""
         latest = staged(self, COUNTERS)
         if not latest.now_ns:
             return utc_ns
@@ -271,7 +271,7 @@ class Timers(Replicated):
         return len(found)
 
     def all_after(self, due_ns: int, id: int) -> Iterator[tuple[int, int]]:
-        """The times and the IDs of the timers that follow this one, including those that are set aside."""
+        """The times and the IDs of the timers after the given one, including those that this process hides."""
         return self._deadlines.all_after(due_ns, id)
 
     def set_aside(self, id: int) -> None:
@@ -305,7 +305,10 @@ class Timers(Replicated):
         return self._deadlines.earliest()
 
     def earliest_of_finite(self) -> int | None:
-        """The time of the next timer that belongs to no endless chain (`LateChains`). Replicas may differ in this."""
+        """The time of the next timer, ignoring timers that keep setting their successor in the past (`LateChains`).
+
+        The result may differ between replicas.
+        """
         return next(
             (due_ns for due_ns, id in self._deadlines.in_order() if not self._chains.is_endless(id)), None
         )
@@ -353,7 +356,10 @@ class Timers(Replicated):
             self.end_firing()
 
     def begin_firing(self, id: int) -> bytes:
-        """Remove a timer, and return its call. The timers that are set until `end_firing` continue its chain."""
+        """Remove a timer that is about to run, and return its call.
+
+        `LateChains` counts the timers that are set until `end_firing` as successors of this timer.
+        """
         if id not in self.calls:
             raise KeyError(id)
         self._chains.firing = self._chains.pop(id)

@@ -53,7 +53,10 @@ def in_transaction(function: Callable[..., Any], method: object, *, writes: bool
         return transaction.run(function, values)
 
     def run_query(*values: Any) -> Any:
-        """Run a query. It is not an entry of the log, so the latest rules apply, and it has nothing to commit."""
+        """Run a query.
+
+        It is not an entry of the log, so the latest feature level applies, and it has nothing to commit.
+        """
         transaction = Transaction(values[0].__totora__, APPLIED, False)
         try:
             result = transaction.execute(function, values)

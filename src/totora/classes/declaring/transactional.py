@@ -1,10 +1,10 @@
 """`Transactional`: replicated objects whose commands take effect completely or not at all
 (docs/design/transactions.md).
 
-The hook `skip_numbers`, which avoids IDs that were issued after a backup, is a transaction. With a catalog in the log,
-the leader runs it before the first command. If its release lacks a stored attribute, the first leader that has it runs
-the hook again, and the other attributes keep their values. Without a catalog, every node runs it, so it must be
-deterministic.
+The hook `skip_numbers`, which avoids IDs that were issued after a backup, is a transaction. Once the log has recorded
+the program's objects and types (its `Catalog`), the leader runs it before the first command. If its release lacks a
+stored attribute, the first leader that has it runs the hook again, and the other attributes keep their values. Without
+a catalog, every node runs it, so it must be deterministic.
 
 The options of `using` are passed as arguments. A context variable would also reach the tasks that a call starts, and
 could make their reads stale.
@@ -241,7 +241,7 @@ class Transactional(Replicated):
 
 
 def _drop_drafts(replica: Transactional) -> None:
-    """Discard the current transaction's drafts of an object, before `forget` replaces its rows.
+    """Discard the current transaction's uncommitted reads and writes of an object, before `forget` replaces its rows.
 
     Raises ConfigurationError within a command, because the reset could not be undone.
     """

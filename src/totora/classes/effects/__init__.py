@@ -18,6 +18,10 @@
 - `timer_pauses`: timers that keep hitting the time limit run less and less often, because each run blocks all commands.
 - `unchanged_keys`: notes the keys that a command has assigned, deleted or fetched without a change.
 
+The *catalog* is the log's list of the program's objects, commands and types. An *agreed* type is the one that the log
+records for an attribute. A field is *lacked* if it is stored, but the leader's or the caller's release does not declare
+it.
+
 A *hidden field* is a stored field that the leader's release lacks, or whose removal is not in force yet. A leader's
 state is *uncertain* if it has an interrupted call, or an import that the nodes may still refuse. Later proposals then
 need a new one.

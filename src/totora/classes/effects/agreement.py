@@ -1,6 +1,7 @@
 """`Agreement`: keeps the leader from storing a value that another release would lose, and from losing one itself.
 
-It assumes that the log has a catalog. `before_catalog` adds what differs until then.
+It assumes that the log has a catalog, which lists the objects and types of the program. `before_catalog` adds what
+differs until then.
 """
 
 from __future__ import annotations
@@ -43,7 +44,7 @@ class _NotAgreed(Exception):
 
 
 class Agreement:
-    """The agreed types at the end of the leader's log, and the checks of one `LeaderState`.
+    """Checks that the leader writes only values that fit the *agreed types*, which are the types in its log.
 
     An agreed type widens to the one that this program declares when a command first needs that, and only while all
     members have it. Until then the previous release can read everything, so it can return. New names and versions are
@@ -88,7 +89,10 @@ class Agreement:
 
         self._waiting: Final[dict[Name, set[str]]] = {}
         self._checks: Final[dict[Name, _Check | None]] = {}
-        """The check for each stored name. It is None if the declared type equals the agreed one, as it usually does."""
+        """The check of new values for each attribute or queue.
+
+        It is None if this release declares the type that the log has recorded, as it usually does.
+        """
         self._parts: Final[dict[tuple[Name, frozenset[tuple[str, str]]], Parts]] = {}
 
     def _declared_types(self, program: Program) -> dict[Name, Schema]:
@@ -150,12 +154,13 @@ class Agreement:
         return self._parts[name, lacked]
 
     def rows(self, name: Name, draft: Draft, encoded: Encoded) -> Encoded:
-        """The rows of a transaction as they are to be stored. Raises VersionTooNew."""
+        """Convert the rows that a transaction writes to the type that the log has recorded. Raises VersionTooNew."""
         # Usually this release declares the type that the log has recorded, so the rows need no check.
         if name in self._checks and self._checks[name] is None:
             return encoded
         former = self._rows[draft.store.table]
-        # A name without an agreed type is new. A command may read it, but not change it.
+        # The log has no type for this attribute yet, because this release has added it. A command may read it, but not
+        # change it.
         if name not in self._agreed and _leaves_unchanged(draft, former, encoded):
             return [(key, former.get(key) or row) for key, row in encoded]
         keeps_read = name not in self._rewritten and name not in self.hidden
@@ -191,7 +196,7 @@ class Agreement:
         return self._fitted(name, lambda check: check.value(data, ".".join(filter(None, name)))) or data
 
     def _fitted(self, name: Name, use: Callable[[_Check], Any]) -> Any:
-        """Call `use` with the check of a stored name, and widen the agreed type if the values need that.
+        """Call `use` with the `_Check` of an attribute or queue, and widen its type in the log if values need that.
 
         Returns the result of `use`, or None if the name needs no check.
         Raises VersionTooNew if the type cannot be widened yet.
@@ -221,7 +226,10 @@ class Agreement:
         return None if check is None else use(check)
 
     def _may_widen(self, name: Name) -> bool:
-        """Whether the declared type may replace the agreed one. It must cover all values, as the catalog only grows."""
+        """Whether the type that this release declares for `name` may replace the type in the log.
+
+        The new type must cover all values of the old one, because the types in the log only grow.
+        """
         if name not in self._agreed:
             return False
         agreed = self._agreed[name].schema
@@ -232,11 +240,10 @@ class Agreement:
         return name in self._stores and self._stores[name].keys is not None
 
     def _adopt_shared_type(self, name: Name) -> bool:
-        """Take the type that all members have had, if this is a later release that builds on it.
+        """Record the last type that all members shared, if this release extends that type even further.
 
-        Returns whether it has.
-
-        The release before that type is then two releases back, and need not return.
+        Returns whether it was recorded. The release before that type is then two releases back, so no rollback to it is
+        needed.
         """
         declared = self._declared[name]
         agreed = self._agreed.get(name)
@@ -248,7 +255,7 @@ class Agreement:
         return is_later_release
 
     def _adopt(self, name: Name) -> None:
-        """Make the type that this program declares the agreed one."""
+        """Record the type that this program declares for `name` as its type in the log."""
         declared = Agreed(self._declared[name], self._version, name in self._stores, self._is_table(name))
         self._record(name, adopted(declared, self._agreed.get(name)))
 
@@ -269,8 +276,9 @@ def _leaves_unchanged(draft: Draft, former: Rows, encoded: Encoded) -> bool:
 
 
 def adopted(declared: Agreed, before: Agreed | None) -> Agreed:
-    """Build the agreed type that results when the declared type, as far as its version is in force, replaces
-    `before`.
+    """Build the type that the log records when a release's `declared` type replaces `before`.
+
+    Fields whose program version is not in force yet are left out.
     """
     schema = declared.schema.at(declared.version)
     if before is None:
@@ -287,7 +295,7 @@ def _following(before: Agreed, schema: Schema, common: Schema | None, version: i
 
 
 class _Check:
-    """The checks for one stored name, whose agreed type differs from the one that this program declares.
+    """Checks the values of an attribute or queue whose type in the log differs from this program's type.
 
     keeps_hidden: `HiddenFields` keeps the stored fields that this program lacks, so their rows may change.
     """
@@ -317,7 +325,7 @@ class _Check:
         )
 
     def value(self, data: bytes, name: str) -> bytes:
-        """Convert an event or a job to its agreed type.
+        """Convert an event or a job to the type that the log has recorded for it.
 
         Unlike a row, which the codec of its table has completed already, it first passes `Reading.written`.
         """
@@ -331,7 +339,7 @@ class _Check:
             raise _NotAgreed(f"{name}{unfit.path} cannot be stored with this value") from None
 
     def rows(self, draft: Draft, former: Rows, encoded: Encoded, *, keeps_read: bool) -> Encoded:
-        """Convert the rows that a transaction writes to their agreed type.
+        """Convert the rows that a transaction writes to the type that the log has recorded for them.
 
         keeps_read: whether a row whose value has not changed keeps its bytes.
         Raises `_NotAgreed` if a row needs a wider type, and VersionTooNew if a stored value would be lost.
@@ -416,9 +424,9 @@ def is_only_read(draft: Draft, old: bytes | None, new: bytes) -> bool:
 
 
 def schemas_of(program: Program, *, has_catalog: bool = False) -> Iterator[tuple[Name, Schema]]:
-    """Yield each stored name that gets an agreed type, with the type that this program declares for it.
+    """Yield each attribute or collection whose type the log records, with this program's type for it.
 
-    Without a catalog, the values of a `Dict` or `Set` get none.
+    The values of a `Dict` or `Set` are left out until the log has a `Catalog`, the list of the program's objects.
     """
     for name, types in program.signature.objects.items():
         yield from (((name, stored), schema) for stored, schema in types.attributes.items())
@@ -432,7 +440,7 @@ def _has_added_fields(declared: Schema, agreed: Schema) -> bool:
 def with_common_types(
     declared: Mapping[Name, Schema], agreed: Mapping[Name, Agreed]
 ) -> Iterator[tuple[Name, Agreed]]:
-    """The agreed types that change if all members have the types `declared`."""
+    """Yield the log's type records that need a new `Agreed.common` once all members have the types `declared`."""
     for name, each in agreed.items():
         if name in declared and name[1] != VALUES:
             has_added = _has_added_fields(declared[name], each.schema)

@@ -33,9 +33,9 @@ def new_agreement(
 
 
 class DueTypes:
-    """Tells whether `LeaderState.take_types` would change the applied state.
+    """Tells whether the leader has changes of stored types to append (`LeaderState.take_types`).
 
-    That is cheap while the agreed types stay.
+    The answer is cached while the types in the log stay the same.
     """
 
     def __init__(self, program: Program, do_members_agree: Callable[[], bool | None]) -> None:

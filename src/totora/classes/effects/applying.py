@@ -63,9 +63,9 @@ class EffectsApplier:
         self._database: Final = program.database
         self._usability: Final = program.usability
         self._before_catalog: Final = ChangesBeforeCatalog(program)
-        """Applies changes while the log has not recorded a catalog of its objects and types.
+        """Applies changes until the log has recorded the program's objects and types in a `Catalog`.
 
-        Each change checks for one, because an entry can begin or end it.
+        Each change checks whether the log has one, because any entry can add or remove it.
         """
 
     def start(self, effects: Effects) -> object:
@@ -116,7 +116,7 @@ class EffectsApplier:
             yield from self._apply_all(effects.changes)
 
     def apply_ranges(self, items: Iterable[RangeItem]) -> Steps[None]:
-        """Apply the row ranges and the changes of types or of the catalog, which belong to no call."""
+        """Apply what the leader has logged outside of any call: copies of its rows, and schema changes."""
         for item in items:
             if isinstance(item, RowRange):
                 self._replace(item)

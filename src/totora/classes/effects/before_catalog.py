@@ -1,7 +1,9 @@
 """What differs while the leader executes commands, and the log has no catalog yet (docs/design/schemas.md).
 
-That is so under rules 7, and under later ones until the leader has copied its rows into the log. The objects then hold
-the state, so a node cannot keep what its release lacks.
+A catalog lists the objects, commands and types of the program.
+
+The log lacks one at feature level 7, and at later levels until the leader has copied its rows into the log. The objects
+then hold the state, so a node cannot keep what its release lacks.
 """
 
 from __future__ import annotations
@@ -25,9 +27,9 @@ from .agreement import Agreement, schemas_of
 
 
 class AgreementBeforeCatalog(Agreement):
-    """The `Agreement` of a log without a catalog. It records new names and versions itself.
+    """Checks the types of the leader's writes before the log has a `Catalog`, the list of the program's objects.
 
-    It adopts all types of a version when that version is in force.
+    This class itself records the types of new attributes, and all types of a program version when it comes into force.
     """
 
     def __init__(
@@ -51,11 +53,14 @@ class AgreementBeforeCatalog(Agreement):
         return dict(schemas_of(program, has_catalog=False))
 
     def _text_decoders(self, program: Program) -> dict[Name, Callable[[bytes], Any]]:
-        """Return no decoders, because without a catalog events keep the encoding of their stream."""
+        """Return no decoders, because events of text or bytes are not converted until the log has a `Catalog`."""
         return {}
 
     def _hidden_classes(self) -> dict[Name, set[str]]:
-        """Return no classes. Without a catalog, a change of a row with a field that this program lacks is refused."""
+        """Return no classes, because this leader cannot yet preserve stored fields that its program lacks.
+
+        It refuses to change a row with such a field instead.
+        """
         return {}
 
     def note_due_types(self) -> None:
@@ -66,11 +71,11 @@ class AgreementBeforeCatalog(Agreement):
         return self._adopt_version() or super()._adopt_shared_type(name)
 
     def _may_widen(self, name: Name) -> bool:
-        """Allow any type that all members have to replace the agreed one, or to be the first type of a new name."""
+        """Allow any type that all members have to replace the type in the log, or to be a new attribute's first."""
         return True
 
     def _adopt_version(self) -> bool:
-        """Take the types of this program, if the version in force has none yet and all members have them."""
+        """Record this program's types in the log, if the version in force has none yet and enough members have them."""
         is_due = bool(self._in_force) and has_no_types(self._version, self._agreed)
         if not (is_due and do_enough_agree(self._agreed, self.do_members_agree)):
             return False
@@ -87,7 +92,7 @@ def names_in_force(program: Program, version: int) -> Iterator[Name]:
 
 
 def has_no_types(version: int, agreed: Mapping[Name, Agreed]) -> bool:
-    """Whether all agreed types were recorded before this version of the program."""
+    """Whether all types in the log (`agreed`) were recorded before this version of the program."""
     return all(each.version < version for each in agreed.values())
 
 
@@ -137,7 +142,7 @@ class ChangesBeforeCatalog:
         log.add_recorded(replica, change.event, change.position)
 
     def _reader(self, name: Name, agreed: Schema) -> Fitting:
-        """Return a check that raises Unfit for an event of the agreed type that this program's type cannot hold."""
+        """Return a check that raises Unfit for a logged event that this program's event type cannot hold."""
         if name not in self._readers or self._readers[name][0] is not agreed:
             owner, stream = name
             declared = event_schema(state_of(type(self._program.objects[owner])).stored[stream].schema)

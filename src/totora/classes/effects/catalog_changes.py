@@ -1,5 +1,4 @@
-"""`CatalogChanges`: the changes by which a leader brings the catalog, the stored names and their types up to its
-release.
+"""`CatalogChanges`: the changes by which a leader updates the log's *catalog*, its list of objects and types.
 
 They follow from the applied state, so all commands of the log must be applied. The release must be able to use that
 state.
@@ -60,20 +59,23 @@ LEADERS_MAX: Final = 64
 
 
 class _Update(enum.Enum):
-    """A reason to record the agreed type of a name."""
+    """A reason to record a new type for an attribute or collection in the log."""
 
     NEW_VERSION = enum.auto()
-    """The version of this release has come into force. Its type replaces the agreed one, and becomes required."""
+    """The version of this release has come into force.
+
+    Its type replaces the type in the log, and no release may lack a part of it from then on.
+    """
     NEW_NAME = enum.auto()
     WIDER_TYPE = enum.auto()
-    """A put has needed a value that only the type of this release allows."""
+    """A caller has tried to store a value that only the type of this release allows."""
     NEW_FIELDS = enum.auto()
     STORAGE = enum.auto()
     """The type stays, but this leader may store it in another way (`CatalogChanges._for_leader`)."""
 
 
 class _TypeUpdate(NamedTuple):
-    """A planned change of the agreed type of one stored name.
+    """A planned change of the type that the log records for one attribute or collection.
 
     before: the present type, or None if the name is new.
     now: the new type, to which `_for_leader` has yet to add how this leader stores it.
@@ -87,15 +89,15 @@ class _TypeUpdate(NamedTuple):
     @property
     def changes_catalog(self) -> bool:
         if self.reason is _Update.NEW_FIELDS and self.before is not None:
-            # For a ready-made object, the catalog must keep each leader's type of the values. For attributes,
-            # `Agreed.readers` suffices.
+            # For a `Dict`, `Set` or `Queue`, the log's list of objects must keep each leader's type of the values. For
+            # attributes, `Agreed.readers` suffices.
             is_values = self.name[1] == VALUES
             return self.before != (self.now if is_values else replace(self.now, readers=self.before.readers))
         return self.reason in (_Update.NEW_VERSION, _Update.NEW_NAME)
 
 
 class CatalogChanges:
-    """Computes the changes that begin the catalog in the log, or bring it up to the leader's release.
+    """Computes the changes that create or update the log's catalog, its list of objects, commands and types.
 
     version: the version in force.
     leader: the digest of this release for `Catalog.leaders`, or 0 if it is recorded later.
@@ -114,7 +116,7 @@ class CatalogChanges:
         }
 
     def begin_copy(self) -> Iterator[Change]:
-        """Yield the changes that precede the copy of all rows into the log, which is the first step to a catalog.
+        """Yield the changes that precede the copy of all rows into the log, which gives all replicas equal bytes.
 
         All members must have this release.
         """
@@ -131,7 +133,7 @@ class CatalogChanges:
         return {name: each for name, each in stores if name in self._own and extents.get(name) != ALL}
 
     def end_copy(self, next_number: int) -> Iterator[Change]:
-        """Yield the changes that begin the catalog, after the last rows were copied into the log.
+        """Yield the changes that first record the program's objects and types, after all rows were copied to the log.
 
         next_number: where numbers continue after the last restore from a backup, or 0.
         """
@@ -144,7 +146,7 @@ class CatalogChanges:
         yield from (NumbersSkipped(owner, next_number) for owner in sorted(self._present) if next_number)
 
     def due(self, *, have_types: bool, have_tables: bool, is_outnumbered: bool = False) -> Iterator[Change]:
-        """Yield the changes that bring an existing catalog up to this release, as far as the members allow.
+        """Yield the changes that update the log's objects and types to this release, as far as the members allow.
 
         have_types, have_tables: whether all members have the types, or the tables, of this release, and their version
             is in force.
@@ -178,7 +180,7 @@ class CatalogChanges:
         if have_types and catalog.version < self._version:
             allowed.add(_Update.NEW_VERSION)
         # New names and fields are logged without waiting for the other members, because a node can run without them. A
-        # release logs all of them at once, so each catalog of types extends the one before.
+        # release logs all of them at once, so each logged schema extends the one before.
         if self._may_add(catalog) and not is_outnumbered:
             allowed |= {_Update.NEW_NAME, _Update.NEW_FIELDS}
         return allowed
@@ -192,7 +194,10 @@ class CatalogChanges:
                 yield _TypeUpdate(name, reason, self._database.agreed.get(name), now)
 
     def _possible_updates(self, name: Name) -> Iterator[_Update]:
-        """Yield the reasons for which the agreed type of a name could change. The first allowed one applies."""
+        """Yield the reasons for which the log's type of an attribute or collection could change.
+
+        The first allowed one applies.
+        """
         is_new = name not in self._database.agreed
         # A `Set` gets no new fields within a version, because a release without them could not tell its members apart.
         is_set = any(each.is_set for each in self._present[name[0]].values)
@@ -221,7 +226,7 @@ class CatalogChanges:
                 assert_never(reason)
 
     def _extends(self, catalog: Catalog, updates: list[_TypeUpdate], *, have_types: bool) -> bool:
-        """Whether the catalog of this release must replace another one of its version."""
+        """Whether this release must replace `catalog`, the log's list of objects and types for the same version."""
         if any(update.changes_catalog for update in updates) or self._has_new_names(catalog):
             return True
         # Any other difference, such as a wider type, waits until all members have it.
@@ -251,7 +256,7 @@ class CatalogChanges:
             yield FieldsRemoved(*name)
 
     def widened(self, name: Name) -> Agreed | None:
-        """The agreed type for a value that needs this release, once all members have it.
+        """Return the wider type to log for `name` when a value needs this release, and all members have that.
 
         Returns None if the type must stay as it is.
         """
@@ -270,7 +275,10 @@ class CatalogChanges:
         return self._is_in_force(catalog) and self.knows_all
 
     def _as_led(self, catalog: Catalog) -> Catalog:
-        """Add this leader's release to the catalog, and the history of migrations, which a catalog of 0.6.0 lacks."""
+        """Return `catalog` with this release among its `leaders`.
+
+        The history of migrations is added too if it is missing, as it is if release 0.6.0 wrote the catalog.
+        """
         led = replace(catalog, leaders=self._leaders())
         # A release that lacks an object does not know which migrations that object has had.
         if catalog.history is None and self.knows_all:
@@ -288,7 +296,7 @@ class CatalogChanges:
 
     @property
     def adds_names(self) -> bool:
-        """Whether `due` would add names to the catalog, whatever the other members have."""
+        """Whether `due` would record new names, such as objects or commands, whatever release the others run."""
         catalog = self._database.catalog or Catalog()
         return self._may_add(catalog) and self._has_new_names(catalog)
 
@@ -318,13 +326,14 @@ class CatalogChanges:
         return replace(agreed, required=agreed.schema, history=0, readers=()) if is_required else agreed
 
     def _for_leader(self, name: Name, agreed: Agreed, *, may_split: bool) -> Agreed:
-        """Add to an agreed type how this leader stores it: as a table or not, with which history and decoding code.
+        """Add to a type in the log how this leader stores it: as a table or not, and its history and decoding code.
 
         Each leader records this before it writes. None of it prevents a rollback to the previous release.
         """
         if (place := self._places.get(name)) is None:
             return agreed
-        # While rows lack indexed fields, the next leader must read them too, so no code counts as known.
+        # While rows lack indexed fields, no decoding code is recorded as checked, so that the next leader decodes these
+        # rows too.
         has_unindexed_rows = place.store is not None and bool(place.store.unindexed)
         return replace(
             agreed,
@@ -366,7 +375,7 @@ class CatalogChanges:
     def _first_version(self, name: str) -> int:
         """The first version of the program in which entries may have used this object.
 
-        Before the first catalog, only its `Since` kept entries from using it.
+        Until the log lists the program's objects, only the object's `Since` keeps entries from using it.
         """
         if (catalog := self._database.catalog) is None:
             return program_of(lifetime_of(self._program.objects[name]).since) or 1
@@ -379,7 +388,7 @@ def _drops_fields(before: Agreed, now: Schema) -> bool:
 
 
 def _with_additions(name: Name, agreed: Agreed, own: Schema, version: int) -> Agreed:
-    """Extend an agreed type with the fields that this release's type `own` adds.
+    """Extend a type in the log with the fields that this release's type `own` adds.
 
     Each leader's type that can use the data must still be able to afterwards. Otherwise the fields are left out until
     all members have them.
@@ -412,7 +421,7 @@ def _with_additions(name: Name, agreed: Agreed, own: Schema, version: int) -> Ag
 
 
 def _outline(catalog: Catalog) -> object:
-    """Reduce a catalog to its version and the digests of its schemas, to compare two releases.
+    """Reduce the description of a release to its version and the digests of its schemas, for a comparison.
 
     Whole catalogs of equal releases can differ, because a process may compute its defaults.
     """

@@ -14,7 +14,7 @@ Inside a row, several assignments to one place count as one, and two records tha
 look like two updates. For an old caller, a default in a new record means "unchanged", so a command that must reset such
 a field assigns it in the record that it has read. A job with an old caller's record of a stored class is refused,
 unless a row gets that record too. A new worker gets defaults for the fields that an old `Queue.put` or an earlier job
-lacks, also with a mark.
+lacks, also if they are declared with a version.
 
 If a value cannot be kept, an old leader raises `VersionTooNew`, and an old caller gets `InvalidRequest`. A deletion is
 never refused, because the remaining row would make each later call fail too.
@@ -47,7 +47,7 @@ from .list_items import has_same_items, lost_values
 
 
 class TracedDraft(Draft):
-    """A draft that tells `HiddenFields` of each record when it is decoded, before the command can move it.
+    """A transaction's view of a table that reports each decoded record to `HiddenFields`, before it can be moved.
 
     replaced: for an assigned key, the last value under it that was read from any row.
     """
@@ -104,11 +104,14 @@ class HiddenFields:
         self._rows: Final[dict[tuple[RowStore, Any], Part]] = {}
         """The rows that the command has read or overwritten. Its caller may have read the latter with a query."""
         self.read: Final[dict[int, Part]] = {}
-        """The parts that the command has read from rows, by the `id` of their object, which the part keeps alive."""
+        """The records and collections that the command has read from rows, by the `id` of their object.
+
+        Each `Part` keeps its object alive.
+        """
         self._given: Final[set[tuple[str, str, bytes]]] = set()
-        """What decoding has put into the lacked fields of the arguments. It counts as a default."""
+        """The values that decoding has given to argument fields which the caller lacks. They count as defaults."""
         self._stored: Final[set[Part]] = set()
-        """The records that were read, or are inside a kept value, and are stored again."""
+        """The existing records that the command stores again, including those inside a value that was put back."""
         self._updated: Final[dict[Part, Part]] = {}
         """For each record that the command has replaced, the new record in its place."""
         self._reset: Final[dict[Part, tuple[set[str], str]]] = {}
@@ -119,11 +122,11 @@ class HiddenFields:
         """
         self._inside_arguments: Final[set[Part]] = set()
         self._in_rows: Final[dict[int, Part]] = {}
-        """The new records of `_updated` by their `id`, so that messages get the values of their rows."""
+        """The new records of `_updated` by their `id`, so that events and jobs get the values of their rows."""
         self._written: Final[set[int]] = set()
         """The `id` of each record in a written row."""
         self._created: Final[dict[str, set[str]]] = {}
-        """The classes of the new records, each with the lacked fields that the command has set in all of them."""
+        """For each class of new records, the fields that a release lacks and that are set in all of these records."""
 
     def new_draft(self, store: RowStore, *more: Any) -> Draft:
         return TracedDraft(self, store, *more) if self._parts_of(store).is_needed else Draft(store, *more)
@@ -137,7 +140,7 @@ class HiddenFields:
         return part.value
 
     def complete(self, encoded: list[tuple[Draft, Encoded]]) -> None:
-        """Put the values of lacked fields back into the rows, events and jobs of the transaction.
+        """Put the values of fields that one release lacks back into the rows, events and jobs of the transaction.
 
         Raises LeaderRefused or CallerRefused if a value cannot be kept.
         """
@@ -184,7 +187,8 @@ class HiddenFields:
         """
         if (source := self.read.get(id(part.value))) is None:
             self._note_created(part)
-            # The timer forgets these defaults, so a row that gets this record keeps its value.
+            # A timer cannot hold the defaults that the caller sent for fields which the leader lacks. So a row that
+            # later gets this record would keep its former values in those fields, which is reported.
             sent = self._sent_defaults(part.label) if part.label in self._classes else ()
             self._note_copy((f"{part.label}.{name}" for name in sent), "a timer")
             return
@@ -195,14 +199,15 @@ class HiddenFields:
             raise _refusal(source, min(needed), "a timer")
 
     def _missing_in_new_records(self, part: Part) -> set[str]:
-        """The lacked fields that have a value in this record, and none in a new record of its class."""
+        """Return the fields unknown to one release that are set in this record, but not in a new one of its class."""
         if part.label not in self._created:
             return set()
         return part.used.keys() - self._created[part.label]
 
     def _read_and_changed(self, encoded: list[tuple[Draft, Encoded]]) -> Iterator[tuple[Part, str]]:
-        """The parts of the rows that the command has overwritten, or has read and deleted, each with the name of its
-        row.
+        """Yield the records and collections in the rows that the command has overwritten, or has read and deleted.
+
+        Each comes with the name of its row.
         """
         for draft, rows in encoded:
             changed = {*draft.removed, *(key for key, _ in rows)}
@@ -212,9 +217,10 @@ class HiddenFields:
                     yield from ((part, place) for part in row)
 
     def require_complete_jobs(self) -> None:
-        """Refuse a job with a record of an argument's class whose lacked fields are unset, unless a row gets it too.
+        """Refuse a job whose record has no values in fields that one release does not declare.
 
-        A worker would take each default for a real value, and might save it. Raises LeaderRefused or CallerRefused.
+        A worker would take each default for a real value, and might save it. Only records with the class of an argument
+        are refused, and only if no row gets them too. Raises LeaderRefused or CallerRefused.
         """
         for change, job in self.messages:
             for part, name in self._unknown(job):
@@ -241,7 +247,9 @@ class HiddenFields:
                 yield TimerTyped(change.id, name_of_call(change.call), partial, is_partial=True)
 
     def _unknown(self, message: Part) -> Iterator[tuple[Part, str]]:
-        """Yield the lacked fields that nobody has set in the new records of a message, though rows may have values.
+        """Yield the fields of new records in `message` that one release lacks, and that nobody has set.
+
+        Stored rows may have values in these fields.
 
         A removed field does not count, because the release that declares its removal makes such messages for good.
         """
@@ -283,7 +291,7 @@ class HiddenFields:
         return completed if any(each.hidden for each in part) else checked[0]
 
     def _completed(self, part: Part, former: Part | None, place: str) -> bytes:
-        """Encode a part with the values of its lacked fields put back, at every depth.
+        """Encode a record or collection, putting back the values of fields that a release lacks, at every depth.
 
         former: the part that was under the same key or attribute before.
         place: names the row, queue or stream in messages.
@@ -310,7 +318,7 @@ class HiddenFields:
         return part.with_items(changed)
 
     def _predecessors(self, part: Part, source: Part, place: str) -> Mapping[Any, Part]:
-        """The former parts that the parts inside this one replace, by their field, key or position."""
+        """Return the former values that those inside `part` replace, by their field, key or position."""
         if part.record is not None or has_same_items(part, source, self._was_read):
             return source.inner
         self._changed_lists.append((part, source, place))
@@ -320,7 +328,7 @@ class HiddenFields:
         return id(part.value) in self.read
 
     def _note_update(self, part: Part, former: Part, place: str) -> None:
-        """Note the hidden fields that the caller may have meant to reset when the record `part` replaced `former`.
+        """Note the fields unknown to the leader that the caller may have meant to reset when `part` replaced `former`.
 
         Those are the fields in which `former` had a value, and for which the caller has sent the default.
         """
@@ -339,7 +347,8 @@ class HiddenFields:
         return {name for owner, name in self._dropped if owner == label}
 
     def _is_argument(self, part: Part) -> bool:
-        # New records share this object, so its identity proves nothing.
+        # This object is the default of a field, which unrelated records share. So its identity does not prove that it
+        # came from an argument.
         if part.is_shared and part not in self._inside_arguments:
             return False
         return part.value is not None and id(part.value) in self._argument_ids
@@ -368,7 +377,10 @@ class HiddenFields:
         return set() if self._was_read(part) else part.lacked.keys() - self._set_or_sent_in(part)
 
     def _note_created(self, part: Part) -> set[str]:
-        """Record that the command has created this part. Returns the lacked fields that it or its caller has set."""
+        """Record that the command has created this record or collection.
+
+        Returns the fields that one release does not declare, and that the command or its caller has set.
+        """
         names = self._set_or_sent_in(part)
         if part.label:
             self._created[part.label] = self._created.get(part.label, names) & names
@@ -389,7 +401,7 @@ def _without(record: Record, fields: set[tuple[str, str]]) -> Record:
 
 
 def _moved(source: Part, target: Part, name: str, place: str) -> bytes:
-    """The value of a field for another record, whose stored type may be an earlier one."""
+    """Return the encoded field `name` of the record `source`, converted for the stored type of `target`."""
     if source.record is target.record or name not in source.hidden:
         return source.used[name]
     try:

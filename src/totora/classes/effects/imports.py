@@ -176,7 +176,7 @@ def _fitted_values(
     changes: list[tuple[int, _Record]],
     is_forced: bool,
 ) -> dict[int, _Record]:
-    """Convert the imported records of each `Dict` and `Set` whose agreed type differs from that of this release.
+    """Convert the imported records of each `Dict` and `Set` whose type in the log differs from that of this release.
 
     Returns the converted records by their position in the entry.
     """

@@ -61,7 +61,7 @@ class LeaderState:
     That is safe, because it has its own copy of all that later entries change, or records each such change before it is
     applied.
 
-    rules: the rules of the entries that get its effects. They are at least `Rule.EFFECTS`.
+    rules: the feature level of the entries that get its effects. It is at least `Rule.EFFECTS`.
     rows: its own version of the database.
     counters: the latest IDs, positions and time, by the `id` of their owner.
     keys: the idempotency keys that were used since `settle`.
@@ -149,12 +149,13 @@ class LeaderState:
                 if note is not None:
                     unchanged += (note,)
                     size_bytes += len(_ENCODE(note))
-            has_taken_copy = draft.rows is not before  # For example, `clear` gives a draft its own rows.
+            # For example, `clear` gives the transaction its own copy of the rows.
+            has_taken_copy = draft.rows is not before
             has_indexes = before.derived is not None
             if not (rows or draft.removed or has_taken_copy or has_indexes):
                 continue
-            # Only a log that has recorded its types in a catalog keeps a row's bytes after its `__post_init__` was
-            # edited. So only then can decoding alone change a row.
+            # Only a log that has recorded the program's objects and types keeps a row's bytes after its `__post_init__`
+            # was edited. So only then can decoding alone change a row.
             if draft.store.codec.has_hooks and self.program.database.catalog is not None:
                 draft.require_read_as_stored(rows, before)
             if has_indexes:
@@ -178,7 +179,10 @@ class LeaderState:
     def _as_agreed(
         self, changes: list[Change], encoded: list[tuple[Draft, Encoded]]
     ) -> list[tuple[Draft, Encoded]]:
-        """The rows in the form of their agreed types. Events and jobs get that form in place. Raises VersionTooNew."""
+        """Return the rows converted to the types that the log has recorded.
+
+        Events and jobs are converted in place. Raises VersionTooNew.
+        """
         agreement = self._agreement
         stored: list[tuple[Draft, Encoded]] = []
         for draft, rows in encoded:
@@ -190,7 +194,7 @@ class LeaderState:
         return stored
 
     def _describe(self, draft: Draft, encoded: Sequence[tuple[Any, Any]], changes: list[Change]) -> int:
-        """Add the changes that give every node the rows of a draft. Returns their size."""
+        """Add the changes that give every node the rows that a transaction has written. Returns their size."""
         name = self._names[draft.store]
         if draft.is_cleared:
             changes.append(TableCleared(*name))
@@ -225,12 +229,12 @@ class LeaderState:
     def check_types(
         self, version: int, do_members_agree: Callable[[], bool | None], first: Sequence[Change] = ()
     ) -> None:
-        """Store only values of the agreed types from now on. See `Agreement`."""
+        """From now on, store only values that fit the types which the log has recorded. See `Agreement`."""
         self._agreement = new_agreement(self.program, version, do_members_agree, self.rows, first)
         self._hidden |= {(label, "") for labels in self._agreement.hidden.values() for label in labels}
 
     def take_types(self) -> list[TypeAgreed]:
-        """The changes of the agreed types that are due without a command. The caller must append them."""
+        """Return the changes of the log's types that are due even without a command. The caller must append them."""
         assert self._agreement is not None, "the types are checked"
         self._agreement.note_due_types()
         return self._agreement.take_pending()

@@ -24,9 +24,9 @@ class LeaderTimers:
 
     It holds the changes since `settle`, and reads all else from the applied timers.
 
-    rules: the rules of the entries that get the effects.
-    records_types, records_failures: whether the log gets `TimerTyped`, and `TimerFailed`. Members with earlier rules do
-        not know these changes.
+    rules: the feature level of the entries that get the effects.
+    records_types, records_failures: whether the log gets `TimerTyped`, and `TimerFailed`. Members with an earlier
+        feature level do not know these changes.
     """
 
     def __init__(self, program: Program, rules: int) -> None:

@@ -1,7 +1,8 @@
 """Compares the items of a list, tuple or set with those that it had before a command (docs/design/schemas.md).
 
-They have no keys, so nothing says which former item a new record stands for. A list that loses an item with a lacked
-value therefore cannot get a new record without one, unless it is unchanged or only keeps its latest items.
+They have no keys, so nothing says which former item a new record stands for. A list that loses an item with a value in
+a field that one release lacks therefore cannot get a new record without one, unless it is unchanged or only keeps its
+latest items.
 
 Only positions decide whether a list keeps its latest items, because a new item may equal a changed copy of the dropped
 one.
@@ -34,7 +35,7 @@ def has_same_items(part: Part, former: Part, was_read: Callable[[Part], bool]) -
 def lost_values(part: Part, former: Part, unset_in: Callable[[Part], set[str]]) -> Iterator[tuple[Part, str]]:
     """The records that have left the collection, each with a field whose value a new record there may have lost.
 
-    unset_in: the lacked fields of a record that nobody has set.
+    unset_in: returns the fields of a record that one release lacks, and that nobody has set.
     """
     items, former_items = _items_of(part), _items_of(former)
     added = _records_in(_without(items, former_items))
@@ -80,6 +81,6 @@ def _records_in(items: Iterable[Part]) -> list[Part]:
 
 
 def _without(parts: list[Part], others: list[Part]) -> list[Part]:
-    """The parts whose objects are not among the others."""
+    """Return `parts` without those that stand for the same Python object as one of `others`."""
     objects = {id(each.value) for each in others if each.value is not None}
     return [each for each in parts if id(each.value) not in objects]

@@ -174,7 +174,10 @@ class MigrationRecorder:
             yield item
 
     def _drafts(self) -> Iterator[tuple[Draft, Encoded]]:
-        """The changed rows in portions. Each must be committed before the next one is taken."""
+        """Yield the rows that the migrations have changed, in portions.
+
+        Each portion must be committed before the next one is taken.
+        """
         state = self._state
         written = self._written.rows
         for store in self._program.stores.values():

@@ -85,7 +85,7 @@ def roles_of(program: Program) -> dict[str, Role]:
 def may_run_commands(program: Program, batch: Batch) -> bool:
     """Whether a batch without effects may run a command of the user.
 
-    A leader that runs commands once appends no such batch.
+    A leader that executes commands alone appends no such batch.
     """
     for call in batch.each_payload():
         try:
@@ -174,7 +174,7 @@ class Recorder:
         self._pauses: Final = pauses or TimerPauses(0)
         undeclared = state.program.kept.undeclared
         self._undeclared: Final = {name for name in roles if name.rpartition(".")[0] in undeclared}
-        """The commands of the queues that this release adds, and that the catalog does not have yet."""
+        """The commands of the queues that this release adds, and that the log has not recorded yet."""
         self._name = ""
         """The command of the current call."""
         self._matches: dict[str, CallMatch] | None = None

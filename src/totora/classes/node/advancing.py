@@ -52,7 +52,10 @@ async def advance(runner: TimerRunner, duration_ns: int, check_open: Callable[[]
 
 
 def _next_stop_ns(runner: TimerRunner) -> int | None:
-    """The time of the next timer, or the end of its pause. An endless chain must not keep the time from passing."""
+    """Return when the next timer is due or a pause of timers ends, or None if there is neither.
+
+    Timers that keep setting their successor in the past are ignored, because they would keep the time from passing.
+    """
     times_ns = runner.timers.earliest_of_finite(), runner.held.first_end_ns()
     return min((each for each in times_ns if each is not None), default=None)
 

@@ -25,7 +25,7 @@ from ..ready_made.set_aside import TYPES_MAX, SetAside
 class JobTypes:
     """Proposes the type of a queue's jobs to the log when this node meets a release with another type.
 
-    stored: the catalog of the data directory, which has the types of earlier releases.
+    stored: the types that the data directory has recorded, including those of earlier releases.
     """
 
     def __init__(self, context: Context, program: Program, stored: Catalog) -> None:

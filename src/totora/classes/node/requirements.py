@@ -1,6 +1,6 @@
-"""Writes to the log which rules of totora a state machine depends on, so that no older node takes part.
+"""Writes to the log which feature level a state machine depends on, so that no older node takes part.
 
-They are written only when they matter. Until then, every node can return to its former release.
+The level is written only when it matters. Until then, every node can return to its former release.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from ..objects import Objects
 
 
 class Requirements(Observer):
-    """Writes the requirements of the state machine while this node leads.
+    """Appends the feature level that the state machine depends on to the log, while this node leads.
 
     guard: calls a function while the node runs.
     """

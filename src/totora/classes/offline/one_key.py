@@ -28,7 +28,7 @@ KeyIn: TypeAlias = Callable[[str, RowAttribute], Any]
 """Gives the wanted key for a table of the object with this name, or None if no row of it is wanted."""
 
 _Part: TypeAlias = list[UnreadPart]
-"""The pieces of one part of the state."""
+"""The chunks in a snapshot file that together hold one part of the state."""
 
 
 class Selection:

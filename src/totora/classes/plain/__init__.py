@@ -8,4 +8,8 @@
 - `transaction`: the transactions of entries that every node executes.
 - `undo`: notices that other code has changed the state of an object, and puts it back.
 - `unsaved`: detects attributes that commands change although no snapshot contains them.
+
+A *plain* class keeps its state as live Python values instead of encoded rows. A *part* is one byte string of a
+snapshot. A *tree* is a copy of a value with placeholders instead of its cycles, and a *link* says which object a
+placeholder stands for. A *loss* is a value that a restore would change.
 """

@@ -85,7 +85,7 @@ _DECODE: Final = msgspec.json.Decoder(list[Correction]).decode
 
 
 def variant_for(layout: Layout, kind: type) -> Variant | None:
-    """The variant that decodes values of this class, at least with a correction of a collection."""
+    """Return the member of an annotation that decodes values of this class, perhaps as another kind of collection."""
     return next((layout[each] for each in (kind, *_DECODED_AS.get(kind, ())) if each in layout), None)
 
 
@@ -96,7 +96,7 @@ def has_fixed_offset(value: datetime | time) -> bool:
 
 
 def conversion(path: Path, value: Any, layout: Layout) -> Converted | None:
-    """The correction for a value that decoding would change, or None if there is none."""
+    """Build the note from which a restore gives a decoded value its original class, or return None if it cannot."""
     kind = type(value)
     name = kind.__name__
     if _SCALARS.get(name) is kind:
@@ -127,14 +127,14 @@ def _convert(correction: Converted, decoded: Any, layout: Layout) -> Any:
 
 
 def encode_corrections(corrections: Sequence[Correction]) -> Iterator[bytes]:
-    """The parts of a snapshot with these corrections."""
+    """Encode corrections, which record what decoding alone would not restore, as parts of a snapshot."""
     for start in range(0, len(corrections), PART_CORRECTIONS_MAX):
         text = msgspec.json.encode(corrections[start : start + PART_CORRECTIONS_MAX]).decode()
         yield header_part(corrections[start].path[0], PREFIX, text)
 
 
 def decode_corrections(stored: str) -> list[Correction]:
-    """The corrections in the part with this attribute name."""
+    """Decode the corrections that `encode_corrections` has stored in the attribute name of a snapshot part."""
     return _DECODE(stored.removeprefix(PREFIX))
 
 
@@ -144,7 +144,9 @@ def correct(
     first_parts: Mapping[Path, Any],
     unfilled: _Unfilled,
 ) -> None:
-    """Correct the decoded states. Paths into attributes and fields that this program lacks are skipped.
+    """Restore what decoding has lost of the objects' states: classes, shared objects and cycles.
+
+    Paths into attributes and fields that this program lacks are skipped.
 
     first_parts: the decoded value of the first part of each attribute.
     unfilled: see `Builder`.
@@ -195,7 +197,8 @@ class _Editor:
         attribute = state_of(type(self._objects[link.path[0]])).stored.get(link.path[1])
         if attribute is None or self.edit(link.path, lambda *_: self._target(link, attribute.label)):
             return
-        # The placeholder may equal the default, so the comparison of the schemas has not noticed the loss.
+        # This program lacks the field that held a cyclic reference. The snapshot has a placeholder there, which may
+        # equal the default, so the comparison of the schemas has not noticed the loss.
         records = attribute.schema.records
         if not any(each.in_order or name in link.path[2:] for each in records for name, _ in each.removed):
             raise ConfigurationError(
@@ -225,7 +228,7 @@ class _Editor:
         return False
 
     def _adapted(self, value: Any, layout: Layout, root: Path, steps: Path) -> Path:
-        """Adapt the steps of a path to an attribute that may have changed from dict to Buckets, or back."""
+        """Adapt the steps of a value's path to an attribute that may have changed from dict to Buckets, or back."""
         if not steps:
             return steps
         if type(value) is Buckets and isinstance(steps[0], int):
@@ -258,7 +261,10 @@ class _Editor:
         return value if new is old else replaced(value, key, new)
 
     def _step(self, value: Any, layout: Layout, step: Any) -> tuple[Branch, Any]:
-        """The branch for a step of a path, and the key, index or attribute name. Raises LookupError."""
+        """Resolve one step of a path in `value` to its `Branch`, and its key, index or attribute name.
+
+        Raises LookupError.
+        """
         variant = variant_for(layout, type(value))
         for branch in () if variant is None else variant.branches:
             if branch.access is Access.VALUES:

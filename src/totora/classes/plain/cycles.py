@@ -79,7 +79,10 @@ def _has_back_edge(values: Sequence[Any], layout: Layout) -> Generator[None, Non
 
 
 def tree_suffix(attribute: Attribute) -> str:
-    """A suffix for the names of the checksums of a tree. Only equal types give equal trees."""
+    """Return the suffix for the checksum names of an attribute that is saved without its cycles.
+
+    The suffix is a hash of the attribute's type, because only equal types give equal spanning trees.
+    """
     shape = [
         (each.kind.__name__, [one.stored for one in each.branches]) for each in attribute.layout.within()
     ]
@@ -176,7 +179,10 @@ class SpanningTree:
 
 
 def _recursive_variant(value: Any, layout: Layout) -> Variant | None:
-    """The variant of a value that may lead to a cycle. Members of a frozenset have no path, so they get no links."""
+    """Return the `Variant` that describes the class of a value, or None if no cycle can be cut inside the value.
+
+    Members of a frozenset have no path, so no cycle is cut there.
+    """
     variant = layout.get(type(value)) or variant_for(layout, type(value))
     if variant is None or not variant.is_recursive:
         return None

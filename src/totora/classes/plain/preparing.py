@@ -95,7 +95,7 @@ def _parts(capture: Capture) -> list[bytes]:
 
 
 def _by_attribute(parts: list[bytes]) -> set[tuple[str, object]]:
-    """The parts and the single corrections, each with the stored name of its attribute."""
+    """Return the values and the single corrections in a snapshot, each with the stored name of its attribute."""
     found: set[tuple[str, object]] = set()
     for part in parts:
         if (name := PART.decode(part)[1]).startswith(PREFIX):
@@ -118,7 +118,7 @@ def _differences(
 
 
 def _only(names: set[str], parts: list[bytes]) -> list[bytes]:
-    """The parts of the attributes with these stored names. A marker belongs to the next part."""
+    """Select the snapshot parts of the attributes with these stored names, with any `MARKER` that precedes one."""
     return [
         part
         for part, following in pairwise([*parts, b""])

@@ -89,7 +89,7 @@ class _Chunk:
         return (*parent.path(owner), position - parent._starts[owner])
 
     def inside(self, branches: Iterable[Branch]) -> Iterator[_Chunk]:
-        """The chunks of the values that are directly inside these."""
+        """Yield the fields and items directly inside these values, in batches of one class."""
         is_set = isinstance(self.values[0], set | frozenset)
         for branch in branches:
             is_hashed = self.is_hashed or is_set or branch.access is Access.KEYS
@@ -190,7 +190,9 @@ class Scan:
             for detail in dict.fromkeys(filter(None, map(_dropped_detail, chunk.values))):
                 self._report_change(chunk, detail)
         variant = variant_for(chunk.layout, kind)
-        if kind is Members:  # The order of a set's members decides the shape of the tree.
+        # The order of a set's members decides where cycles are cut. It differs between replicas, so they cannot compare
+        # this attribute.
+        if kind is Members:
             self._found.incomparable.add(chunk.root[:2])
         elif kind not in chunk.layout:
             self._convert(chunk, range(len(chunk.values)))
@@ -368,7 +370,10 @@ def _computes_other(name: str, records: Sequence[Any], copies: Sequence[Any]) ->
 
 
 def _indexed(values: list[Any]) -> set[int]:
-    """The IDs of computed values and of their items. A collection with another owner is corrected in place."""
+    """Return the IDs of the values of a computed attribute, and of the items inside them.
+
+    The items of a collection that something else refers to are left out, because a restore corrects it in place.
+    """
     counts = _references(values)
     own = [values[at] for at, count in enumerate(counts) if count <= _UNSHARED]
     items = (

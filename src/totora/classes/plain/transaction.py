@@ -1,4 +1,6 @@
-"""The transactions of entries that every node executes. They keep the effect that the rules of their batch define.
+"""The transactions of entries that every node executes.
+
+They keep the effect that the feature level of their batch defines.
 
 All nodes must make the same decision on whether a value can be stored. But equal replicas may have different bytes: the
 order of a set depends on the hash seed, and a row may be older than an added field. So the decision uses only the
@@ -44,7 +46,7 @@ def _may_be_plain(replica: Replicated, rules: int) -> bool:
 class EveryNodeTransaction(LocalTransaction):
     """The transaction of a call that every node executes on its applied state, and again at each replay.
 
-    rules: the rules of the entry.
+    rules: the feature level of the entry.
     """
 
     __slots__ = (

@@ -1,4 +1,6 @@
-"""Reconciles the catalog of a data directory with that of the log, which decides but lacks ready-made commands.
+"""Reconciles the *catalog* (the list of objects, commands and types) of a data directory with that of the log.
+
+The log's catalog decides, but it lacks the commands of ready-made objects.
 
 The directory records each program that was started on it, also one that joined the cluster and could not use its data.
 
@@ -24,9 +26,9 @@ from .edits.release_diff import upgrade_conflicts
 def directory_conflicts(stored: Catalog, now: Catalog, logged: Catalog, version: int) -> Iterator[Conflict]:
     """Find the conflicts of this program with what only the data directory records.
 
-    That is the ready-made objects, and the commands of a version whose catalog the log lacks.
+    That is the ready-made objects, and the commands of a version that the log has not recorded yet.
 
-    stored, now, logged: the catalogs of the directory, of this program and of the log.
+    stored, now, logged: the objects, commands and types of the directory, of this program and of the log.
     version: the version in force.
     """
     stored = _with_marks_of(now, corrected(stored, logged), logged)
@@ -38,7 +40,7 @@ def directory_conflicts(stored: Catalog, now: Catalog, logged: Catalog, version:
 
 
 def corrected(stored: Catalog, logged: Catalog) -> Catalog:
-    """Return the catalog of a data directory without what local programs declared, but the cluster never adopted."""
+    """Return a data directory's schemas without what local programs declared, but the cluster never adopted."""
     result = _without_unused_objects(stored, logged)
     result = _without_stale_removals(result, logged)
     result = _with_logged_values(result, logged)
@@ -53,7 +55,7 @@ def corrected(stored: Catalog, logged: Catalog) -> Catalog:
 def _with_logged_history(stored: Catalog, logged: Catalog) -> Catalog:
     """Replace the directory's history of migrations by that of the log.
 
-    The migrations of a version whose catalog the log does not have yet are kept, because only the directory knows them.
+    The migrations of a version that the log has not recorded yet are kept, because only the directory knows them.
     """
     if logged.history is None:
         # Drop the directory's history too, because it may only have assumed that its migrations have run.
@@ -64,7 +66,7 @@ def _with_logged_history(stored: Catalog, logged: Catalog) -> Catalog:
 
 
 def _without_unused_objects(stored: Catalog, logged: Catalog) -> Catalog:
-    """Drop the objects that were added without a mark and that the log lacks, because they can hold no data yet."""
+    """Drop the objects that were added without a new version and that the log lacks, because they hold no data."""
     unmarked = {
         _owner_of(name)
         for name, command in stored.commands.items()
@@ -89,7 +91,7 @@ def _without_stale_removals(stored: Catalog, logged: Catalog) -> Catalog:
 
 
 def _with_logged_values(stored: Catalog, logged: Catalog) -> Catalog:
-    """Replace the value types of each object by those that the log has recorded, and those from before its catalog.
+    """Replace the value types of each object by those that the log has recorded, and those from before it did so.
 
     Stored values can have no other types.
     """
@@ -108,9 +110,10 @@ def _contradicts(stored: Catalog, logged: Catalog) -> bool:
 
 
 def _with_marks_of(now: Catalog, stored: Catalog, logged: Catalog) -> Catalog:
-    """Copy this program's `Since` marks into the directory's catalog, as far as they fit the log.
+    """Copy the `Since` versions of this program into the directory's schemas, as far as they fit the log.
 
-    A queue needs no mark, so members may differ in it. Any mark is right with which a node can execute the whole log.
+    A queue needs no `Since`, so members may differ in it. Any version is right with which a node can execute the whole
+    log.
     """
     commands = dict(stored.commands)
     for name in commands.keys() & now.commands.keys():

@@ -1,11 +1,12 @@
-"""`KeptQueues`: the queues that the catalog in the log has, and this release lacks.
+"""`KeptQueues`: the queues that this release lacks, although the log's list of objects (its catalog) has them.
 
 Every node executes the commands of a queue, and its leases share their numbers with all others. So such a queue cannot be kept
 as bytes. It joins the objects of the program, but not its release, so no caller is served with it.
 
-A node checks its marks whenever it gets a catalog (`judging.conflicts_of_marks`). It stops if `Removed` or a later `Since`
-excludes a queue from a version whose catalog has it, because its snapshots would lack the jobs. The log overrules the mark
-in `IDENTITY`, so the node can go back. Any `Since` up to the version that added the queue is accepted.
+A node checks its `Since` and `Removed` declarations whenever it gets a catalog (`judging.conflicts_of_marks`). It stops
+if `Removed` or a later `Since` excludes a queue from a version whose catalog has it, because its snapshots would lack
+the jobs. The log overrules the declaration in `IDENTITY`, so the node can go back. Any `Since` up to the version that
+added the queue is accepted.
 """
 
 from __future__ import annotations
@@ -61,11 +62,11 @@ def later_parts(queue: Queue) -> tuple[DeadLetters, Claims, Delays, Endings, Set
 
 
 class KeptQueues:
-    """Runs the queues that the log's catalog has and this release lacks, so that their jobs are not lost.
+    """Runs the queues that the log has recorded and this release lacks, so that their jobs are not lost.
 
     It adds them to the objects of `group`, and to `listed`, `run` and `stored` of the `Program`.
 
-    undeclared: the parts of this release's queues that the catalog lacks. Nothing may use or save them.
+    undeclared: the parts of this release's queues that the log has not recorded. Nothing may use or save them.
     on_added: tells the node that it may have a new queue, whose leases expire. Any thread may call it.
     """
 
@@ -93,7 +94,7 @@ class KeptQueues:
         return bool(self._readers)
 
     def reader(self, own: EntryReader[Any]) -> EntryReader[Any]:
-        """Return an entry reader that decodes the commands of the kept queues, besides those that `own` knows."""
+        """Extend the entry reader `own`, so that it also decodes the commands of queues that this release lacks."""
         if not (readers := self._readers):
             return own
         both = copy(own)
@@ -101,9 +102,9 @@ class KeptQueues:
         return both
 
     def follow(self, before: Catalog | None) -> Steps[None]:
-        """Update the ready-made objects and timers after an entry has replaced the catalog `before`.
+        """Update the ready-made objects and timers after an entry has replaced `before`, the log's list of objects.
 
-        All replicas discard what the new catalog removes, and let new queues begin with the same numbers.
+        All replicas discard what the new list removes, and let new queues begin with the same numbers.
         """
         if before is None or (now := self._group.database.catalog) is None:
             self.show()
@@ -139,9 +140,9 @@ class KeptQueues:
         )
 
     def show(self) -> None:
-        """Add or remove kept queues, so that the program has exactly those of the release and the current catalog.
+        """Add or remove queues, so that the program has exactly those that its release declares or the log lists.
 
-        Raises ConfigurationError if a mark or a name of the release conflicts with the catalog.
+        Raises ConfigurationError if a `Since`, a `Removed` or a name of the release conflicts with the log.
         """
         catalog = self._group.database.catalog
         if catalog is None:
@@ -158,7 +159,7 @@ class KeptQueues:
         )
 
     def _keep(self, queues: list[str]) -> None:
-        """Create the named queues beside the objects of the release, and remove all other kept queues."""
+        """Run exactly these queues of other releases beside the objects of this release."""
         if not queues and not self._readers:
             return
         declared = self._release.objects.keys()

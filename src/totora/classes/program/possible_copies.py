@@ -1,4 +1,7 @@
-"""`PossibleCopies`: the commands that may have copied a record without a lacked field (`effects.hidden_fields`)."""
+"""`PossibleCopies`: the commands that may have copied a record without a field that a release lacks.
+
+`effects.hidden_fields` detects such copies.
+"""
 
 from __future__ import annotations
 

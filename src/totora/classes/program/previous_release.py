@@ -74,7 +74,8 @@ class PreviousRelease:
     def type_of(self, place: Name, version: int, agreed: Mapping[Name, Agreed]) -> Schema | None:
         """Return the type that a new value of a stored name must fit, so that the previous release can read it.
 
-        Returns None if this program's version is in force, or if only its marks say what the value must leave out.
+        Returns None if this program's version is in force, or if only declarations such as `added=` say what the value
+        must leave out.
         """
         if version >= self.latest:
             return None
@@ -85,9 +86,11 @@ class PreviousRelease:
     # -- transactions that every node executes
 
     def restrict(self, encoded: list[tuple[Draft, Encoded]], changes: Iterable[Change], version: int) -> None:
-        """Give the rows the form of this version. Raises VersionTooNew if a row or an event has a marked addition.
+        """Convert the rows of a transaction to the form that programs of this version can read.
 
-        Only marks count, because they are the same on all nodes with this program, whatever those have run before.
+        Raises VersionTooNew if a row or an event uses something that is declared for a later version, as with `added=`.
+        Only such declarations count, because they are the same on all nodes with this program, whatever those have run
+        before.
         """
         for draft, rows in encoded:
             if (fitting := self._fitting_for_rows(draft.store, version)) is not None:
@@ -136,7 +139,10 @@ class PreviousRelease:
     # -- saved states
 
     def watch(self, part: bytes, version: int) -> None:
-        """Note a marked addition in a part of a saved state. A plain class cannot refuse one. Any thread may call this."""
+        """Note whether a part of a snapshot has a value that a program later than `version` has added.
+
+        A plain class cannot refuse such a value, which prevents a rollback. Any thread may call this.
+        """
         if version >= self.latest or version in self._found or part == MARKER:
             return
         fittings = self._watched_in(version)
@@ -202,9 +208,9 @@ class PreviousRelease:
     def obstacle(self, version: int, rules: int, agreed: Mapping[Name, Agreed] | None) -> str | None:
         """Return why the release of this version may be unable to read what is stored now or later, or else None.
 
-        rules: the rules in force.
-        agreed: the agreed types, or None if every node executes commands. It is empty if the leader executes them, but
-            its types are not known yet.
+        rules: the feature level in force.
+        agreed: the types that the log has recorded, or None if every node executes commands. It is empty if the leader
+            executes them, but its types are not known yet.
         """
         if version >= self.latest:
             return None
@@ -231,7 +237,7 @@ class PreviousRelease:
         return self._conditions.get(version)
 
     def _expected(self, version: int, rules: int, agreed: Mapping[Name, Agreed] | None) -> str | None:
-        """Return the first obstacle to going back that the types and the code show, or None."""
+        """Return the first obstacle to a rollback that the types and the code show, or None."""
         if version >= self.latest:
             return None
         found = chain(
@@ -270,7 +276,10 @@ class PreviousRelease:
                 )
 
     def _stored_additions(self, version: int, rules: int) -> Iterator[str]:
-        """Yield an obstacle for each marked addition that nothing refuses, or that is stored as a default."""
+        """Yield an obstacle to a rollback for each value of a later version that may get stored.
+
+        That happens if nothing refuses the value, or if it is an initial value or a default.
+        """
         for (name, stored), schema in self._attributes_in(version):
             if not _has_additions(schema, version):
                 continue
@@ -304,7 +313,8 @@ class PreviousRelease:
     def _changed_values(self, name: str, former: Schema | None, version: int) -> Iterator[str]:
         """Yield an obstacle if clients can put values into a ready-made object that this version cannot read.
 
-        former: the type of the values in the previous release, or None if only the marks of this program describe it.
+        former: the type of the values in the previous release, or None if only this program's declarations, such as
+            `added=`, describe it.
         """
         values = self._types[name].values
         if not values or not self._exists_in(name, version):
@@ -344,7 +354,7 @@ class PreviousRelease:
     def _differences(
         self, place: Name, former: Schema, version: int, agreed: Mapping[Name, Agreed] | None
     ) -> list[Difference]:
-        """Find the unmarked type changes that let a command store a value which the former type cannot read."""
+        """Find the undeclared type changes that let a command store a value which the former type cannot read."""
         own = self._types[place[0]].attributes[place[1]].at(version)
         if agreed is None:
             return SchemaComparison(own, former, Use.RESTORED).conflicts
@@ -354,7 +364,7 @@ class PreviousRelease:
 
 
 def _has_additions(schema: Schema, version: int) -> bool:
-    """Whether a saved state can have a value of this type with a marked addition that this version cannot decode."""
+    """Whether a snapshot can have a value of this type that a later version has added, and `version` cannot decode."""
     return unreadable_additions(schema, version, drops_fields=True) is not None
 
 

@@ -1,4 +1,4 @@
-"""`Program`: the objects of one release, with the types of their calls, their signature and their catalog."""
+"""`Program`: the objects of one release, with the types of their calls, their signature and their schemas."""
 
 from __future__ import annotations
 
@@ -50,7 +50,7 @@ from .usability import Usability
 
 
 class Program:
-    """The objects of one release, with their data, the types of their calls, and their catalog.
+    """The objects of one release, with their data, the types of their calls, and their schemas.
 
     needs_marks: whether other members may run the previous program, so that additions must wait for a version.
     objects: all objects by name, including the `kept` queues of other releases.
@@ -125,12 +125,12 @@ class Program:
         self.release: Final = Release(self.objects, self.catalog())
         self.kept: Final = KeptQueues(self.release, self.group, self.listed, self.run, self.stored)
         self.too_narrow = frozenset[tuple[str, str]]()
-        """The dictionaries, sets and queues for which a put has needed the wider type of this release."""
+        """The dictionaries, sets and queues whose type in the log was too narrow for a value of this release."""
         self.usability: Final = Usability(self.release, self.database)
         self.records.lacked = lambda: lacked_data(self.database, self.usability.lacked)
 
     def _common_objects(self) -> list[Replicated]:
-        """Return the objects that every program has, each marked with the rules that introduced it."""
+        """Return the objects that every program has, each with the feature level that introduced it."""
         return [
             *Since(library_version(Rule.TIMERS), self.timers, self.keys, EventReader()).replicated,
             *Since(library_version(Rule.IMPORTS), self.records).replicated,

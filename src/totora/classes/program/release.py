@@ -1,4 +1,7 @@
-"""`Release`: what one program declares about stored data. The package `edits` compares it with the catalog of a log."""
+"""`Release`: what one program declares about stored data.
+
+The package `edits` compares it with what a log has recorded.
+"""
 
 from __future__ import annotations
 
@@ -45,7 +48,7 @@ class Place(NamedTuple):
         return self.attribute.indexes if isinstance(self.attribute, RowAttribute) else None
 
     def has_form_of(self, agreed: Agreed) -> bool:
-        """Whether this attribute and its agreed type both have events or both rows, and for a table the same keys."""
+        """Whether this attribute and its type in the log both have events or both rows, with the same type of keys."""
         has_keys = self.is_table or agreed.is_split
         is_same = not has_keys or key_class_of(agreed.schema) == key_class_of(self.attribute.schema)
         return is_same and agreed.has_rows == (self.store is not None)
@@ -54,7 +57,7 @@ class Place(NamedTuple):
 class Release:
     """What one program declares about stored data.
 
-    catalog: with the objects of all versions that the program has code for.
+    catalog: the objects, commands and types of all versions that the program has code for.
     places: the attributes of its transactional objects, by their stored names.
     """
 
@@ -113,7 +116,7 @@ class Release:
         return found
 
     def catalog_at(self, version: int) -> Catalog:
-        """Return the catalog with only the objects that this version of the program has."""
+        """Return the description of this release with only the objects that this program version has."""
         lifetimes = ((name, lifetime_of(each)) for name, each in self.objects.items())
         names = (
             name
@@ -124,5 +127,5 @@ class Release:
 
 
 def narrowed(agreed: Schema, now: Schema) -> list[Difference]:
-    """Return the places where the agreed type allows values that the type `now` cannot decode."""
+    """Return the places where the log's type `agreed` allows values that the type `now` cannot decode."""
     return SchemaComparison(agreed, now, Use.RESTORED).conflicts

@@ -91,8 +91,8 @@ class Usability:
     def conflicts(self) -> list[Conflict]:
         """Return the reasons why the release cannot use the data, if any. This is cheap unless the types change."""
         database = self._database
-        # Once the log has a catalog of types, a node keeps even data that its release does not declare. So it no longer
-        # matters whether other members have another release.
+        # Once the log lists the program's objects and types, a node keeps even data that its release does not declare.
+        # So it no longer matters whether other members have another release.
         is_edited = database.catalog is None and bool(database.agreed) and self.is_edited()
         if database.agreed is not self._compared or is_edited != self._was_edited:
             self._compared = database.agreed
@@ -115,9 +115,9 @@ class Usability:
         self.lacked = ()
 
     def early_conflicts(self, former: Mapping[str, Mapping[str, Schema]]) -> list[Conflict]:
-        """Return the conflicts of an edited release with the agreed types, before the log has a catalog.
+        """Return the conflicts of an edited release with the log's types, before the log lists all objects.
 
-        Until then, a node cannot keep what its release lacks, so all agreed types count as required.
+        Until then, a node cannot keep what its release lacks, so the release must have all recorded types.
 
         former: the schemas of the previous program. If they are unchanged, there is no conflict, because release 0.5.0
             may have accepted that program although it lacks something.
@@ -146,8 +146,8 @@ class Usability:
     def index_filler(self, name: Name) -> Callable[[Any, bytes], bytes] | None:
         """Return a function that adds to a row the indexed fields that only decoding fills, or None if not needed.
 
-        The leader uses it when it copies all rows before the first catalog, because release 0.5.0 asked for no
-        migration of such rows.
+        The leader uses it when it copies all rows into the log, because release 0.5.0 asked for no migration of such
+        rows.
         """
         place = self._release.places[name]
         agreed = self._database.agreed.get(name)
@@ -159,7 +159,9 @@ class Usability:
         return _Reader(self._database, name, place, Findings(), rounds=False).filled
 
     def require_held(self) -> None:
-        """Check that the objects hold all stored data before the catalog ends, or raise ConfigurationError.
+        """Check that this release declares all stored data, before every node begins to execute commands itself.
+
+        Raises ConfigurationError if it does not.
 
         Afterwards, only what the objects hold remains. The leader has checked the releases that the members had when it
         appended the entry, but a node may apply it with a later one.
@@ -197,7 +199,7 @@ class Usability:
                 )
 
     def follow(self, change: CatalogChange | None = None) -> Steps[None]:
-        """Update the findings after a change of the catalog, or after a restore if `change` is None."""
+        """Check the stored values again after a schema change in the log, or after a restore if `change` is None."""
         if change is None or self._database.catalog is None:
             self.findings = {}
             self.unread = []
@@ -212,12 +214,18 @@ class Usability:
             yield from self._observe(name)
 
     def read_written(self) -> Steps[None]:
-        """Add the values of the last change to the findings. Decoding them may run code of the user, so it is a step."""
+        """Check whether this release can use the values that the last change has written.
+
+        This works in steps, because decoding them may run code of the user.
+        """
         while self.unread:
             yield from self.unread.pop(0)()
 
     def _observe(self, name: Name) -> Steps[None]:
-        """Renew the findings of a name. If its types do not decide, read its values, now and when they are written."""
+        """Check again whether this release can use one attribute.
+
+        If the types do not decide that, decode its values, now and whenever they are written.
+        """
         database = self._database
         database.observers.pop(name, None)
         known = self.findings.pop(name, None)
@@ -240,7 +248,8 @@ class Usability:
     def _begin_findings(self, name: Name, known: Findings | None) -> Findings:
         found = self.findings[name] = Findings(known)
         store = self._release.places[name].store
-        # A copy of the database has no views, and must not change the stores of the running program.
+        # Empty `views` mean that this is a copy of the database, which must not change the stores of the running
+        # program.
         if store is not None and self._database.views:
             store.unindexed = found.fields
         return found
@@ -292,14 +301,14 @@ class Usability:
             finish(self.read_written())
 
     def corrected(self, former: Catalog) -> Catalog:
-        """Return a data directory's catalog without what local programs declared, but the cluster never adopted."""
+        """Return a data directory's schemas without what local programs declared, but the cluster never adopted."""
         assert self.catalog is not None, "the log decides"
         return corrected(former, self.catalog)
 
     def conflicts_at_start(self, former: Catalog, own: Catalog, version: int) -> list[Conflict]:
         """Return the conflicts with the log, and with what only the data directory records.
 
-        former, own: the catalogs of the directory and of this program.
+        former, own: the objects, commands and types of the directory and of this program.
         version: the version in force.
         """
         assert self.catalog is not None, "the log decides"
@@ -325,7 +334,7 @@ _KEPT: Final = _Verdict()
 
 
 class _Reader:
-    """Decodes the values of one name as this release would, and keeps its findings up to date.
+    """Decodes the values of one attribute as this release would, and records the problems in its `Findings`.
 
     rounds: whether an `int` has become a `float` in the type, so that values may be rounded.
     """
@@ -352,7 +361,7 @@ class _Reader:
         self._indexes = place.indexes
 
     def read(self, keys: Iterable[Any] | None) -> Steps[None]:
-        """Check the values with these keys, or all values if `keys` is None, and update the findings."""
+        """Check the values with these keys, or all values if `keys` is None, and record the problems found."""
         found = self._found
         table = self._database.tables.get(self._name)
         if table is not None and self._store is not None and table.is_table != self._store.table.is_table:

@@ -31,7 +31,7 @@ from .views import end_catalog
 
 @runtime_checkable
 class _NeedsRules(Protocol):
-    """An object of totora whose state may depend on rules that earlier releases do not follow."""
+    """An object of totora whose state may depend on a feature level that earlier releases lack."""
 
     def needed_rules(self) -> int: ...
 

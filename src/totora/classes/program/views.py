@@ -1,4 +1,7 @@
-"""Lets the objects of a release show what a database with a catalog stores. Nothing here changes stored bytes."""
+"""Lets the objects of a release read the database, once the log decides which attributes and types are stored.
+
+Nothing here changes stored bytes.
+"""
 
 from __future__ import annotations
 
@@ -33,9 +36,9 @@ def apply_change(program: Program, change: CatalogChange) -> Steps[None]:
 
 
 def end_catalog(program: Program) -> Steps[None]:
-    """End the catalog of the log, so that the objects themselves hold the state from now on (`end_agreement`).
+    """Stop using the log's list of objects and types, so that the objects hold the state again (`end_agreement`).
 
-    Raises ConfigurationError if they lack a part of it.
+    Raises ConfigurationError if they lack a part of the state.
     """
     program.usability.require_held()
     yield from end_agreement(program.group)

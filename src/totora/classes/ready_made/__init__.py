@@ -13,4 +13,6 @@
 - `plain`: state machines of a counter and a set.
 - `queues`: state machine of a job queue.
 - `set_aside`: state machine of the jobs that wait for a worker with another release.
+
+A *delivery* gives a job to a worker. The *age of the log* is the replicated clock by which leases and keys expire.
 """

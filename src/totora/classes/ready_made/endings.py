@@ -17,7 +17,7 @@ from .queues import Queue
 RETURNS_MAX: Final = 5
 """How often a job may come back without that counting as a delivery, and may return to the front of its queue.
 
-A different number would change the effect of entries, and so needs new rules.
+A different number would change the effect of entries, and so needs a new feature level.
 """
 
 ERROR_CHARS_MAX: Final = 1_024

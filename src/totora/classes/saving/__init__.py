@@ -6,4 +6,7 @@
 - `restoring`: puts the parts of a snapshot into replicated objects.
 - `reuse`: reuse of replicated objects.
 - `saving`: the snapshots of a whole program.
+
+A *part* is one byte string of a snapshot. The *catalog* is the log's list of the program's objects, commands and types.
+An *agreed* type is the one that the log records for an attribute.
 """

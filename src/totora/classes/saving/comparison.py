@@ -54,9 +54,9 @@ def _differ_in_sets(objects: Mapping[str, Replicated], one: bytes, other: bytes,
 
 
 def recorded_checksums(objects: Mapping[str, Replicated], parts: Iterable[bytes]) -> dict[str, int]:
-    """The strict checksums of a saved state, as far as they are known without decoding a value.
+    """Return the checksums of a snapshot that are known without decoding a value, with the name prefix `STRICT`.
 
-    They are those of its footer, and those of the calls of timers. Another program may have saved the state.
+    They are the checksums in its footer, and those of the calls of timers. Another program may have saved the state.
     """
     sums: dict[str, int] = {}
     part = None

@@ -70,7 +70,7 @@ def without_checksums(last_part: bytes, labels: Iterable[str]) -> bytes:
 
 
 def heading_of(part: bytes) -> bytes:
-    """A part without its value, which may be large. Footers and schemas have none."""
+    """Return a snapshot part without its value, which may be large. Footers and schemas lose nothing by this."""
     return part and msgspec.msgpack.encode((*read_part(part)[:2], None))
 
 
@@ -148,7 +148,7 @@ def _runs_code(kind: type[Replicated]) -> bool:
 def _with_hashed_records(
     objects: Mapping[str, Replicated], saved: dict[str, int]
 ) -> tuple[dict[str, Replicated], dict[str, int]]:
-    """The objects that have an attribute with `hashes_records`, and the checksums of these attributes."""
+    """Return the objects that have records as keys or set members, and the checksums of those attributes."""
     paths = [
         (name, attribute.stored)
         for name, each in objects.items()

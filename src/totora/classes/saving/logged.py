@@ -1,6 +1,6 @@
-"""The parts of a snapshot that belong to a database with a catalog.
+"""Saves and restores the data whose objects and types the log has recorded in a `Catalog`.
 
-They are restored as bytes, whatever the release knows.
+That data is restored as bytes, whatever the release declares.
 """
 
 from __future__ import annotations
@@ -27,10 +27,10 @@ from ..store.database import Database
 from ..values.attributes import read_part
 
 _PREFIX: Final = "^"
-"""The prefix of a snapshot's second part, if the first has the catalog of the log and not that of the writer."""
+"""The prefix of a snapshot's second part, if the first has the schemas of the log and not those of the writer."""
 
 _TYPE_PARTS: Final = 3
-"""The number of parts at the start of a snapshot among which its catalog and agreed types are."""
+"""The number of parts at the start of a snapshot that may describe its objects and types."""
 
 
 def marker_part(owner: str, database: Database) -> bytes:
@@ -38,7 +38,7 @@ def marker_part(owner: str, database: Database) -> bytes:
 
 
 def read_catalog(database: Database, parts: Iterator[bytes]) -> Iterator[bytes]:
-    """Reset a database, and give it the catalog and the types in a snapshot, if those are from the log.
+    """Reset a database, and give it the objects and types that a snapshot lists, if those came from the log.
 
     Returns all parts.
     """
@@ -64,8 +64,8 @@ def usability_in(release: Release, parts: Iterator[bytes], batches: Iterable[Bat
     for name in database.agreed:
         database.create(name)
     if database.catalog is None:
-        # The log's first catalog of types uses those from when the leader began to copy its rows into the log. That may
-        # precede the snapshot, so its headers are read.
+        # When the log first lists the program's objects, it uses the types from when the leader began to copy its rows
+        # into the log. That may precede the snapshot, so its headers are read.
         headers = Headers()
         list(headers.read(islice(parts, _TYPE_PARTS), {}))
         if any(each.required for each in headers.agreed.values()):
@@ -99,14 +99,14 @@ def restore_values(program: Program, parts: Iterable[bytes]) -> Iterator[bytes]:
 
 
 def _empty(program: Program) -> None:
-    """Reset the transactional objects, and make each agreed name empty."""
+    """Reset the transactional objects, and create an empty table or stream for each attribute that the log lists."""
     for store in program.stores.values():
         store.end_set_up()
     for replica in program.objects.values():
         if replica.__totora_transactional__:
             replica.forget()
-            # Once the log has a catalog, each conversion of a plain class to a transactional one is in force. So the
-            # tables need no longer act as dictionaries.
+            # Once the log lists the program's objects and types, each conversion of a plain class to a transactional
+            # one is in force. So the tables need no longer act as dictionaries.
             follow_conversion(replica, replica.__totora_converted__)
     for store in program.stores.values():
         # Drop the indexes, because building them after the restore is faster than updating them for each row.

@@ -56,9 +56,9 @@ def restore(objects: Mapping[str, Replicated], parts: Iterator[bytes], newest: i
 def _read_parts(
     objects: Mapping[str, Replicated], parts: Iterator[bytes], newest: int, edits: Edits
 ) -> Collection[Path]:
-    """Give each part to its attribute. Returns the attributes that had one.
+    """Restore each part of a snapshot into its attribute, and return the attributes that had a part.
 
-    newest: the version of this program.
+    `newest` is the version of this program.
     """
     writer = 0
     corrections: list[Correction] = []

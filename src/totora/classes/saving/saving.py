@@ -35,7 +35,7 @@ from .restoring import restore
 class Saving:
     """Captures and restores the snapshots of all objects of a program.
 
-    assumed: the catalog of the data directory, for snapshots of earlier releases, which have none.
+    assumed: the schemas that the data directory has recorded, for snapshots of earlier releases, which have none.
     unmarked_conversions: `Edits.unmarked_conversions` of the last restore.
     """
 
@@ -57,7 +57,10 @@ class Saving:
 
     @cached_property
     def verifier(self) -> Capture:
-        """The `Capture` that verifies parts. All calls share it, because a part may say how to decode the next one."""
+        """The `Capture` that verifies snapshot parts.
+
+        All calls share it, because a part may say how to decode the next one.
+        """
         return Capture(self._objects)
 
     def capture(self, version: int, equal: Extents, *, sort_sets: bool = False) -> Capture:
@@ -84,7 +87,7 @@ class Saving:
         *,
         sort_sets: bool,
     ) -> Capture:
-        """Begin a snapshot with the types of this release, because the log has no catalog.
+        """Begin a snapshot with the types of this release, because the log does not list the program's objects.
 
         known: the names of the objects of the version in force.
         """
@@ -119,7 +122,7 @@ class Saving:
     def _capture_logged(
         self, objects: dict[str, Replicated], owner: str, catalog: Catalog, *, sort_sets: bool
     ) -> Capture:
-        """Begin a snapshot with the log's catalog.
+        """Begin a snapshot with the objects and types that the log has recorded.
 
         Nothing in it depends on this release, so any member can restore it.
         """
@@ -163,7 +166,7 @@ class Saving:
         self._require_commands_of_timers()
 
     def _restore_logged(self, parts: Iterator[bytes], edits: Edits) -> None:
-        """Restore a snapshot with the log's catalog.
+        """Restore a snapshot whose objects and types came from the log.
 
         Rows and events stay bytes; only ready-made objects are decoded.
         """
@@ -190,7 +193,7 @@ class Saving:
             )
 
     def _restore_into_objects(self, parts: Iterator[bytes], edits: Edits) -> None:
-        """Restore a snapshot without a catalog from the log: check its values against the classes, and adapt them."""
+        """Restore a snapshot that has its writer's own types: check its values against the classes, and adapt them."""
         program = self._program
         objects = self._objects
         headers = edits.headers

@@ -16,16 +16,15 @@ from ...schema.translation import FromStored, Rewriter, ToStored
 LEFT_OUT: Final = (
     "older values that lack this field get its former default: give it a value, or keep that default"
 )
-"""Why `Reading.written` raises Unfit."""
+"""The explanation for the error message when `Reading.written` refuses a value that omits a field."""
 
 FieldName: TypeAlias = tuple[Record, str]
 
 
 class _Default(NamedTuple):
-    """The constant default that one type has for a field of another.
+    """The constant default that a field had in a former type.
 
-    value: its stored form.
-    fits: the other type reads this value.
+    `value` is its stored form, and `fits` tells whether the present type can read that value.
     """
 
     value: bytes
@@ -67,8 +66,9 @@ def absent_values(own: Schema, agreed: Schema, common: Schema | None) -> dict[Fi
 
 
 def lost_first_default(own: Schema, agreed: Schema, common: Schema | None) -> str | None:
-    """A field that only `common` has recorded, and whose first default `own` cannot express, or None if there is
-    none.
+    """Describe a field whose first default the program's type `own` cannot express, or return None.
+
+    Only fields count that are in `common`, the last type that all members had, but not in the log's type `agreed`.
     """
     if common is None:
         return None
@@ -84,7 +84,7 @@ def lost_first_default(own: Schema, agreed: Schema, common: Schema | None) -> st
 
 
 def with_first_defaults(own: Schema, agreed: Schema, common: Schema | None) -> Schema:
-    """The type `own`, in which each field has the default that the other types give it."""
+    """Return the program's type `own` with the defaults that the log's types `agreed` and `common` give its fields."""
     absent, from_stored = absent_values(own, agreed, common), FromStored(own).rewrite
 
     def kept(record: Record, field: Field) -> Field:

@@ -1,4 +1,7 @@
-"""Lets a replica read its rows and events as their agreed types say. Their bytes stay those of the log."""
+"""Lets a replica read its rows and events with the types and defaults that the log has recorded.
+
+Their bytes stay those of the log.
+"""
 
 from __future__ import annotations
 
@@ -22,7 +25,7 @@ from ..values.attributes import Attribute, state_of
 
 
 def read_as(replica: Replicated, stored: str, agreed: Agreed) -> Steps[None]:
-    """Use this agreed type for one attribute, if the class of the object has it."""
+    """Read one attribute with the type that the log has recorded for it, if the object's class has that attribute."""
     attribute = state_of(type(replica)).stored.get(stored)
     if attribute is None:
         return
@@ -34,20 +37,20 @@ def read_as(replica: Replicated, stored: str, agreed: Agreed) -> Steps[None]:
 
 
 def values_of(attribute: Attribute, schema: Schema) -> Schema:
-    """The part of a type that describes one row or event of this attribute."""
+    """Return the type of one row or event, given the type of the whole attribute."""
     if isinstance(attribute, RowAttribute):
         return schema if attribute.keys is None else schema.parameter(1)
     return event_schema(schema)
 
 
 def reading_of(attribute: Attribute, agreed: Agreed) -> Reading | None:
-    """Return the `Reading` that fills missing fields with their agreed defaults, or None if no value needs that."""
+    """Return the `Reading` that fills missing fields with the defaults in the log, or None if no value needs that."""
     found = Reading(attribute.schema, values_of(attribute, attribute.schema), agreed.schema, agreed.common)
     return found if found.is_needed else None
 
 
 def write_out(replica: Replicated, stored: str) -> Steps[None]:
-    """Write the defaults of the agreed type into the rows or events of an attribute, before that type is dropped.
+    """Write the defaults of the log's type into the rows or events of an attribute, before that type is dropped.
 
     Otherwise the fields that they lack would get the defaults of this release, which may differ.
     """
@@ -71,7 +74,7 @@ def agree(group: Group, change: TypeAgreed) -> Steps[None]:
 
 
 def end_agreement(group: Group) -> Steps[None]:
-    """Drop all agreed types, after writing their defaults into the stored values.
+    """Drop all types that the log has recorded, after writing their defaults into the stored values.
 
     This node may execute the user's commands itself from now on, so the values may get other types.
     """
@@ -82,7 +85,9 @@ def end_agreement(group: Group) -> Steps[None]:
 
 
 def described(name: str, types: ObjectTypes, agreed: Mapping[Name, Agreed]) -> ObjectTypes:
-    """The types for the catalog of a snapshot. Rows and events have the agreed ones, unless this program lacks a part of them.
+    """Return the types with which a snapshot describes an object.
+
+    Rows and events have the types that the log has recorded, unless this program lacks a part of them.
 
     types: those of the object in this program.
     """

@@ -21,7 +21,9 @@ from .fragments import groups
 
 
 class BacklogCapture:
-    """Saves a backlog as it is when this object is created. That takes microseconds, and commands may then continue.
+    """Saves a `Backlog`, such as a queue's jobs, as it is when this object is created.
+
+    That takes microseconds, and commands may then continue.
 
     checksums: the checksums of this backlog.
     strict: the strict checksums of the whole snapshot, to which this adds.

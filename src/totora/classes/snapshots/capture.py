@@ -45,7 +45,7 @@ class Capture:
     sort_sets: the parts must not depend on the hash seed. This is much slower.
     is_ordered: the order of lists counts in the checksums.
     equal: these rows keep their bytes. If all rows of an attribute do, its checksum covers the bytes, and they are not decoded.
-    database: if it has a catalog, its bytes take the place of the transactional objects.
+    database: if the log has recorded its objects and types, its bytes take the place of the transactional objects.
     """
 
     def __init__(
@@ -75,7 +75,7 @@ class Capture:
         self._uncompared: set[Path] = set()
         """The attributes that differ between replicas (`preparing`)."""
         self._table_parts: dict[int, tuple[bytes, Callable[[], None]]] = {}
-        """The IDs of the parts with rows that await verification, each with its checksum function."""
+        """The snapshot parts with rows that await verification, by their `id`, each with its checksum function."""
         self._encoded_events: dict[Path, Callable[[], None]] = {}
         """The checksum function of each attribute whose events are kept as bytes."""
         self._has_tables = self._is_after_marker = False
@@ -130,7 +130,7 @@ class Capture:
         return fragment
 
     def verify(self, part: bytes) -> None:
-        """Check that a restart can read this part, and add it to the checksums."""
+        """Check that a restart can read this part of the snapshot, and add it to the checksums."""
         self._watch(part)
         if (own := self._table_parts.pop(id(part), None)) is not None:
             own[1]()
@@ -407,7 +407,7 @@ class Capture:
 
 
 def _is_unreadable_in_copy(path: Path, store: Store) -> bool:
-    """Whether the single row of an attribute cannot be decoded, during the copy before the first catalog.
+    """Whether the single row of an attribute cannot be decoded, while the leader copies all rows into the log.
 
     That copy compares the replicas by their values. Such a row can only be compared by its bytes.
     """

@@ -72,7 +72,7 @@ def used_attributes(replica: Replicated) -> Iterator[str]:
 
 
 def has_data(value: msgspec.Raw) -> bool:
-    """Whether data would be lost without this value of a part."""
+    """Whether an encoded value in a snapshot is not empty, so that dropping it would lose data."""
     return bytes(value) not in _EMPTY
 
 

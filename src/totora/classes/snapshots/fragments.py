@@ -1,4 +1,4 @@
-"""`Fragment`: some bytes of a part, so that commands continue while a large part is made.
+"""`Fragment`: a slice of one part of a snapshot, so that commands continue while a large part is encoded.
 
 A backlog or a history of events is one part with the bytes that msgspec would write at once, because earlier releases compute
 checksums from those bytes. But no step encodes, keeps or verifies more than a fragment of it.
@@ -15,7 +15,7 @@ from ..store.parts import PART_BYTES
 T = TypeVar("T")
 
 FRAGMENT_ITEMS: Final = 512
-"""A fragment ends with this many items, or with the one that reaches `PART_BYTES`."""
+"""A large value is saved in fragments. Each ends with this many items, or on reaching `PART_BYTES`."""
 
 
 def groups(items: Iterable[tuple[T, int]]) -> Iterator[list[T]]:
@@ -42,7 +42,10 @@ def without_data(steps: Iterator[None]) -> Generator[Fragment, None, Any]:
 
 
 def whole_parts(fragments: Iterable[Fragment]) -> Iterator[bytes]:
-    """Join fragments into parts. A part that is one fragment remains the same object."""
+    """Join consecutive fragments into the snapshot parts that they were cut from.
+
+    A part that is one fragment remains the same object.
+    """
     begun: list[bytes] = []
     for fragment in fragments:
         if fragment.data:

@@ -60,7 +60,7 @@ class HistoryCapture:
         self.value: Final = list(events), replace(history, sizes=history.sizes.copy())
 
     def of_encoded(self) -> Iterator[Fragment]:
-        """The fragments for `EncodedEvents`, which stay bytes. Their checksums come from `add_encoded`."""
+        """Return the snapshot fragments for events that are kept as bytes. Their checksums come from `add_encoded`."""
         return self._fragments(
             lambda group: [
                 encode((self._owner, self._attribute.stored, (list(map(msgspec.Raw, group)), History())))

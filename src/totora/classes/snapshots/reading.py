@@ -33,7 +33,7 @@ def short_parts(objects: Mapping[str, Replicated], fragments: Iterable[Fragment]
 
 
 def _data_of(fragment: Fragment, rest: Iterator[Fragment]) -> Iterator[bytes]:
-    """The data of this fragment, and of the following ones of its part."""
+    """Yield the bytes of this fragment and of the following ones, up to the end of their snapshot part."""
     yield fragment.data
     while not fragment.ends_part and (following := next(rest, None)) is not None:
         fragment = following

@@ -1,6 +1,7 @@
 """The schemas in a snapshot of replicated objects, and the check of its parts against the classes of this program.
 
-That check is for snapshots without a catalog from the log: of plain classes, and from before rules 8.
+That check is for snapshots whose schemas did not come from the log: those of plain classes, and those from before
+feature level 8.
 """
 
 from __future__ import annotations
@@ -32,7 +33,7 @@ from .gone_attributes import gone_attribute, probable_successors
 from .headers import MARKER, header_part
 
 _PREFIX: Final = "$"
-"""The prefix of the header that holds the catalog of a snapshot (`headers`)."""
+"""The prefix of the header that holds the schemas of a snapshot (`headers`)."""
 
 INITIAL_BYTES_MAX: Final = 1_024
 
@@ -41,7 +42,7 @@ _NO_DATA: Final = tuple(map(_ENCODE, (None, [], {})))
 
 
 def types_of(replica: Replicated, version: int, *, gets_jobs: bool = False) -> ObjectTypes:
-    """Describe the stored types, initial values and migrations of an object, for a catalog.
+    """Describe the stored types, initial values and migrations of an object, for the program's `Catalog`.
 
     version: the latest version of the program.
     gets_jobs: whether the object is a queue to which commands can add jobs.
@@ -65,7 +66,7 @@ def types_of(replica: Replicated, version: int, *, gets_jobs: bool = False) -> O
 
 
 def schema_part(owner: str, catalog: Catalog, version: int) -> bytes:
-    """Encode a catalog as the header that gives the types of the snapshot's following parts.
+    """Encode the program's schemas as the header that gives the types of the snapshot's following parts.
 
     owner: an object that all members know.
     version: the version in force.
@@ -111,7 +112,7 @@ def _may_have_logged_catalog(objects: Mapping[str, Replicated], own: Catalog) ->
 class _SnapshotCheck:
     """Checks the parts of a snapshot against this program. Its methods raise ConfigurationError if data would be lost.
 
-    own, former: the catalogs of this program and of the snapshot.
+    own, former: the schemas of this program and of the snapshot.
     version: the version that was in force.
     is_later: whether a program with a later version has written the snapshot.
     """
@@ -137,7 +138,7 @@ class _SnapshotCheck:
         )
 
     def note_schemas(self) -> None:
-        """Put into `edits` what the schemas alone show."""
+        """Record in `edits` how this program differs from the snapshot's writer, as far as their schemas show."""
         self._edits.version = self._version
         self._edits.unchanged.update(_unchanged(self._former, self._objects))
         conversions = _unmarked_conversions(self._former, self._objects, self._version, self._next_version)
@@ -150,6 +151,7 @@ class _SnapshotCheck:
             self._edits.extended.add((name, adapter.attribute))
         adapter.is_agreed = (name, stored) in self._edits.headers.agreed
         if adapter.is_agreed:
+            # The leader wrote these values for all members, so the fields of a later version must not be discarded.
             # Only members that execute a command themselves can have values that no other member needs.
             adapter.is_later = False
             # The adapted value is discarded, because all members must keep the same bytes. The call only checks it.
@@ -161,7 +163,10 @@ class _SnapshotCheck:
         return adapted
 
     def keeps(self, name: str, stored: str, value: msgspec.Raw) -> bool:
-        """Whether the restore gets a part that has no adapter. False: its attribute is gone, and nothing is lost with it."""
+        """Whether to restore a stored value that needs no conversion.
+
+        Returns False if the class no longer has its attribute, and nothing is lost with it.
+        """
         replica = self._objects.get(name)
         if replica is None or not _is_gone(replica, stored, self._former):
             return True
@@ -308,9 +313,12 @@ def _catalog_in(text: str) -> tuple[Catalog, int]:
 
 
 def _compatible_catalog(text: str, own: Catalog, *, may_add: bool = False) -> tuple[Catalog, int]:
-    """The catalog and the version of a snapshot. Raises ConfigurationError if its commands or values conflict.
+    """Return the schemas and the version of a snapshot.
 
-    may_add: the log after it may have a catalog. The data directory and the handshakes then decide about additions.
+    Raises ConfigurationError if its commands or values conflict.
+
+    may_add: the log after it may record the program's objects and types itself. The data directory and the handshakes
+        then decide about additions.
     """
     former, version = _catalog_in(text)
     if may_add and any(Upgrade(former, own, version).snapshot_conflicts()):
@@ -386,8 +394,8 @@ class _Adapter(Rewriter):
     the snapshots of one that has added a field. If a default has changed or is gone, omitted fields get the former one.
 
     is_later: a program with a later version has written the values. Its new fields are discarded, like its new attributes.
-    is_agreed: the values have an agreed type, which gives them their meaning. They are only checked, so that they keep the
-        bytes that all members have.
+    is_agreed: the log has recorded a type for the values, which gives them their meaning. They are only checked, so
+        that they keep the bytes that all members have.
 
     version: the one that was in force. next_version: the one to suggest. writer: that of the program that wrote the values.
     report: gets each change that the values do not allow.

@@ -51,7 +51,10 @@ class TableCapture:
         self._removed: Final = _Changed(partial(update, -1))
 
     def parts(self) -> Iterator[tuple[bytes, Callable[[], None]]]:
-        """Yield each part with a function that adds it to the checksums. Another thread may call the function."""
+        """Yield each snapshot part with a function that adds it to the checksums.
+
+        Another thread may call the function.
+        """
         # Keep the order of insertion, because a plain class may read this snapshot. The checksums do not depend on it.
         if self._order:
             for span, following in pairwise(chain(short_spans(_in_order(self._rows, self._order)), [None])):

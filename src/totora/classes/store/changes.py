@@ -1,7 +1,7 @@
 """`Change`: one thing that a command does to the state. Their encoding is a format of the log (docs/design/execution.md).
 
-Names are the stored ones, so a rename changes no entry. A later release may add kinds and fields only under new rules,
-unless a release that ignores them gets the same state.
+Names are the stored ones, so a rename changes no entry. A later release may add kinds and fields only with a new
+feature level, unless a release that ignores them gets the same state.
 """
 
 from __future__ import annotations
@@ -122,8 +122,8 @@ class TimerTyped(_Change, tag=12):
 class EventEmitted(_Change, tag=7):
     """A change that appends an event to a stream.
 
-    is_packed: the event is text or bytes, encoded in MessagePack. A database with a catalog keeps all events in that
-        encoding.
+    is_packed: the event is text or bytes, encoded in MessagePack. Once the log lists the program's objects, the
+        database keeps all events in that encoding.
     """
 
     owner: str
@@ -278,7 +278,7 @@ class Agreed(msgspec.Struct, frozen=True, array_like=True):
     earlier: former agreed types with fields that this one lacks, and that rows may still have.
     common: the type that all members had last, if it has added fields. It gives those their first defaults in the same way.
 
-    The other fields count only while the database has a catalog:
+    The other fields count only while the database has a catalog, the log's list of the program's objects:
     is_split: it is stored with a row for each item. A dictionary is not until all members have a table, so it keeps its order.
     required: the type when the version came into force, which no release may lack a part of. None: the name was added since.
     history: how many events stay.
@@ -300,7 +300,7 @@ class Agreed(msgspec.Struct, frozen=True, array_like=True):
 
 
 class TypeAgreed(_Change, tag=30):
-    """A change that sets the agreed type of a name. From now on, the leader writes values of this type."""
+    """A change that records the type of an attribute in the log. From now on, the leader writes values of this type."""
 
     owner: str
     attribute: str
@@ -308,7 +308,7 @@ class TypeAgreed(_Change, tag=30):
 
 
 class CopyBegun(_Change, tag=31):
-    """Begins the copy that gives all replicas the same bytes before the log gets its first catalog.
+    """Begins the copy that gives all replicas the same bytes before the log first lists the program's objects.
 
     No rows count as equal any more. The replicas compare their values, and the leader then appends all its rows as row
     ranges.
@@ -316,7 +316,7 @@ class CopyBegun(_Change, tag=31):
 
 
 class CatalogAgreed(_Change, tag=32):
-    """A change that sets or ends the catalog of the log.
+    """A change that sets or ends the log's catalog, which lists the objects, commands and types of the program.
 
     catalog: the encoded catalog of the release that all members have. If it is empty, the log has no catalog any more,
         and every node executes the next commands.
@@ -337,7 +337,7 @@ class ValueStored(_Change, tag=33):
 
 
 class FieldsRemoved(_Change, tag=34):
-    """A change that rewrites all values of an attribute without the fields that its agreed type has removed."""
+    """A change that rewrites all values of an attribute without the fields that its type in the log has removed."""
 
     owner: str
     attribute: str

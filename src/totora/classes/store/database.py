@@ -104,9 +104,9 @@ class Database:
     tables: the tables that are stored. Usually they are the views. Any other one is created from its agreed type.
     agreed: the *agreed type* of each table, attribute and queue, which every value that the leader writes there fits.
         The mapping is empty unless the leader alone has executed the user's last command. Each change replaces it.
-    catalog: the catalog of the last release that all members had while its version was in force. With a catalog,
-        exactly the agreed names are stored, with the same bytes on all replicas. If it is None, the objects hold the
-        state, as before rules 8.
+    catalog: the objects, commands and types of the last release that all members had while its version was in force.
+        With a catalog, exactly the agreed names are stored, with the same bytes on all replicas. If it is None, the
+        objects hold the state, as before feature level 8.
     streams: the events, if there is a catalog.
     skipped: the number in the last `NumbersSkipped` of each object.
     observers: functions that are called after a name has changed. Each gets the written keys, the position of a new
@@ -121,7 +121,7 @@ class Database:
         self.reset()
 
     def reset(self) -> None:
-        """Forget all but the rows of the views."""
+        """Forget all types, events and tables, except for the tables that this release's objects read (`views`)."""
         self.tables = dict(self.views)
         self.agreed: Mapping[Name, Agreed] = {}
         self.catalog: Catalog | None = None
@@ -129,12 +129,12 @@ class Database:
         self.skipped: dict[str, int] = {}
         self.observers: dict[Name, Callable[[Iterable[Any] | None], None]] = {}
         self._copies: dict[Name, StoredTable] = {}
-        """The leader's rows for the names that no view of this release can hold, until the first catalog."""
+        """The leader's rows of attributes that this release cannot hold, while all rows are copied into the log."""
 
     def copy(self) -> Database:
-        """Return a copy without views, to which later entries can be applied without affecting the objects.
+        """Return a copy of the database to which later entries can be applied without affecting the objects.
 
-        It has only the values that the catalog covers, or that the first catalog will cover.
+        It has only the attributes whose rows the leader has copied into the log, or is copying.
         """
         other = Database({})
         other.agreed = self.agreed
@@ -147,14 +147,14 @@ class Database:
         return other
 
     def version(self) -> Version:
-        """Return the present rows of all views, as copies that later changes do not affect.
+        """Return the present rows of this release's tables, as copies that later changes do not affect.
 
         The cost depends only on the number of tables, because the copies share all unchanged chunks.
         """
         return {table: table.rows.copy() for table in self.views.values()}
 
     def in_force(self, version: int) -> InForce:
-        """Return this program version with the fields of all agreed types, for matching calls of other releases.
+        """Return this program version with the fields of all types in the log, for matching calls of other releases.
 
         The result is cached, because each such call needs it.
         """
@@ -166,10 +166,9 @@ class Database:
         return found
 
     def _fields_of(self, name: Name, stored: Schema) -> Iterator[tuple[str, Field]]:
-        """Yield each field of an agreed type with the name of its class.
+        """Yield each field of a type in the log with the name of its class.
 
-        A renamed class keeps its former name in the agreed type, so its fields are also yielded under this release's
-        name.
+        A renamed class keeps its former name in the log, so its fields are also yielded under this release's name.
         """
         records = [(each.label, each) for each in stored.records]
         if records and (own := self.own_types.get(name)) is not None:
@@ -210,7 +209,7 @@ class Database:
         return name in self.views and self.views[name].key_class == self._key_class(name)
 
     def create(self, name: Name) -> None:
-        """Create an empty table or stream for a name with an agreed type, so that `load` can fill it."""
+        """Create an empty table or stream for an attribute whose type is in the log, so that `load` can fill it."""
         if self.agreed[name].has_rows:
             table = self.views[name] if self._has_view(name) else StoredTable(Rows(), self._key_class(name))
             table.rows = table.rows.emptied()
@@ -238,8 +237,8 @@ class Database:
         table = self.tables.get(name)
         if view is not None and table is not None and view.is_table != table.is_table:
             view.rows = view.rows.emptied()
-            # The value may not fit this release's type. That does no harm, because such a release does not use its
-            # views.
+            # The value may not fit this release's type. That does no harm, because such a release does not use the
+            # data.
             with suppress(ValueError):
                 view.load(table.whole())
         if name in self.observers:
@@ -298,7 +297,7 @@ class Database:
         return {name: self.views[name] for name in names if self._has_view(name)} | self._copies
 
     def _resume_copy(self, name: Name) -> None:
-        """Make sure that a name without a view has a table for the leader's rows, which all follow in the log.
+        """Create a table for the leader's copied rows of an attribute that this release cannot hold, if it is missing.
 
         `CopyBegun` creates that table, but the node may have restored a snapshot from after that change.
         """
@@ -306,7 +305,7 @@ class Database:
             self._copies.setdefault(name, StoredTable(Rows(), self._key_class(name)))
 
     def _take_copies(self) -> None:
-        """Make the copied rows of the leader the stored tables, when the first catalog arrives.
+        """Make the copied rows of the leader the stored tables, when the copy into the log is complete.
 
         Raises ConfigurationError if a copy is missing. That happens if this release lacks a table, and the node has
         restored a snapshot from after the first rows of its copy.
@@ -361,9 +360,9 @@ class Database:
     def _write_before_catalog(
         self, change: RowsWritten, table: StoredTable | None, agreed: Agreed | None
     ) -> int:
-        """Do the work of `write` while the log has no catalog.
+        """Do the work of `write` before the log has recorded the program's objects in a `Catalog`.
 
-        This also notes which rows are equal on all replicas, and keeps the copies for the first catalog up to date.
+        This also notes which rows are equal on all replicas, and keeps `_copies` up to date.
         """
         name = change.owner, change.attribute
         if agreed is not None and not (agreed.is_table or agreed.is_split):
@@ -374,7 +373,8 @@ class Database:
         if table is None:
             return 1
         keys = _write(table, change, agreed)
-        if keys is None:  # This node has encoded the rows in its own form.
+        # This node has converted between a table and a dictionary, so its bytes may differ from the leader's.
+        if keys is None:
             self.equal_rows.forget(name)
         elif not table.is_table:
             # All nodes now have the leader's bytes of the attribute's only row.
@@ -416,7 +416,7 @@ class Database:
 
 
 def lost_in_conversion(what: str) -> ConfigurationError:
-    """The error for a release that reaches the beginning or the end of a catalog, and cannot hold all of its data."""
+    """Build the error for a release that would lose data at an entry that changes how the data is stored."""
     return ConfigurationError(
         f"the log changes how the data is stored, and this program would lose {what} there: run the previous release on this "
         "node until it has caught up, stop it cleanly, and then start this one"

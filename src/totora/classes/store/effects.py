@@ -79,7 +79,7 @@ RangeItem: TypeAlias = RowRange | TypeAgreed | OwnChanges
 encode_effects: Final = msgspec.msgpack.Encoder().encode
 
 EVERYWHERE: Final = encode_effects(None)
-"""The item for a call of totora's own objects, which every node executes itself."""
+"""The encoded effects that tell every node to execute the call itself, as for totora's own objects."""
 
 decode_items: Final = msgspec.msgpack.Decoder(list[Effects | None]).decode
 decode_noted_items: Final = msgspec.msgpack.Decoder(list[NotedEffects | None]).decode
@@ -110,7 +110,7 @@ def is_renewal(call: bytes | memoryview) -> bool:
 
 
 def _may_pass(batch: Batch) -> bool:
-    """Whether this batch of calls may come between two pieces of effects without making them void."""
+    """Whether this batch of calls may come between two chunks of effects without invalidating them."""
     is_allowed = library_of(batch.machine_version) >= Rule.PASSING_RENEWALS
     return is_allowed and all(map(is_renewal, batch.each_payload()))
 
@@ -118,8 +118,8 @@ def _may_pass(batch: Batch) -> bool:
 class EffectsReader:
     """Pairs the calls of a log with their effects. Pass it each batch, in their order.
 
-    The effects are void from the first batch on that is not the next piece or call of the same term: their leader was
-    interrupted, and the remaining calls are not in the log. Only renewals of leases may come between two pieces.
+    The effects are void from the first batch on that is not the next chunk or call of the same term: their leader was
+    interrupted, and the remaining calls are not in the log. Only renewals of leases may come between two chunks.
 
     is_waiting: it has effects whose calls have not come yet. They are no part of the state, so no snapshot may begin here.
     ranges: the row ranges and types that the last batch has completed.
@@ -188,9 +188,9 @@ class EffectsReader:
         return [each for each in self._items if each is not None] or None
 
     def _add(self, piece: bytes) -> None:
-        """Collect a piece of effects, and decode the whole after the last piece.
+        """Collect a chunk of encoded effects, and decode the whole after the last chunk.
 
-        An empty piece only says that the earlier effects are void.
+        An empty chunk only says that the earlier effects are invalid.
         """
         if is_first_piece(piece):
             self.clear()
@@ -199,14 +199,16 @@ class EffectsReader:
         is_first = piece[0] & FIRST_PIECE != 0
         is_last = piece[0] & LAST_PIECE != 0
         data: bytes | bytearray = piece[1:]
-        if not (is_first and is_last):  # A single piece needs no buffer.
+        # Effects that fit into a single chunk need no buffer.
+        if not (is_first and is_last):
             if is_first:
                 self._pieces = bytearray()
             if self._pieces is None:
                 raise ValueError("the first chunk of these effects is missing")
             self._pieces += data
             data = self._pieces
-        if is_last and piece[0] & OF_RANGES:  # Row ranges belong to no call, so nothing is awaited.
+        # Copied rows and schema changes belong to no call, so no batch of calls has to follow.
+        if is_last and piece[0] & OF_RANGES:
             self.ranges = _DECODE_RANGES(data)
             self.clear()
             return

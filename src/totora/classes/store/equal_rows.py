@@ -1,6 +1,7 @@
 """`EqualRows`: the attributes whose rows have the same bytes on all replicas (docs/design/divergence.md#checksums-of-bytes).
 
-With a catalog, one more checksum covers the names of all rows and events, so that none can be missing on one side.
+Once the log has a catalog, which lists the program's objects, one more checksum covers the names of all rows and
+events, so that none can be missing on one side.
 
 Each node encodes initial values, rows from a constructor, and those of commands that every node executes. The other
 attributes get a new checksum for each checkpoint, which also finds a damaged row that no command has changed.
@@ -18,7 +19,10 @@ from typing import Final, TypeAlias
 from .changes import Name
 
 Extents: TypeAlias = Mapping[Name, bytes]
-"""How much of each attribute is equal: `ALL`, the rows before an encoded key, or the events from an encoded position on."""
+"""How much of each attribute has the same bytes on all replicas.
+
+That is `ALL`, the rows before an encoded key, or the events from an encoded position on.
+"""
 
 ALL: Final = b""
 

@@ -17,7 +17,7 @@ from .history import Stream
 from .pieces import collection_head
 
 PART_BYTES: Final = 128 << 10
-"""A part ends with the row that reaches this size."""
+"""A table is split into parts for a snapshot. Each part ends with the row that reaches this size."""
 
 
 class EncodedParts:
@@ -35,7 +35,10 @@ class EncodedParts:
         self.checksums: Final = {self._label: 0}
 
     def parts(self) -> Iterator[tuple[bytes, Callable[[], None]]]:
-        """Yield each part with a function that adds it to the checksum. Another thread may call the function."""
+        """Yield each snapshot part with a function that adds it to the checksum.
+
+        Another thread may call the function.
+        """
         if not self._is_table:
             yield self._head + self._rows.first(), partial(self._add, self._rows.first())
             return
@@ -71,7 +74,7 @@ class StreamParts:
 
 
 def head_of(owner: str, stored: str) -> bytes:
-    """The bytes before the value in each part of an attribute."""
+    """Encode the start of each snapshot part of an attribute: the names of its object and of the attribute."""
     return encode((owner, stored, None))[:-1]
 
 

@@ -18,7 +18,7 @@ LARGE_BYTES: Final = 128 << 10
 """Values with fewer bytes are decoded at once."""
 
 WINDOW_BYTES: Final = 64 << 10
-"""The number of bytes that are read for one piece. A larger item is one piece."""
+"""How many bytes of a large collection are read to split off its next items. A larger item is split off alone."""
 
 _END: Final = re.compile(r"trailing characters \(byte (\d+)\)")
 _SKIP: Final = msgspec.msgpack.Decoder(msgspec.Raw).decode

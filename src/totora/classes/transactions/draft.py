@@ -24,7 +24,7 @@ Encoded: TypeAlias = list[tuple[Any, bytes]]
 _MISSING: Final = object()
 
 _NOT_ENCODED_YET: Final = b""
-"""The placeholder row of a new key in a draft's copy of the rows. The value itself is in `Draft.values`."""
+"""The placeholder row of a new key in a transaction's copy of the rows. The value itself is in `Draft.values`."""
 
 
 class Codec(Protocol):
@@ -89,7 +89,7 @@ class RowStore(Protocol):
 
 
 class Observer(Protocol):
-    """Keeps something up to date with the values of a draft (`indexes.own_changes`)."""
+    """Keeps derived data up to date with a transaction's uncommitted values (`indexes.own_changes`)."""
 
     @property
     def touched(self) -> list[Any]:
@@ -125,7 +125,7 @@ class Draft:
     rows, and changes that. So ranges and counts need no merging, and the usual command copies nothing.
 
     rows: never changed before the commit, unless they are the draft's own.
-    keeps_all: False under earlier rules, which keep only mutable values, and none of a scan.
+    keeps_all: False at earlier feature levels, which keep only mutable values, and none of a scan.
     values: each value that was read or assigned.
     written: those to be stored. Values that can be changed in place always are.
     assigned: the keys that got a value while they existed, and whether that is still the object that was read.
@@ -219,7 +219,10 @@ class Draft:
         return self._exists.keys()
 
     def in_order(self) -> Rows:
-        """Return rows that have exactly the keys of this draft, for ordered access. Their bytes may be outdated."""
+        """Return rows that have exactly the keys that the transaction sees, for ordered access.
+
+        Their bytes may be outdated.
+        """
         if self._exists:
             if self.observer is not None:
                 self.observer.touched.extend(self._exists)
@@ -258,18 +261,18 @@ class Draft:
         )
 
     def scan(self, start: Any, stop: Any, *, reverse: bool) -> Iterator[tuple[Any, Any]]:
-        """The items in a range, for a draft that is only read."""
+        """Iterate over the keys and values in a range, for a transaction that only reads."""
         return chain.from_iterable(starmap(self._span, self.rows.spans(start, stop, reverse=reverse)))
 
     def scan_keys(self, keys: list[Any]) -> Iterator[tuple[Any, Any]]:
-        """Iterate over these keys with their values, in a draft that is only read.
+        """Iterate over these keys with their values, for a transaction that only reads.
 
         There must be at least one key, and all must exist.
         """
         return self._span(keys, self.rows.existing(keys))
 
     def _span(self, keys: list[Any], rows: list[bytes]) -> Iterator[tuple[Any, Any]]:
-        """Decode the rows of a span, and pair them with their keys.
+        """Decode these rows, and pair them with their keys.
 
         A large scan keeps no values, because they would need several times the memory of the table.
         """
@@ -340,7 +343,7 @@ class Draft:
     # -- the end
 
     def encoded(self, checks: Checks) -> Encoded:
-        """The rows to be stored. Raises InvalidRequest."""
+        """Encode the values that the transaction may have changed, each with its key. Raises InvalidRequest."""
         return [(key, self.store.encode(key, value, checks)) for key, value in self.written.items()]
 
     def changed(self, encoded: Encoded, before: Rows) -> Encoded:
@@ -350,7 +353,7 @@ class Draft:
         """
         if self.is_cleared:
             return encoded
-        # `_former` is cleared when the draft takes its copy of the rows.
+        # `_former` is cleared when the transaction takes its own copy of the rows.
         known = self._former if self.rows is before else dict.fromkeys(self.removed)
         find = before.get
         return [(key, row) for key, row in encoded if row != (known[key] if key in known else find(key))]
@@ -372,7 +375,10 @@ class Draft:
                 )
 
     def write(self, encoded: Encoded) -> None:
-        """Move the changes so far into the draft's own rows, and free their values. The stored rows stay as they are."""
+        """Move the changes so far into the transaction's private copy of the rows, and free the decoded values.
+
+        The stored rows stay as they are.
+        """
         if encoded or self._exists:
             self._take_copy()
             self._write_to(self.rows, encoded)
@@ -387,9 +393,9 @@ class Draft:
         self.store.table.rows = self.applied_to(self.store.table.rows, encoded)
 
     def applied_to(self, rows: Rows, encoded: Encoded) -> Rows:
-        """Apply the changes to `rows`, or to the draft's own copy if it has one, and return the changed rows.
+        """Apply the changes to `rows`, or to the transaction's own copy if it has one, and return the changed rows.
 
-        `rows` must be the rows with which the draft began.
+        `rows` must be the rows with which the transaction began.
         """
         target = self.rows if self._has_copy else rows
         self._write_to(target, encoded)

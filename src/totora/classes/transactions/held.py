@@ -148,7 +148,7 @@ class Held:
 
 
 class Scanned(Held):
-    """Tracks the values of a scan that is too large for its draft to keep them.
+    """Tracks the decoded values of a table scan that is too large for its transaction to keep them all.
 
     noted: the decoded values that the query may still refer to.
     """

@@ -21,7 +21,10 @@ from .held import Held, in_steps
 from .running import HERE
 
 CHEAP_MAX: Final = 2_000
-"""The number of kept values of one table above which a warning is given. Comparing more takes milliseconds."""
+"""A warning is given if the program holds more values of one table from earlier calls than this.
+
+Comparing more before and after each command takes milliseconds.
+"""
 _DELETED: Final = object()
 
 
@@ -30,14 +33,14 @@ class KeptRecords:
 
     def __init__(self) -> None:
         self._held: Final[dict[tuple[str, frozenset[type]], Held]] = {}
-        """The kept values of each table, by its label and its mutable classes.
+        """The values that the program holds from earlier calls, by their table's label and mutable classes.
 
         The table's store is not used as the key, because that would keep all its rows in memory after a restore has
         replaced them.
         """
 
     def add(self, drafts: Iterable[Draft]) -> None:
-        """Remember the values of these drafts that the program still refers to, now that their call has ended."""
+        """Remember the values that a finished call has used, and that the program still refers to."""
         for draft in drafts:
             if (codec := draft.store.codec).may_change:
                 if (key := (draft.store.label, codec.changing)) not in self._held:
@@ -49,7 +52,7 @@ class KeptRecords:
         return not any(held.values for held in self._held.copy().values())
 
     def watch(self) -> list[Watched]:
-        """Record the content of all kept values before a command begins, so that its changes can be detected."""
+        """Before a command, record the values that the program holds from earlier calls, to detect changes to them."""
         watched: list[Watched] = []
         for (label, changing), held in self._held.copy().items():
             if held.values and (values := held.current()):
@@ -64,7 +67,7 @@ class KeptRecords:
 
 
 class Watched:
-    """The kept values of one table and those inside them, each with the parts that it had when a command began."""
+    """The values of one table that the program holds from earlier calls, with their content when a command began."""
 
     def __init__(self, label: str, changing: frozenset[type], values: list[object]) -> None:
         self.label: Final = label
@@ -104,7 +107,7 @@ class Watched:
 
 
 class MigrationWatch:
-    """Watches the kept values during a migration that is called for each row.
+    """Detects changes of records that the program holds from earlier calls, during a migration that runs for each row.
 
     Comparing all of them for each row would take quadratic time. So that waits for as many rows as there are values.
     """
@@ -140,7 +143,7 @@ class MigrationWatch:
 
 
 def undo(watched: Sequence[Watched]) -> None:
-    """Undo the changes that a failed call has made to kept records.
+    """Undo the changes that a failed call has made to records which the program holds from earlier calls.
 
     Nothing is undone if the call has expired, because later commands have run beside it, and their changes must stay.
     """
@@ -149,7 +152,7 @@ def undo(watched: Sequence[Watched]) -> None:
 
 
 def require_unchanged(watched: Watched, drafts: Collection[Draft], stored_ids: Collection[int] = ()) -> None:
-    """Check that the command with these drafts stores every kept value that it has changed.
+    """Check that a command stores each value from an earlier call that it has changed.
 
     Raises ConfigurationError otherwise, because the change would be lost. Values whose IDs are in `stored_ids` are
     exempt.

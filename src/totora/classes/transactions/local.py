@@ -33,9 +33,9 @@ class LocalTransaction(Transaction):
 
     @property
     def protected(self) -> KeptRecords | None:
-        """No kept records are protected from changes here, so this is None.
+        """Return None, so that a command may change records which the program holds from earlier calls.
 
-        Replicas keep different records, so only a leader that executes a command alone may refuse a change of one.
+        Replicas hold different records, so only a leader that executes a command alone may refuse such a change.
         """
         return None
 
@@ -46,7 +46,7 @@ class LocalTransaction(Transaction):
     def encoded(self) -> list[tuple[Draft, Encoded]]:
         """Encode and check the rows, and refuse the additions of a version that is not in force.
 
-        A leader does that with the agreed types, which this transaction does not have.
+        A leader does that with the types in its log, which this transaction does not have.
         """
         encoded = super().encoded()
         restrict = None if self.group is None else self.group.restrict
@@ -77,8 +77,8 @@ class LocalTransaction(Transaction):
 class ConstructorTransaction(LocalTransaction):
     """The transaction in which the constructor of a transactional object runs.
 
-    A constructor also runs before old entries are replayed, so it must not fail because of checks that later rules have
-    added.
+    A constructor also runs before old entries are replayed, so it must not fail because of checks that later feature
+    levels have added.
     """
 
     __slots__ = ()

@@ -33,7 +33,7 @@ QUERY_ROWS_MAX: Final = 1_000
 SEARCH_ERRORS: Final = (TypeError, AttributeError, LookupError, RuntimeError)
 """The errors that end a search for lost changes without failing the call.
 
-They can occur because earlier rules accept values of other types, and because the stack may be too small.
+They can occur because earlier feature levels accept values of other types, and because the stack may be too small.
 """
 
 RecordFinder: TypeAlias = Callable[[Any], list[Any]] | None
@@ -85,13 +85,13 @@ class LostChanges:
             self.warn(change)
 
     def describe(self) -> tuple[str, ...]:
-        """Return the reports as texts for the node's status. Any thread may call this."""
+        """Describe the changes that were not stored, for the node's status. Any thread may call this."""
         texts = map(str, self._found.copy().values())
         return tuple(text.encode(errors="backslashreplace").decode() for text in texts)
 
 
 class Reporting(Protocol):
-    """The state machine of a call (`group.Group`)."""
+    """The state machine of a call (`group.Group`), which collects the warnings about changes that are not stored."""
 
     lost_changes: LostChanges
 

@@ -1,4 +1,4 @@
-"""Applies the limit of `schema.depth` within the execution of an entry, where it depends on the rules."""
+"""Limits the nesting depth of values (`schema.depth`) while an entry is executed, depending on its feature level."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from .running import running_here
 
 
 def require_depth(group: Group | None, what: str, data: bytes, depth_max: int) -> None:
-    """Refuse new data that is nested too deeply with InvalidRequest, unless the entry's rules predate that limit.
+    """Refuse too deeply nested data with InvalidRequest, unless the entry's feature level predates that limit.
 
     `group` is None in a unit test.
     """

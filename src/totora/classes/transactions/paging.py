@@ -30,7 +30,7 @@ def accepted_before(before: Any, owner: str) -> Any:
 
     owner: the name of the class that has the method `page`.
 
-    Raises TypeError if every node executes the entry, and its rules predate that argument.
+    Raises TypeError if every node executes the entry, and its feature level predates that argument.
     """
     if before is OMITTED:
         return None

@@ -1,6 +1,7 @@
 """`Random`: random numbers that are equal on all replicas.
 
-The algorithms are part of the rules (docs/design/rules.md). Those of the module `random` may change with Python.
+The algorithms may change only with a new feature level (docs/design/rules.md). Those of the module `random` may change
+with Python.
 """
 
 from __future__ import annotations

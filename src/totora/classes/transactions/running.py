@@ -82,7 +82,7 @@ HERE: Final = _Here()
 class Running(Protocol):
     """A state machine that is executing a command or query in one thread.
 
-    rules: the rules that the call follows (`rules.RULES`).
+    rules: the feature level of the call (`rules.RULES`).
     moment: the batch and time of the current entry, or None outside of a command or migration.
     group: the `Group` of its objects, or None if it is not known.
     """
@@ -100,7 +100,7 @@ class Running(Protocol):
     def allows_helpers(self) -> bool:
         """Whether other threads may read the state during this call.
 
-        They may only if every node executes the entry, and its rules predate `Rule.OWN_THREAD`.
+        They may only if every node executes the entry, and its feature level predates `Rule.OWN_THREAD`.
         """
         ...
 
@@ -148,8 +148,8 @@ class Running(Protocol):
     def allow_page_before(self, owner: str) -> None:
         """Check that the current call may use `page(before=...)`.
 
-        If every node executes the entry, and its rules predate that argument, this raises the same TypeError as the
-        earlier releases.
+        If every node executes the entry, and its feature level predates that argument, this raises the same TypeError
+        as the earlier releases.
         """
         ...
 
@@ -172,7 +172,7 @@ class Running(Protocol):
     def ignored(self, call: str) -> Awaitable[Any]:
         """Return a future that never completes, for a client-style call inside a command or query.
 
-        Nothing is sent. This is the behaviour of rules 0; later rules refuse such a call.
+        Nothing is sent. This is the behaviour of feature level 0; later levels refuse such a call.
         """
         ...
 
@@ -212,7 +212,7 @@ def count_renewal() -> None:
 
 
 def follows(rule: int) -> bool:
-    """Whether this rule applies to what the current thread executes. Outside of a log, all rules do."""
+    """Whether the entry that this thread executes has at least this feature level. Outside of a log, it is True."""
     running = running_here()
     return running is None or running.rules >= rule
 

@@ -20,12 +20,12 @@ from .lost_changes import SEARCH_ERRORS, LostChange, LostChanges, RecordFinder, 
 from .sharing import record_finder
 
 WATCHERS: Final[list[LostChanges]] = []
-"""The active collectors of reports in this process. Only the last one gets new reports."""
+"""The objects that collect warnings about data that would not be stored. Only the last one gets new warnings."""
 
 
 @contextmanager
 def watching(reports: LostChanges) -> Generator[None]:
-    """Send the reports of `check_sent` to `reports` within the `with` block."""
+    """Send the warnings of `check_sent` about attributes that encoding loses to `reports` within the `with` block."""
     WATCHERS.append(reports)
     try:
         yield

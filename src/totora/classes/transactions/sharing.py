@@ -18,7 +18,7 @@ def require_unshared(encoded: Sequence[tuple[Draft, Encoded]], *, looks_inside: 
 
     The values must have passed their own check, so that they have their types and no cycles.
 
-    looks_inside: False under earlier rules, which compare only whole rows.
+    looks_inside: False at earlier feature levels, which compare only whole rows.
     """
     if _are_flat_and_distinct(encoded):
         return

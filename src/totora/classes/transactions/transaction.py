@@ -94,8 +94,9 @@ APPLIED: Final[State] = _AppliedState()
 class Transaction:
     """Everything that one call has read and written so far. It changes its `state` only when it commits.
 
-    The call works on a draft of each table that it uses. Any other change waits in `changes`. So a call that fails, or that is
-    abandoned at any line, needs no clean-up: it is enough not to commit it.
+    The call works on a `Draft` of each table that it uses, which holds its uncommitted writes. Any other change waits
+    in `changes`. So a call that fails, or that is abandoned at any line, needs no clean-up: it is enough not to commit
+    it.
 
     owner: what totora knows of the object whose method was called; None: the object is being constructed.
     group: the state machine whose objects the call may use. None: they have none, as in a unit test.
@@ -259,7 +260,7 @@ class Transaction:
         """Run a command of `replica` as a part of this transaction.
 
         If it fails, the whole transaction fails even if the caller catches the error, because both have changed the
-        same drafts.
+        same uncommitted values.
         """
         return self._required(name, function)
 

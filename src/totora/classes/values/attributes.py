@@ -282,12 +282,15 @@ class Attribute:
 
     @property
     def _needs_builder(self) -> bool:
-        """Whether msgspec would pass a placeholder to the code of a record, or put it into a set."""
+        """Whether a value that was saved without its cycles must be decoded by a `Builder`.
+
+        That is so if msgspec would pass the placeholder of a reference to the code of a record, or put it into a set.
+        """
         variants = () if self.has_models else self.layout.within()
         return any(each.is_recursive_set or (each.runs_code and each.is_recursive) for each in variants)
 
     def pieces(self, owner: str, value: msgspec.Raw, *, is_tree: bool) -> Iterator[tuple[int, Any]]:
-        """Decode the value of a part as `restore` does, a large collection in pieces (`pieces.split`).
+        """Decode the value of a snapshot part as `restore` does, a large collection in pieces (`pieces.split`).
 
         Raises SnapshotFailed if that is not possible.
         """
@@ -314,11 +317,11 @@ class Attribute:
         raise wide_refused(self.label)
 
     def _decode_whole(self, value: msgspec.Raw, tree: Builder | None) -> Any:
-        """Decode the value of a part for a restore.
+        """Decode the value of a snapshot part for a restore.
 
         A large dictionary is decoded in pieces, because msgspec holds the interpreter lock, and so stops the event
-        loop. A collection with wide values is too, so that the builder gets only the pieces that it got in the
-        verification.
+        loop. A collection with huge integers or lone surrogates is too, so that the builder gets only the pieces that
+        it got in the verification.
         """
         is_built = tree is not None and self._needs_builder
         if get_origin(self.hint) is not dict and (is_built or not has_wide(value)):
@@ -333,7 +336,9 @@ class Attribute:
         return decoded
 
     def restore(self, replica: object, value: msgspec.Raw, tree: Builder | None, *, is_first: bool) -> Any:
-        """Put the value of a part into the attribute, and return it. Raises ConfigurationError if it has another type.
+        """Put the value of a snapshot part into the attribute, and return it.
+
+        Raises ConfigurationError if it has another type.
 
         tree: the builder for a value whose cycles were replaced by placeholders, or None for any other value.
         is_first: no earlier part has a bucket of this attribute, which may have become a dict since.
@@ -450,7 +455,7 @@ def _declared_in(kind: type) -> dict[str, Declaration]:
 
 
 def declarations_of(kind: type) -> Mapping[str, Declaration]:
-    """The declarations of a class and its bases, by their names in snapshots."""
+    """Return the `Declaration` members of a class and its bases, such as `Events`, by their names in snapshots."""
     return state_of(kind).declarations
 
 

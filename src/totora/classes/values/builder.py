@@ -1,8 +1,8 @@
 """`Builder`: decodes stored values that msgspec cannot restore, because it calls the code of their classes.
 
-That code may reject a value: a command has changed a field after the check, or the check reads the time. And in
-a state with cycles (`plain.cycles`), it would run before the references are restored. It also
-decodes `wide_values`, which msgspec does not know.
+That code may reject a value: a command has changed a field after the check, or the check reads the time. And in a state
+with cycles (`plain.cycles`), it would run before the references are restored. The builder also decodes huge integers
+and lone surrogates (`wide_values`), which msgspec does not know.
 
 A rejected record is acknowledged, so it is kept. If it could not be restored exactly, the snapshot fails and the log
 stays.

@@ -156,7 +156,8 @@ def _has_name(place: _Place, layout: Layout, name: str) -> bool:
     if place.name == name or not name.startswith(f"{place.path}."):
         return place.name == name
     variants = list(layout.values())
-    for variant in variants:  # The items of a collection have the place of the collection.
+    # The items of a collection count towards the same checksum as the collection itself.
+    for variant in variants:
         for branch in variant.branches:
             if branch.stored is None:
                 variants += [each for each in branch.layout.values() if each not in variants]
@@ -206,7 +207,7 @@ def _add_root(sums: _Sums, root: _Column, value: Any) -> None:
 
 
 def _add_chunk(sums: _Sums, column: _Column, values: list[Any], seeds: list[int]) -> Iterator[_Column]:
-    """Add the values themselves, and yield the columns inside them."""
+    """Add the hashes of these values to their checksum, and yield the fields and items inside them to add next."""
     for kind, positions in positions_by_class(values).items():
         group, variant = list(map(values.__getitem__, positions)), column.layout.get(kind)
         hashes = list(map(crc32, _encoded(group, variant), map(seeds.__getitem__, positions)))

@@ -1,9 +1,10 @@
 """The digests by which a retry with an idempotency key is recognised. They are equal in every process and program version.
 
-A call has up to three. Its *fingerprint* is that of release 0.3.0, which never changes, because keys outlive an upgrade and
-clients of both releases may send the same call. It depends on the order of items in some places: in the values of ready-made
-objects, and in and around keys that are sets or records. Its *digest* depends on no order. The third also leaves out all
-defaults, so that it stays after an unmarked addition. A retry matches if any of them is known.
+A call has up to three. Its *fingerprint* is that of release 0.3.0, which never changes, because keys outlive an upgrade
+and clients of both releases may send the same call. It depends on the order of items in some places: in the values of
+ready-made objects, and in and around keys that are sets or records. Its *digest* depends on no order. The third also
+leaves out all defaults, so that it stays the same if a field is added without a version. A retry matches if any of them
+is known.
 """
 
 from __future__ import annotations

@@ -60,8 +60,8 @@ def shortened(value: Any) -> str:
 def may_change(hint: Any, outer: tuple[Any, ...] = ()) -> bool:
     """Whether a result with this annotation is copied, because it is not plainly immutable.
 
-    Copying also validates the result, so the answer is part of the rules (`rules.RULES`). It depends on
-    how the annotation is written: an alias or a `NewType` is always copied.
+    Copying also validates the result, so the answer may change only with a new feature level (`rules.RULES`). It
+    depends on how the annotation is written: an alias or a `NewType` is always copied.
 
     outer: the classes that contain this annotation.
     """

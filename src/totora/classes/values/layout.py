@@ -97,7 +97,7 @@ class Variant:
 
     @cached_property
     def within(self) -> list[Variant]:
-        """This variant, and those of all values inside it."""
+        """This class and all classes that may occur inside its values, each as a `Variant`."""
         found: list[Variant] = [self]
         for variant in found:
             for branch in variant.branches:
@@ -116,7 +116,7 @@ class Variant:
 
     @cached_property
     def is_recursive(self) -> bool:
-        """Whether this variant, or one inside it, contains itself."""
+        """Whether this class, or a class inside its values, can contain itself."""
         return any(each in branch.layout.within() for each in self.within for branch in each.branches)
 
     @cached_property
@@ -143,7 +143,7 @@ class Layout(dict[type, Variant]):
     is_untyped = False
 
     def within(self) -> list[Variant]:
-        """These variants, and those of all values inside them."""
+        """Return the classes that the annotation allows at any depth, each as a `Variant`."""
         return [inner for variant in self.values() for inner in variant.within]
 
     @cached_property

@@ -48,7 +48,7 @@ class Part:
         self.used: Final[dict[str, bytes]] = {}
 
     def __iter__(self) -> Iterator[Part]:
-        """This part and all inside it."""
+        """Iterate over this record or collection, and all that are nested in it."""
         found: list[Part] = [self]
         for each in found:
             found += each.inner.values()
@@ -59,7 +59,7 @@ class Part:
         return self.record is None and self.data[0] in ARRAYS and not isinstance(self.value, AbstractSet)
 
     def known(self) -> object:
-        """Return the content of this part without the fields that a release lacks, for comparisons."""
+        """Return the content of this record or collection without the fields that a release lacks, for comparisons."""
         if self.record is None and not self.items:
             return self.data
         items = {
@@ -80,7 +80,7 @@ class Part:
         self.is_deleted = True
 
     def with_items(self, changed: dict[Any, bytes]) -> bytes:
-        """Encode this part with the items in `changed`, which replace its own or are added to them."""
+        """Encode this record or collection with the items in `changed`, which replace its own or are added to them."""
         items, record, first = self.items | changed, self.record, self.data[0]
         if items == self.items:
             return self.data
@@ -118,7 +118,7 @@ class Parts(Rewriter):
         return ToStored(self.stored).rewrite(field.kind, field.default or b"")
 
     def of(self, data: bytes, value: Any = None, *, watches: bool = False) -> Part:
-        """Split an encoded value into parts.
+        """Split an encoded value into its nested records and collections.
 
         value: the decoded value, if it is known.
         watches: replace the dictionaries in the value by ones that note deleted keys.

@@ -87,7 +87,7 @@ class RowCodec:
         return codec
 
     def prepared(self, row: bytes) -> bytes:
-        """Return a row with its missing fields filled in, for a reader that does not know the agreed type."""
+        """Return a row with its missing fields filled in, for a reader that does not know the defaults in the log."""
         return row if self.reading is None else self.reading(row)
 
     def _unshared(self, read: Callable[[bytes], Any], shared: set[int], row: bytes) -> Any:

@@ -1,4 +1,4 @@
-"""Stand-ins for `wide_values`, with which verification compares the `Builder` with msgspec.
+"""Replaces *wide values* (huge integers and lone surrogates), to verify the `Builder` against msgspec.
 
 Only the builder can decode a wide value, so it also decodes what contains one. msgspec decodes the same bytes with an
 ordinary value in place of each wide one. If the results differ in anything else, the snapshot fails.

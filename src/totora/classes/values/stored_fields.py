@@ -27,14 +27,18 @@ def is_changed(stored: bytes, value: object, layout: Layout) -> bool:
         before = reader.value(stored, layout)
         reader.collects = False
         after = reader.value(encoded, layout)
-        # The first reading may have found a field in one record before it was missing in another.
+        # Decode the stored bytes again before reporting a change. The first pass may have included a field of one
+        # record, and only later have learned to ignore it, because another record lacks it.
         return bool(after != before and after != reader.value(stored, layout))
     except RecursionError:
         return False
 
 
 class _Comparable(Builder):
-    """Decodes to tuples and frozen sets, without the fields that were missing while `collects` was true."""
+    """Decodes values to tuples and frozen sets, so that they can be compared without code of the user.
+
+    Fields that were found missing while `collects` was true are left out.
+    """
 
     def __init__(self) -> None:
         super().__init__()

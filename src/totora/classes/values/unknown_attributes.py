@@ -64,7 +64,7 @@ class UnknownAttributes:
             for kind, name, value in members
             if not name.isupper() and (type(value) in _COLLECTIONS or fields_of(type(value)))
         }
-        """The collections and records in the classes, with their last known content."""
+        """The mutable class attributes of the record types, each with its last known content."""
         self.is_possible: Final = bool(self._known or self._shared)
         is_single_record = len(layout) == 1 and len(kinds) == 1 and kinds[0] in layout
         self._only_known: Final = self._known.get(kinds[0]) if is_single_record and not self._shared else None

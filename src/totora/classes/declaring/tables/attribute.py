@@ -170,7 +170,9 @@ class RowAttribute(Attribute):
         return self._decode_typed(self._from_stored(bytes(data)) if self._from_stored.is_needed else data)
 
     def restore(self, replica: object, value: msgspec.Raw, tree: Builder | None, *, is_first: bool) -> None:
-        """Keep the rows of a part without decoding them. Raises ConfigurationError if rows cannot represent it.
+        """Load the rows in one part of a snapshot, without decoding them.
+
+        Raises ConfigurationError if rows cannot represent it.
 
         The table has no indexes until `end_restore`.
         """

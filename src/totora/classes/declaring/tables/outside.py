@@ -94,7 +94,7 @@ class Attached:
 
 
 class OutsideDraft(Draft):
-    """The draft for a use outside of any transaction.
+    """Gives access to the rows of an attribute outside of any transaction.
 
     It reads the stored rows, which a call may change at any time, also during a loop.
 

@@ -34,7 +34,7 @@ def as_dicts(hint: Any) -> Any:
 
 
 def with_table_as_dict(function: Callable[..., Any]) -> Callable[..., Any]:
-    """Wrap a method so that a table as its whole result becomes a dictionary. This applies under all rules."""
+    """Wrap a method so that a table as its whole result becomes a dictionary. This applies at all feature levels."""
 
     def run(*values: Any) -> Any:
         result = function(*values)

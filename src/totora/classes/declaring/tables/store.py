@@ -1,6 +1,4 @@
-"""`Store`: the typed view of one `StoredTable` in a transactional object, and the way to the draft of the current
-transaction.
-"""
+"""`Store`: the typed view of one `StoredTable`, through which each transaction reads and changes its rows."""
 
 from __future__ import annotations
 
@@ -144,15 +142,15 @@ class Store:
 
     @property
     def has_checksums(self) -> bool:
-        """Whether earlier checksums are known.
+        """Whether the checksums of an earlier copy of the rows are known.
 
-        Those of another codec do not count, because it gives rows other values.
+        Checksums made with another codec do not count, because that codec decodes the rows to other values.
         """
         return self._summed.codec is self.codec
 
     @property
     def summed(self) -> Summed:
-        """The base from which the next snapshot updates the checksums."""
+        """An earlier copy of the rows with its checksums, so that the next snapshot decodes only changed rows."""
         return self._summed if self.has_checksums else Summed(Rows(), {})
 
     def remember_checksums(self, rows: Rows, checksums: Mapping[str, int], codec: RowCodec) -> None:
@@ -185,13 +183,14 @@ class Store:
     # -- the current transaction
 
     def draft(self) -> Draft:
-        """This attribute as the current call sees it.
+        """Return the rows of this attribute as the current call sees them, with its uncommitted changes.
 
         Raises ConfigurationError where a change of a value would be lost.
         """
         call = HERE.call
         transaction: Transaction | None = call.transaction
-        if transaction is None or call.is_expired:  # The usual case needs no call of `current`.
+        # For speed, `current` is called only if the thread has no transaction or its call was abandoned.
+        if transaction is None or call.is_expired:
             transaction = current()
             if transaction is None:
                 return self._outside()
@@ -207,7 +206,7 @@ class Store:
         return self.draft()
 
     def _first_draft(self, transaction: Transaction) -> Draft:
-        """The draft for a transaction that has not used this attribute yet."""
+        """Create the `Draft` that holds a transaction's reads and writes, at its first use of this attribute."""
         is_foreign = transaction.group is not self._metadata.group
         if is_foreign or transaction.group is None:
             # The call has used a global name, which may stand for another object here (`names`).
@@ -229,7 +228,8 @@ class Store:
         version = HERE.call.rows
         if version is not None:
             rows = version.get(self.table, rows)  # The tables of a copied object are not in `version`.
-        # The class of the rows decides, because a migration at the leader converts its own rows before the stored ones.
+        # The class of the rows tells whether the table still acts as a plain class's dictionary. The store cannot tell,
+        # because a migration at the leader converts its own copy of the rows before the stored ones.
         is_converted = type(rows) is Rows
         new_draft = transaction.new_draft if is_converted else self.new_draft
         draft = new_draft(self, rows, transaction.keeps_all_values, transaction.lent)
@@ -237,7 +237,9 @@ class Store:
         return draft
 
     def _outside(self) -> Draft:
-        """The draft for one use without a transaction: by a query of a plain class, in the set-up, or on the local
+        """Return a view of the rows for one access outside of a transaction.
+
+        Such an access comes from a query of a plain class, from the object's set-up, or from a read of the local
         replica.
         """
         if IS_CONVERTING.get():

@@ -105,7 +105,8 @@ class TableView(Mapping[K, V]):
         draft = store.draft()
         if store.is_only_read:
             return within_call(self._scan(draft, reverse=reverse))
-        get = store.get if current() is None else draft.get  # Outside of a call, each read has a new draft.
+        # Outside of a transaction, each read goes through the store again, so that it sees the latest rows.
+        get = store.get if current() is None else draft.get
         return within_call((key, get(key)) for key in (reversed(self) if reverse else iter(self)))
 
     def _scan(self, draft: Draft, *, reverse: bool) -> Iterator[tuple[K, V]]:

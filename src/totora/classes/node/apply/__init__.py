@@ -7,4 +7,7 @@
 - `state`: saves and restores replicated objects.
 - `stored_values`: finds the stored values that this program rejects or changes when it decodes them.
 - `timekeeping`: the time and the version of replicated objects.
+
+The *effects* of a call are the changes and the outcome that the leader has recorded for it. The *catalog* is the log's
+list of the program's objects, commands and types. An *agreed* type is the one that the log records for an attribute.
 """

@@ -44,7 +44,10 @@ class ObjectsApplier(Applier):
         self._recorded.clear()
 
     def _advance(self, stage: InSteps) -> None:
-        """Run the next step of a stage. A step that is a `Task` may continue in a thread."""
+        """Run the next step of work that takes several steps, such as applying large effects.
+
+        A step that is a `Task` may continue in a thread.
+        """
         self.progress.stage = stage
         step = next(stage.steps, None)
         if step is None:
@@ -77,7 +80,10 @@ class ObjectsApplier(Applier):
         return self._begin_commands(batch, batches, steps)
 
     def _pair_with_effects(self, batch: Batch) -> Batches:
-        """Read a batch that has effects, or follows them. Returns the way to apply it, if it has calls."""
+        """Read a batch that holds the leader's recorded effects, or follows them.
+
+        Returns the object that applies the batch's calls, either by their effects or by executing them.
+        """
         if self._effects.is_waiting:
             self._postpone_due(batch)
         effects = self._effects.of_migrations(batch) if batch.kind == Kind.NOOP else None
@@ -87,7 +93,7 @@ class ObjectsApplier(Applier):
         return self._recorded if self._recorded.read(batch, may_join) else self._executed
 
     def _take_ranges(self, batch: Batch) -> Steps[None]:
-        """Apply the row ranges that end with this batch of effects. A type among them may need many steps."""
+        """Apply the copied rows and schema changes that this batch completes. A changed type may need many steps."""
         had_catalog = self.local.has_catalog
         yield from self._run.marking(self._objects.apply_ranges(self._effects))
         if self.local.has_catalog and not had_catalog and self.local.first_rules < Rule.LOGGED_CATALOG:

@@ -57,7 +57,7 @@ class LocalObjects(LocalMachine):
         self.start_command = getattr(machine, "start_command", machine.apply)
         self.start_query = getattr(machine, "start_query", machine.query)
         self._usable_types: object = None
-        """The agreed types of a catalog in which `review_usability` has found no conflict."""
+        """The last `Database.agreed`, the types in the log, in which `review_usability` has found no conflict."""
         return time, ObjectsState(machine, self.objects, self.codec, time, self.program, self.is_dry_run)
 
     @property
@@ -127,9 +127,9 @@ class LocalObjects(LocalMachine):
         return EffectsApplier(self.objects.program).migrate(effects)
 
     def must_prepare(self, batch: Batch) -> bool:
-        """Whether the agreed types must be given up before this batch is executed.
+        """Whether the types that the log has recorded must be dropped before this batch is executed.
 
-        If every node executes a command of the user, the stored values may get other types than the agreed ones.
+        If every node executes a command of the user, the stored values may get other types than the recorded ones.
         """
         return bool(self.objects.database.agreed) and may_run_commands(self.objects.program, batch)
 
@@ -189,8 +189,8 @@ class LocalObjects(LocalMachine):
     @property
     def is_known_usable(self) -> bool:
         database = self.objects.database
-        # The last check of the types is not always enough. Before the log records a catalog of types, usability also
-        # depends on the peers. While the database has observers, it also depends on the stored values.
+        # The last check of the types is not always enough. Before the log lists the program's objects and types,
+        # usability also depends on the peers. While the database has observers, it also depends on the stored values.
         if database.catalog is None or database.observers:
             return False
         return database.agreed is self._usable_types

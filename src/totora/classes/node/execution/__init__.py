@@ -30,6 +30,7 @@ Words:
   (`Work.divide`), and its sender sends the rest again with the same numbers.
 * The *basis* is the term, the version and the rules with which calls were executed. The *origin* of the leader's state
   adds the node's number of restores. The state is dropped if that changes.
+* A *piece* is the chunk of encoded effects that one batch holds. *Ranges* are rows that the leader copies into the log.
 * A *turn* is the time in which the leader executes the calls of one client while others wait.
 * A client is *silent* if it has used a second of execution since its last proposal. Its waiting calls are refused, and
   it sends them again if it is alive.

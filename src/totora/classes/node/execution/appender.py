@@ -19,13 +19,14 @@ from ...store.effects import RangeItem, encode_effects, pieces_of
 from .answers import Answers
 
 Basis: TypeAlias = tuple[Term, int, int]
-"""The term, the version and the rules with which calls were executed (`EffectsProposed.basis`)."""
+"""The term, version and feature level with which calls were executed (`EffectsProposed.basis`)."""
 
 
 class Appending(Struct):
-    """The effects that are being appended, until the Raft core gets their last piece.
+    """The effects that are being appended, until the Raft core gets their last chunk.
 
-    parts: the calls that follow the effects. It is empty if the pieces hold row ranges.
+    parts: the calls that follow the effects. It is empty if the chunks hold copied rows or schema changes, which belong
+        to no call.
     """
 
     pieces: Pieces
@@ -34,13 +35,13 @@ class Appending(Struct):
 
 
 class Appender:
-    """Appends effects to the log in pieces, followed by their calls.
+    """Appends effects to the log in chunks, followed by their calls.
 
     Call `begin`, and then `step` until it is no longer busy. Each proposal has got its response or its entries by then.
 
     appending: the work in progress, or None.
     last_index: the index of the last call that it has appended.
-    ranges_index: the index of the last piece of row ranges.
+    ranges_index: the index of the last chunk of copied rows or schema changes.
     """
 
     def __init__(self, engine: Engine, settings: Settings) -> None:
@@ -74,9 +75,9 @@ class Appender:
         self.appending = Appending(Pieces(self._engine, self._settings, all_pieces), (), basis)
 
     def step(self) -> bool:
-        """Append the next pieces, and after the last one the calls.
+        """Append the next chunks of effects, and after the last chunk their calls.
 
-        Returns False if the core has refused any of them.
+        Returns False if the Raft core has refused any of them.
         """
         appending = self.appending
         assert appending is not None, "it has begun"
@@ -92,7 +93,7 @@ class Appender:
         return self._append_pieces(appending, pieces)
 
     def _append_with_calls(self, appending: Appending, pieces: list[bytes]) -> bool:
-        """Append the last pieces together with their calls, and return whether all were appended.
+        """Append the last chunks of effects together with their calls, and return whether all were appended.
 
         The core responds to each of the proposals, also if it refuses them.
         """
@@ -124,7 +125,7 @@ class Appender:
     def cancel(self) -> Sequence[Part]:
         """Stop appending, and return the calls that were to follow.
 
-        The next entry voids the pieces that are in the log.
+        The next entry invalidates the chunks of effects that are already in the log.
         """
         appending = self.appending
         self.appending = None

@@ -45,15 +45,18 @@ class Bypass:
         # `mark` has flagged.
         if all(map(is_renewal, work.calls)):
             return self._may_mark_renewals() or not self._appender.is_busy
-        # A call that may be late goes through a job, which can give it the error Overloaded.
+        # A call that may miss its deadline must wait in the queue, where it can be refused with Overloaded.
         return now < work.safe_ns and not self._appender.is_busy
 
     def mark(self, work: Work) -> None:
-        """Tell the core whether the proposal may come between pieces of effects, and during a migration."""
+        """Flag a proposal that only renews leases, if the Raft core may append it at any time.
+
+        It may then come between two chunks of effects, and during a migration.
+        """
         work.proposal.is_renewal = all(map(is_renewal, work.calls)) and self._may_mark_renewals()
 
     def _may_use_new_object(self, work: Work) -> bool:
-        """Whether the proposal may call an object that the catalog does not have yet.
+        """Whether the proposal may call a queue that this release adds, and that the log has not recorded yet.
 
         Other members may lack such a queue, so its calls must go to the `Recorder`, which refuses them.
         """
@@ -68,7 +71,7 @@ class Bypass:
         return bool(new_objects) and any(name.rpartition(".")[0] in new_objects for name in work.names)
 
     def _may_mark_renewals(self) -> bool:
-        """Whether a renewal disturbs neither the effects that are being appended, nor an upgrade."""
+        """Whether a lease renewal would disturb neither the effects that are being appended, nor an upgrade."""
         leader = self._raft.role
         may_come_between_pieces = library_of(self._raft.log.summary.machine_version) >= Rule.PASSING_RENEWALS
         if not isinstance(leader, Leader) or leader.upgrade is None:

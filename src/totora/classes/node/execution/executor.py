@@ -120,10 +120,12 @@ class Executor(Observer):
         summary = self._raft.log.summary
         if self.runs_once:
             return summary.rules >= Rule.EFFECTS and self._can_run_once(summary.machine_version)
-        # Even with execute_on="all", the leader alone executes commands while the log still has a catalog of types.
+        # Even with execute_on="all", the leader alone executes commands while the log still has a `Catalog`, its record
+        # of the program's objects and types.
         if self.objects.database.catalog is not None:
             return True
-        # An entry that is not applied yet may record such a catalog.
+        # An entry that is not applied yet may record the program's objects and types (`Catalog`), after which only the
+        # leader executes commands.
         context = self._context
         is_behind = context.progress.is_restoring or context.local.time.term < self._raft.current_term
         return is_behind and library_of(summary.machine_version) >= Rule.LOGGED_CATALOG
@@ -226,7 +228,7 @@ class Executor(Observer):
         self.review()
 
     def review(self) -> None:
-        """Continue if calls wait, or if changes of the catalog are due.
+        """Resume the executor if calls wait, or if schema changes must be appended.
 
         Call this regularly, because a member may get the release of this node without any entry.
         """
@@ -298,7 +300,10 @@ class Executor(Observer):
             self._wakeups.within(POLL_NS)
 
     def _begin_next(self) -> bool:
-        """Begin a job, or give the appender what `RangeWriter` has. Returns whether it has done either."""
+        """Begin to execute waiting calls, or to append the rows or schema changes of `RangeWriter`.
+
+        Returns whether it has done either.
+        """
         leader = self._raft.role
         if not isinstance(leader, Leader) or not (self._waiting.calls or self._poll_ranges()):
             return False
@@ -355,9 +360,9 @@ class Executor(Observer):
         return self._order.is_turn_over(stage.group, is_short=stage.is_short)
 
     def _end_turn(self, stage: Executing) -> None:
-        """Let the next client of the group go on.
+        """End the time slice of the current client, so that the calls of the next client can run.
 
-        The state is kept, so it must have no effects that are not appended.
+        The leader's state is kept, so this waits until the effects of the finished calls are being appended.
         """
         first = stage.group[0]
         if len(first.items) > first.appended:
@@ -381,7 +386,7 @@ class Executor(Observer):
             self._engine.refuse(proposal, "transfer")
 
     def _append_finished(self) -> None:
-        """Go on with the effects that the appender has. If it has none, give it the calls that have their effects."""
+        """Continue to append the current effects, or else begin to append the calls that have been executed."""
         if self._appender.appending is not None:
             is_complete = self._append_step()
             if is_complete:
@@ -393,7 +398,7 @@ class Executor(Observer):
                 self._append_step()
 
     def _append_step(self) -> bool:
-        """Append the next pieces of effects. Returns whether the appender is free again."""
+        """Append the next chunks of effects. Returns whether the appender is free again."""
         if not self._appender.step():
             # The leader's state includes the effects of a call that the Raft core has refused, so it is invalid.
             self._drop_state()
@@ -498,7 +503,10 @@ class Executor(Observer):
     # -- entries that belong to no call
 
     def _poll_ranges(self) -> bool:
-        """Whether `RangeWriter` has something to append now. Its entries come only between groups of calls."""
+        """Whether `RangeWriter` has copied rows or schema changes to append now.
+
+        Its entries come only between groups of calls.
+        """
         if not isinstance(self._raft.role, Leader) or self._stage.group:
             return False
         return self._executes_calls() and self._ranges.poll()
@@ -526,7 +534,7 @@ class Executor(Observer):
             self._leave_to_core(work)
 
     def _leave_to_core(self, work: Work) -> None:
-        """Let the core append or refuse a proposal that has left the queue."""
+        """Pass a dequeued proposal to the Raft core without executing it, and queue its waiting retries again."""
         self._engine.append(ProposedTogether([work.rest]))
         if retries := self._waiting.forget(work.rest):
             self.add(list(retries))

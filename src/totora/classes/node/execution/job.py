@@ -1,4 +1,4 @@
-"""`Job`: executes the calls of a group for one short stretch of time."""
+"""`Job`: executes the calls that the leader has chosen, for one short stretch of time."""
 
 from __future__ import annotations
 
@@ -19,7 +19,10 @@ from ...transactions.running import CurrentCall
 from ..user_code.passive import passive_error
 
 SLICE_NS: Final = 2_500_000
-"""A job begins no call after this time. So the calls before it are appended, and the next ones get a new time."""
+"""How long one `Job` keeps beginning further calls.
+
+Afterwards the finished calls are appended, and the next calls get a new timestamp.
+"""
 
 ROUND_NS: Final = 500_000_000
 """A proposal of timers begins no further timer after this time.

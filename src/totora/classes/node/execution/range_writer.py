@@ -1,5 +1,6 @@
-"""`RangeWriter`: decides when the leader appends rows, types and catalog changes outside of any call
-(docs/design/schemas.md).
+"""`RangeWriter`: decides when the leader appends rows and schema changes outside of any call.
+
+The *catalog* is the log's list of the program's objects and types (docs/design/schemas.md).
 
 all members have one release -> `CopyBegun` -> they compare their values -> row ranges -> the first catalog
 then: new names, versions and conversions -> no catalog again, if every node is to execute commands
@@ -48,7 +49,7 @@ class _Copy(Struct):
 
 
 class _Findings(Struct):
-    """Whether this release would change the catalog.
+    """Caches whether this release would change the objects and types that the log has recorded.
 
     It is worked out again only when one of the first three fields changes.
 
@@ -64,7 +65,7 @@ class _Findings(Struct):
 
 
 class RangeWriter:
-    """Copies the leader's rows into the log as row ranges, and afterwards keeps the catalog up to date.
+    """Copies the leader's rows into the log in ranges, and then keeps the log's objects and types up to date.
 
     Ranges replace the rows of all members. So a majority must first confirm the leader's state, unless it is the
     initial one.
@@ -72,8 +73,7 @@ class RangeWriter:
     The next ranges wait until the previous ones are applied. So commands continue meanwhile, and the state tells where
     to go on.
 
-    The agreed types of a new version take the same way, because the members may have other releases by the next
-    command.
+    The types of a new version take the same way, because the members may have other releases by the next command.
 
     on_confirmed: ranges may have become due, although no entry was applied.
     """
@@ -102,15 +102,13 @@ class RangeWriter:
         self._copy: _Copy | None = None
         self._findings: _Findings | None = None
         self._skipped_in: _Epoch | None = None
-        """The epoch in which this node has skipped the numbers that a restore may have lost, or has found none to
-        skip.
-        """
+        """The last `_epoch` in which this node has run the `skip_numbers` hooks, or has found that none is due."""
         self._timer: Timer | None = None
 
     def poll(self) -> bool:
-        """At the leader: take the steps that need no entry, and return whether ranges or types should be appended now.
+        """At the leader, return whether copied rows or schema changes should be appended now.
 
-        Those steps are to ask for a confirmation that is missing, and to give up a copy that cannot go on.
+        This also asks the members to confirm the leader's state if necessary, and gives up a copy that cannot go on.
         """
         if self._progress.is_restoring or self._context.gate.refusal is not None:
             return False
@@ -122,7 +120,8 @@ class RangeWriter:
         elif self._runs_once:
             is_due = self._poll_copy()
         else:
-            return False  # Every node executes the commands, which needs neither ranges nor types.
+            # Every node executes the commands, which needs neither copied rows nor types in the log.
+            return False
         return is_due or self._types.are_due(log.summary.machine_version)
 
     @property
@@ -171,7 +170,10 @@ class RangeWriter:
         return bool(self._objects.group.next_number) and self._poll_numbers()
 
     def _shared(self) -> tuple[bool, bool, bool]:
-        """Whether all members share this release's types, and its storage, and whether it is outnumbered."""
+        """Compare this release with those of the other members.
+
+        Returns whether all have its types, whether all store them alike, and `is_outnumbered` for `CatalogChanges.due`.
+        """
         is_in_force = self._is_in_force
         peers = self._peers
         catalog = self._database.catalog
@@ -193,7 +195,7 @@ class RangeWriter:
     def _poll_numbers(self) -> bool:
         """Whether the hook `skip_numbers` of an object must still run after a restore from a backup.
 
-        A hook that needs another release is tried once in each epoch.
+        A hook that needs another release is tried again only when `_epoch` changes.
         """
         epoch = self._epoch
         if self._skipped_in == epoch or self._local.time.term < self._raft.current_term:
@@ -226,11 +228,11 @@ class RangeWriter:
 
     @property
     def _is_new(self) -> bool:
-        """Whether all rows come from the initial state and from a leader with these rules."""
+        """Whether the cluster began with `Rule.LOGGED_CATALOG`, and all rows are initial ones or from a leader."""
         return self._database.equal_rows.is_untouched and self._local.first_rules >= Rule.LOGGED_CATALOG
 
     def _may_copy(self) -> bool:
-        """Whether the rows may be copied into the log: the rules allow it, and all members store them alike.
+        """Whether the rows may be copied into the log: the feature level allows it, and all members store them alike.
 
         A new cluster does not wait for a member that was not seen.
         """
@@ -288,11 +290,17 @@ class RangeWriter:
     # -- appending
 
     def can_begin(self) -> bool:
-        """Whether all appended commands are applied. Changes of the catalog are computed from the applied state."""
+        """Whether all appended commands are applied.
+
+        Schema changes must wait for that, because they are computed from the applied state.
+        """
         return self._progress.applied_index >= min(self._appender.last_index, self._raft.log.last_index)
 
     def begin(self, state: LeaderState, basis: Basis) -> bool:
-        """Give what is due to the appender. Returns whether `state` is outdated afterwards."""
+        """Begin to append the copied rows or schema changes that are due.
+
+        Returns whether `state` is outdated afterwards.
+        """
         items: list[RangeItem] = []
         if self._database.catalog is None:
             if self._poll_copy():

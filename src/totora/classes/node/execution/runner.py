@@ -98,7 +98,7 @@ class Runner:
         summary = raft.log.summary
         header = (
             *(0, 0, Kind.ENTRIES, summary.rules),
-            # The batch has no versions ahead, no body, and one entry.
+            # These fields give the stand-in batch a `versions_ahead` of 0, an empty body, and one entry.
             *(0, 0, 1),
             *(raft.current_term, raft.log.last_index + 1),
             # The batch belongs to no session.

@@ -27,9 +27,9 @@ That frees the memory that only the old state holds.
 """
 
 Origin: TypeAlias = tuple[Basis, int]
-"""The term, the version and the rules, and the number of restores of this node.
+"""The term, version and feature level, and the number of restores of this node.
 
-A state is valid only while all stay the same.
+The leader's private copy of the state is valid only while all stay the same.
 """
 
 
@@ -79,7 +79,7 @@ class Executing(Struct):
     """The stage in which one `Job` after the other executes the calls of a group.
 
     group: the chosen proposals, client by client. Each leaves it when all its calls have gone to the `Appender`, or
-        when the turn of its client is over. It is never empty.
+        when the time slice of its client is over. It is never empty.
     is_short: the latest job ran on the event loop.
     """
 
@@ -90,7 +90,10 @@ class Executing(Struct):
     is_short: bool = False
 
     def take_first_client(self) -> list[Work]:
-        """Remove the proposals of the client whose turn it is. Their calls count again when they are chosen again."""
+        """Remove and return the proposals of the first client in the group.
+
+        Their calls are subtracted from `call_count`, because they are counted when they are chosen again.
+        """
         client = self.group[0].client
         works: list[Work] = []
         while self.group and self.group[0].client == client:

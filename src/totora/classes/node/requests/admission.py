@@ -1,7 +1,7 @@
 """`Admission`: converts or refuses the commands and queries of other releases (docs/design/schemas.md).
 
-The node that computes the result decides. That is the leader for commands that run once, and otherwise the client's
-node.
+The node that computes the result decides. That is the leader for commands that only it executes, and otherwise the
+client's node.
 
 A command that every node executes is therefore passed on like a query. A session has no gaps, so an entry with the
 error takes the place of a refused command.

@@ -1,8 +1,8 @@
 """`Puts`: the leader's checks of the values that callers encode for a `Dict`, `Set` or `Queue`
 (docs/design/schemas.md).
 
-With a catalog, each gets only values of its agreed type, like a table. A later release could give any other field a new
-meaning.
+Once the log has recorded the types of these objects, each accepts only values of its recorded type, like a table. A
+later release could give any other field a new meaning.
 """
 
 from __future__ import annotations
@@ -75,7 +75,7 @@ _NOT_APPLIED: Final = "it has not applied the latest entries yet"
 
 
 class _CatalogTypes(Struct):
-    """What the catalog in the log says about the values of each `Dict`, `Set` and `Queue`, by the name of that object.
+    """The types that the log has recorded for the values of each `Dict`, `Set` and `Queue`, by the object's name.
 
     source: the `Database.agreed` that this was worked out for.
     logged: all types of each object's values, the latest last. It is empty if there is no catalog.
@@ -92,12 +92,12 @@ class _CatalogTypes(Struct):
 
 
 class Puts:
-    """Checks the values that callers put into a `Dict`, `Set` or `Queue`, and converts them to the agreed type.
+    """Checks the values that callers put into a `Dict`, `Set` or `Queue`, and converts them to the type in the log.
 
     In this class, the owner of a value is the name of its object, and `known` is the type that the caller has for it.
 
-    met: for each `Dict` of records, the types of all releases that this node has met. They count only without a
-        catalog.
+    met: for each `Dict` of records, the types of all releases that this node has met. They count only until the log has
+        recorded these types.
     """
 
     def __init__(self, context: Context, program: Program, releases: Releases, peers: Peers) -> None:
@@ -125,9 +125,9 @@ class Puts:
         ]
         """The names of the `swap` calls whose expected value may be stored with other bytes."""
         self._admitted: Final[dict[tuple[str, str], list[_Put | _Swap]]] = {}
-        """By owner and key, the writes of the current proposal that `_predicted` does not include yet."""
+        """By `Dict` name and key, the writes of the current proposal that `_predicted` does not include yet."""
         self._predicted: Final[dict[tuple[str, str], tuple[bytes | None, int | None]]] = {}
-        """By owner and key, the value and the revision after the earlier writes.
+        """By `Dict` name and key, the value and the revision after the earlier writes.
 
         The revision of a pending value is None, because no caller can know it.
         """
@@ -195,7 +195,7 @@ class Puts:
 
     @property
     def _is_behind(self) -> bool:
-        """Whether this leader has yet to apply entries of earlier leaders, which may change the agreed types."""
+        """Whether this leader has yet to apply entries of earlier leaders, which may change the stored types."""
         context = self._context
         is_behind = context.progress.is_restoring or context.local.time.term < self._raft.state.current_term
         return is_behind and context.engine.executor is not None and context.engine.executor.is_active
@@ -234,7 +234,8 @@ class Puts:
         """Change the values in `put` to the form in which they are stored. Raises Unavailable, InvalidRequest."""
         if owner in self.met and not isinstance(put, _Add):
             self._require_kept(owner, put.key, known)
-        # A new object has no agreed type directly after its version has come into force.
+        # The log has no type for a new object directly after its version has come into force, so this release's type is
+        # used then.
         agreed = self._catalog.agreed.get(owner, self._own[owner]) if self._catalog.logged else known
         if put.value is not None and known != agreed:
             put.value = self._fitted(owner, known, agreed, put.value, left_ns)
@@ -393,7 +394,7 @@ class Puts:
         return value
 
     def _stored(self, owner: str, key: str) -> tuple[bytes | None, int | None]:
-        """The applied value and its revision."""
+        """Return the value and revision of a key in the applied state of the `Dict` named `owner`, or `(None, 0)`."""
         dictionary = self._program.objects[owner]
         item = dictionary.items.get(key) if isinstance(dictionary, Dictionary) else None
         return (None, 0) if item is None else (item.value, item.revision)

@@ -142,7 +142,7 @@ class LocalResults:
             self._end(group)
             return
         self._running = group, call
-        # The timer of the group abandons the call, so it needs no limit.
+        # The call needs no time limit of its own, because `group.timer` abandons it at the deadline.
         call.watch(Terms(group.activity, FAR_NS, lambda _: None, partial(self._end_and_advance, group)))
 
     def _resume(self) -> None:

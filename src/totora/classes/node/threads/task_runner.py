@@ -1,4 +1,4 @@
-"""`TaskRunner`: runs a `Task` on the event loop if its values are passive, and otherwise in a thread."""
+"""`TaskRunner`: runs a `Task` in a thread if it may run code of the user, and otherwise on the event loop."""
 
 from __future__ import annotations
 

@@ -42,7 +42,7 @@ class HeldTimers:
         return min((each.until_ns for each in records if each is not None), default=None)
 
     def review(self, now_ns: int, stuck_commands: Iterable[str]) -> bool:
-        """Decide what the next round leaves out, and show all other timers.
+        """Decide which timers must not fire in the next round, and make all others visible again.
 
         Returns False if it must be called again before that round.
         """

@@ -1,7 +1,7 @@
 """`TimerRunner`: appends an entry for each timer that is due, while this node leads (docs/design/timers.md).
 
 The leader appends due timers in rounds, which grow with the number of other entries. Otherwise quick timers would fall
-behind the commands that set them. A round ends at its first interruption, when its turn is over, or after 0.5 s.
+behind the commands that set them. A round ends at its first interruption, when its time slice is over, or after 0.5 s.
 
 No timer runs on the event loop, where a signal handler could fail it: it has no caller to retry.
 """
@@ -57,7 +57,7 @@ PAUSES_SHOWN_MAX: Final = 20
 
 
 class _Round(NamedTuple):
-    """Entries that were appended together, while further timers were due.
+    """A batch of entries that fire timers, appended while further timers were due.
 
     last_index: the end of the log after them.
     pending: the number of timers without them.
@@ -82,7 +82,7 @@ class TimerRunner(Observer):
         self.context, self._requests = context, requests
         self.timers: Final = program.timers
         self._examples: Final[dict[bytes, int]] = {}
-        """For each schema, the latest timer that was set aside."""
+        """For each schema, the latest timer that was set aside to wait for a leader with another release."""
         self._refused: Final[set[int]] = set()
         """The timers that were set aside because they could lose a field that this release lacks."""
         self._repeating: Final[set[int]] = set()
@@ -117,7 +117,8 @@ class TimerRunner(Observer):
 
         A new leader gets here with its first applied entry.
         """
-        # A leader with hidden timers always has a wake-up, because `earliest` leaves them out. A follower has none.
+        # `earliest` leaves out paused timers, so a leader with such timers always needs a scheduled check. A node that
+        # has just been a follower has none yet.
         lacks_wake_up = self.held.has_hidden and self._wake_up is None
         if self.timers.dues and (lacks_wake_up or self.timers.earliest() != self._awaited_ns):
             self.context.guard(self.check)
@@ -331,7 +332,8 @@ class TimerRunner(Observer):
             return
         for id in (*islice(ids, 1), *(each for each in self._examples.values() if each in ids)):
             if id in self._rejected and releases.yields:
-                continue  # The other release has already had its chance.
+                # A member with the other release has already had its chance to lead and run this timer.
+                continue
             call, others = self.timers.calls[id], releases.others
             # This release lacks a field that the timer could lose. Only members with more stored fields qualify,
             # because an earlier release would hand the leadership back.

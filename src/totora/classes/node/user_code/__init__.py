@@ -8,4 +8,6 @@
 - `passive`: proves that types and values are *passive*: using them runs no code of the user.
 - `query_code`: reads the code of a query, to find out whether it may use an object without rows.
 - `short_code`: reads the code of a call, to find out whether it may run on the event loop.
+
+Code is *short* if it is proven not to loop or wait, so that it may run on the event loop.
 """

@@ -193,7 +193,7 @@ def _has_no_data(value: Any) -> bool:
     if kind in (tuple, frozenset):
         return all(map(_has_no_data, value))
     if issubclass(kind, Declaration):
-        # A declaration keeps its data in a saved attribute, unless the user has subclassed it.
+        # A `Declaration`, such as `Events`, keeps its data in a saved attribute, unless the user has subclassed it.
         return is_library(kind.__module__)
     if kind is GenericAlias:
         return _has_no_data(value.__origin__)

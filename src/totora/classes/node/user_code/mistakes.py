@@ -186,7 +186,8 @@ class _Checks:
             return run(*values)
         finally:
             changed, view = self._changed_since(before), HERE.call.view
-            # If the view is outdated, commands ran during the query, and they may have made the changes.
+            # If the query's view of the state is outdated, commands ran during the query, and they may have made the
+            # changes.
             if changed and not (view is not None and view.is_outdated):
                 self._note(_mistake_in(kind, _changing_query(kind.message.__name__, changed)))
 

@@ -114,7 +114,7 @@ _BUILT_IN_MEMBERS: Final = (
     *(MemberDescriptorType, GetSetDescriptorType, MethodDescriptorType, WrapperDescriptorType),
     type(vars(inspect.Attribute)["name"]),
 )
-"""Slots, methods of built-in types, and fields of named tuples."""
+"""The types of class members that Python implements: slots, built-in methods, and fields of named tuples."""
 
 _HEAP_TYPE: Final = 1 << 9
 """The flag of classes that are created at run time, as all those of the user are."""
@@ -122,14 +122,17 @@ _HEAP_TYPE: Final = 1 << 9
 
 @once_per_type
 def is_passive(hint: Any) -> bool:
-    """Whether all values of this annotation are passive."""
+    """Whether decoding, encoding or otherwise using any value of this annotation runs no code of the user."""
     proof = Proof()
     proof.hints.append(hint)
     return proof.holds()
 
 
 def is_passive_value(value: object) -> bool:
-    """Whether this value is passive, with all that it contains. For an error, that includes its causes."""
+    """Whether using this value, with all that it contains, runs no code of the user.
+
+    For an error, that includes its causes.
+    """
     proof = Proof()
     proof.values.append(value)
     return proof.holds()

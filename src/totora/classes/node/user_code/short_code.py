@@ -32,14 +32,14 @@ from .loaded_source import definition_of
 from .passive import CONSTANTS, SCALAR_TYPES, Proof, require
 
 METHODS_MAX: Final = 8
-"""A short call uses at most this many methods of its object."""
+"""A call may run on the event loop only if it uses at most this many methods of its object."""
 
 _FUNCTIONS: Final = (
     *(abs, all, any, bool, dict, divmod, float, frozenset, int, isinstance, len, list, max, min),
     *(round, set, sorted, str, sum, tuple, Decimal, NotYet),
 )
 _INDIRECT: Final = ("format", "format_map", "encode", "decode", "strptime")
-"""The methods that short code must not use.
+"""The methods that a call must not use if it is to run on the event loop.
 
 They look up attributes that only a text names, or run codecs and parsers that are written in Python.
 """
@@ -57,7 +57,7 @@ _COMMAND_METHODS: Final = (
     ),
     *("date", "isoformat", "timestamp", "total_seconds", "quantize", "_replace"),
 )
-"""The only methods of values that a short command may call.
+"""The only methods of values that a command may call if it is to run on the event loop.
 
 A command has no time limit on the event loop, so any doubtful one must get a thread.
 """
@@ -107,9 +107,12 @@ def _has_fixed_shape(info: mi.Type, outer: tuple[mi.Type, ...] = ()) -> bool:
 
 
 class _ShortCode:
-    """Accepts a small part of Python: no loops, no functions as values, and no table as a value.
+    """Checks that a method is quick enough for the event loop.
 
-    So all values are data from rows, arguments and constants. `proof` collects them, because they must be passive.
+    It accepts a small part of Python: no loops, no functions as values, and no table as a value.
+
+    So all values are data from rows, arguments and constants. `proof` collects them, because using them must run no
+    code of the user.
 
     writes: it is a command. Its commit goes through each value in Python, so its types must not contain collections.
     """

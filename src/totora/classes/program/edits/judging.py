@@ -74,7 +74,7 @@ def outcome_of(problem: kinds.Problem) -> Outcome:
 
 
 def conflicts(logged: Catalog, agreed: Mapping[Name, Agreed], release: Release) -> list[Conflict]:
-    """Return the reasons why a release cannot use the data with this catalog and these types, if there are any."""
+    """Return the reasons why a release cannot use data with the objects and types that the log has recorded."""
     edits = list(ReleaseDiff(logged, agreed, release).edits())
     additions = [edit for edit in edits if isinstance(edit, kinds.Addition)]
     problems = [edit for edit in edits if not isinstance(edit, kinds.Addition)]
@@ -101,14 +101,16 @@ def can_use(name: Name, agreed: Agreed, schema: Schema, version: int) -> bool:
 
 
 def conflicts_of_marks(logged: Catalog, release: Release) -> list[Conflict]:
-    """Find the `Removed` and `Since` marks that would keep a release from executing the log's ready-made commands."""
+    """Find each `Removed` and `Since` that would keep a release from executing the log's ready-made commands."""
     executed = [name for name, each in release.objects.items() if not each.__totora_transactional__]
     problems = chain(early_removals(logged, release, executed), late_marks(logged, release))
     return _described(problems, logged.version, release)
 
 
 def conflicts_before_catalog(agreed: Mapping[Name, Agreed], release: Release) -> Iterator[Conflict]:
-    """Find the types that exclude the first default of a field, while the log has no catalog yet.
+    """Find the types of a release that exclude the first recorded default of a field.
+
+    This is the check for a log that has recorded types, but no list of objects (`Catalog`) yet.
 
     A running node is not refused for the other edits here, because release 0.5.0 has accepted them.
     """

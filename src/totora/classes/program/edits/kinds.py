@@ -1,4 +1,4 @@
-"""`Edit`: each way in which a release can differ from the catalog and the agreed types of a log.
+"""`Edit`: each way in which a release can differ from the objects, commands and types that a log has recorded.
 
 An edit states facts. `judging` gives it an outcome, and `wording` a message. In all of them:
 
@@ -72,7 +72,7 @@ class AttributeMissing(Struct, frozen=True):
     """The release lacks a stored attribute, and does not declare its removal for a later version.
 
     successor: the new attribute that it has probably become.
-    is_required: the version began with it, or a mark shows that the release has not merely gone back.
+    is_required: the version began with it, or a declared version shows that the release has not merely gone back.
     """
 
     replica: Replicated
@@ -84,7 +84,8 @@ class AttributeMissing(Struct, frozen=True):
 class MadePlain(Struct, frozen=True):
     """An object with a stored attribute is no longer transactional.
 
-    is_required: the version began with the attribute, or a mark shows that the release has not merely gone back.
+    is_required: the version began with the attribute, or a declared version shows that the release has not merely gone
+        back.
     """
 
     name: str
@@ -110,7 +111,7 @@ class FormChanged(Struct, frozen=True):
 
 
 class NarrowedWithoutMigration(Struct, frozen=True):
-    """The type of an attribute allows fewer values than its agreed type, and the release has no migration for it.
+    """An attribute's type allows fewer values than its type in the log, and the release has no migration for it.
 
     was_widened: the release allows all values that the version began with, so it may be a rollback.
     """
@@ -143,7 +144,7 @@ class AdditionReplaced(Struct, frozen=True):
 
 
 class UpgradeConflict(Struct, frozen=True):
-    """An edit of commands, values or migrations. `schema.upgrade` has the rules, also for logs without a catalog."""
+    """An edit of commands, values or migrations. `schema.upgrade` finds these conflicts."""
 
     conflict: Conflict
 
@@ -197,7 +198,7 @@ class QueueAddedTooLate(Struct, frozen=True):
 
 
 Addition: TypeAlias = NameAdded | VersionAdded
-"""The edits that never have a message of their own."""
+"""The kinds of differences between a release and the log that never have a message of their own."""
 
 Problem: TypeAlias = (
     AdditionMissing
@@ -223,6 +224,6 @@ Problem: TypeAlias = (
     | FieldRemovedTooEarly
     | QueueAddedTooLate
 )
-"""The edits for which a release may be refused."""
+"""The kinds of differences from the log for which a release may be refused."""
 
 Edit: TypeAlias = Addition | Problem

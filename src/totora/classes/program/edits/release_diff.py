@@ -1,4 +1,4 @@
-"""`ReleaseDiff`: finds the edits that lead from the catalog and the agreed types of a log to a release.
+"""`ReleaseDiff`: finds how a release differs from the objects, commands and types that a log has recorded.
 
 It compares types, never values. `usability` checks the values about which types say too little.
 """
@@ -27,7 +27,7 @@ from .type_diff import TypeDiff, has_led, unreadable_values
 
 
 class ReleaseDiff:
-    """Compares a release with the catalog (`logged`) and the agreed types (`agreed`) of a log."""
+    """Compares a release with the objects and commands (`logged`) and the stored types (`agreed`) of a log."""
 
     def __init__(self, logged: Catalog, agreed: Mapping[Name, Agreed], release: Release) -> None:
         self._logged: Final = logged
@@ -35,12 +35,15 @@ class ReleaseDiff:
         self._release: Final = release
         self._version: Final = logged.version
         self._required: Final = logged.required or logged
-        """The catalog with which the version came into force."""
+        """The objects, commands and types with which the version came into force. No release may lack any of them."""
         self._present: Final = release.catalog_at(logged.version)
-        """The catalog of the release, without the objects of other versions."""
+        """The objects, commands and types of the release, without the objects of other program versions."""
 
     def edits(self) -> Iterator[kinds.Edit]:
-        """Yield all edits of the release. Their order matters, because a start shows only the first message."""
+        """Yield all differences between the release and the log.
+
+        Their order matters, because a start shows only the first message.
+        """
         if self._must_respect_removals:
             yield from self._reused_leases()
             yield from self._reused_value_fields()
@@ -168,14 +171,14 @@ class ReleaseDiff:
     def _lacks_more_than_additions(self) -> bool:
         """Whether the release lacks a name of the log that is not an addition within this version.
 
-        If a record lacks a required field and has an added one, only this comparison with the whole catalog shows the
-        loss.
+        If a record lacks a required field and has an added one, only this comparison with all that the log has recorded
+        shows the loss.
         """
         lacked = self._names_in(self._logged, not_in=self._release.catalog)
         return bool(lacked and lacked - self._names_in(self._logged, not_in=self._required))
 
     def _without_additions(self) -> Catalog:
-        """Return the catalog of the release without its additions, for a comparison with the required catalog.
+        """Return the schemas of the release without what it adds, for a comparison with those its version began with.
 
         Value types that a leader of this version has had are left out too, because they were accepted already.
         """
@@ -233,7 +236,7 @@ class ReleaseDiff:
         attribute = self._release.places[name].attribute
         next_version = self._release.next_version(self._version)
         diff = TypeDiff(attribute.label, self._agreed[name], attribute.schema, self._version, next_version)
-        # Only the first group that has an edit is reported, because it may be the cause of the later ones.
+        # Only the first kind of type change that is found is reported, because it may be the cause of the later ones.
         problems = list(diff.changed_types()) or list(self._lost_values(name, diff))
         if not problems and self._has_code_of_version and self._must_respect_removals:
             problems = list(diff.reused_fields())
@@ -277,7 +280,7 @@ class ReleaseDiff:
 
 
 def upgrade_conflicts(logged: Catalog, now: Catalog) -> Iterator[kinds.UpgradeConflict]:
-    """The edits of the commands, values and migrations that both catalogs have."""
+    """Yield the incompatible changes of the commands, values and migrations that both the log and the release have."""
     shared = shared_parts(logged, now, logged.version)
     upgrade = Upgrade(*shared, logged.version, is_logged=True, is_last_program=False)
     yield from map(kinds.UpgradeConflict, upgrade.snapshot_conflicts())
@@ -288,8 +291,8 @@ def upgrade_conflicts(logged: Catalog, now: Catalog) -> Iterator[kinds.UpgradeCo
 def early_removals(logged: Catalog, release: Release, among: Iterable[str]) -> Iterator[kinds.Problem]:
     """Find the objects in `among` that the release marks as removed, although the version in force uses them.
 
-    The log's catalog lacks the commands of ready-made objects. But it lists only the objects that its version has not
-    removed, so that list decides.
+    `logged`, the log's description of the program, lacks the commands of ready-made objects. But it lists only the
+    objects that its version has not removed, so that list decides.
     """
     in_use = (name for name in among if name in logged.objects and name != LEASES)
     removed = {name for name in in_use if lifetime_of(release.objects[name]).is_removed(logged.version)}

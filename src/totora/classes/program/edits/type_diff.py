@@ -14,11 +14,11 @@ from . import kinds
 
 
 class TypeDiff:
-    """Finds the edits that lead from the agreed type of an attribute to its type in a release.
+    """Finds how the type of an attribute in a release differs from the type that the log has recorded.
 
     attribute: the label of the attribute, such as "Shop.orders".
     version: the version in force.
-    next_version: the version that a new mark must name.
+    next_version: the version that a new declaration, such as `removed=`, must name.
     """
 
     def __init__(self, attribute: str, agreed: Agreed, now: Schema, version: int, next_version: int) -> None:
@@ -41,7 +41,7 @@ class TypeDiff:
             yield kinds.NarrowedWithoutMigration(self._attribute, difference, was_widened)
 
     def losses(self) -> Iterator[kinds.Problem]:
-        """The edits that lose stored data even if the release has a migration."""
+        """Yield the changes of the type that lose stored data even if the release has a migration."""
         yield from self._missing_required_fields()
         yield from self._renamed_members()
         yield from lost_defaults(self._attribute, self._agreed, self._now)
@@ -76,10 +76,10 @@ class TypeDiff:
                     yield kinds.FieldRemovedTooEarly(self._attribute, pair.now.label, field)
 
     def reused_fields(self) -> Iterator[kinds.Problem]:
-        """Find the fields that reuse the name of a removed field without a mark for a later version.
+        """Find the fields that reuse the name of a removed field without being declared for a later version.
 
-        Only such a mark shows that a caller who has removed the former field lacks the new one. All names are checked,
-        not just new fields: in an array, a former field may have got the removed name.
+        Only such a declaration shows that a caller who has removed the former field lacks the new one. All names are
+        checked, not just new fields: in an array, a former field may have got the removed name.
         """
         first = self._agreed.required or self._agreed.schema
         first_removals = {record.label: record.removed for record in first.records}

@@ -13,10 +13,10 @@ NAMES_SHOWN_MAX: Final = 12
 
 
 def describe(problem: kinds.Problem, version: int, next_version: int) -> Conflict:
-    """Build the message for an edit, with its remedy.
+    """Build the message for one way in which a release differs from the log, with its remedy.
 
     version: the version in force.
-    next_version: the version that a new mark must name.
+    next_version: the version that a new declaration, such as `removed=`, must name.
     """
     match problem:
         case kinds.AdditionMissing(name):

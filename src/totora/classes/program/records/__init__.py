@@ -5,4 +5,6 @@
 - `records`: the queries of `totora export`, and the commands of `totora import` and `undo`.
 - `sources`: a part of the state that consists of records, such as a table or a `Dict`.
 - `uploads`: the pieces of imports that exceed an entry.
+
+A *record* is an encoded key with its value. A *piece* is a chunk of data that is too large for one entry or answer.
 """

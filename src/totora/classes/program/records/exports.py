@@ -17,7 +17,7 @@ A further export ends the one that was read least recently.
 """
 
 PIECE_BYTES: Final = 4 << 20
-"""The size of the pieces in which a long value is read, because answers are limited. It is part of the protocol."""
+"""The size of the chunks in which a long value is read, because answers are limited. It is part of the protocol."""
 
 IDLE_NS: Final = 600_000_000_000
 """An export ends if the log gets this much older without a request for a page, because its client may be gone."""

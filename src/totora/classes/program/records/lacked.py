@@ -1,4 +1,4 @@
-"""What an export leaves out, because its release lacks a part of the stored data."""
+"""Finds what an export leaves out, because the node's release does not declare all of the stored data."""
 
 from __future__ import annotations
 
@@ -35,7 +35,8 @@ def lacked_data(database: Database, lacked: Sequence[str]) -> dict[Name, list[st
 def lacked_in_values(database: Database, source: Source, names: list[str]) -> Callable[[bytes], list[str]]:
     """Return a function that tells which fields the export of a value would lose.
 
-    That function returns the lacked fields `names`, or nothing if the value has only defaults in them.
+    That function returns `names`, the fields that this release lacks, or nothing if the value has only defaults in
+    them.
     """
     has_keys, own = source.attribute is not None and source.key_hint is not None, encode(source.schema)
     types = [encode(each.parameter(1) if has_keys else each) for each in _stored_types(database)[source.name]]

@@ -40,7 +40,7 @@ Numbered: TypeAlias = Sequence[tuple[int, RecordChange]]
 
 
 decode_undo: Final = msgspec.msgpack.Decoder(tuple[int, list[Name], list[ReturnedRecord]]).decode
-"""Decodes the joined pieces of `Records.undo`: the program version, the names of the sources, and the records."""
+"""Decodes the joined chunks of `Records.undo`: the program version, the names of the sources, and the records."""
 
 
 class Described(msgspec.Struct, frozen=True):
@@ -166,7 +166,7 @@ class Records(Replicated):
 
     @query
     def begin_record(self, id: bytes, name: Name, key: bytes) -> None:
-        """Begin an export of a single record, so that `page` can read its value in pieces."""
+        """Begin an export of a single record, so that `page` can read its value in chunks."""
         value = self._find((name,))[0].get(key)
         self.exports.begin(id, iter([] if value is None else [(0, (key, value, 0))]))
 
@@ -215,7 +215,7 @@ class Records(Replicated):
 
     @query
     def holders(self, name: Name, values: tuple[tuple[str, bytes], ...]) -> tuple[tuple[bytes, ...], ...]:
-        """For each pair of a unique index and packed fields, return the keys of the rows that have those fields.
+        """For each pair of a unique index and encoded field values, return the keys of the rows with those values.
 
         The result covers only as many pairs as fit into a page.
         """
@@ -258,22 +258,22 @@ class Records(Replicated):
 
     @command(since=library_version(Rule.LARGE_IMPORTS))
     def write_piece(self, id: bytes, offset: int, data: bytes, is_last: bool) -> list[int] | None:
-        """Receive a piece of the encoded arguments of `write`, and write the records after the last piece.
+        """Receive a chunk of the encoded arguments of `write`, and write the records after the last chunk.
 
-        A result of None tells the client to send all pieces again.
+        A result of None tells the client to send all chunks again.
 
         The leader implements this in `record_piece`. This body only refuses the call: if every node executed it, the
-        pieces would have to be in the snapshots.
+        chunks would have to be in the snapshots.
         """
         raise InvalidRequest("every node executes the commands of this program")
 
     @command(since=library_version(Rule.UNDO))
     @in_steps
     def undo(self, id: bytes, offset: int, data: bytes, is_last: bool) -> Steps[list[int] | None]:
-        """Receive a piece of an encoded undo, and return its records to their former values after the last piece.
+        """Receive a chunk of an encoded undo, and return its records to their former values after the last chunk.
 
         The result is that of `write_piece`. The leader implements this in `record_undo`. This body runs if every node
-        executes the call, which then must have one piece, and only records of ready-made objects.
+        executes the call, which then must have one chunk, and only records of ready-made objects.
         """
         if offset or not is_last:
             raise InvalidRequest(

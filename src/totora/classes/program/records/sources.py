@@ -148,11 +148,11 @@ class Source(ABC):
         return None
 
     def unique_values(self, value: bytes | None) -> list[tuple[str, bytes]]:
-        """Return the name of each unique index, with the packed fields that this value would occupy in it."""
+        """Return the name of each unique index, with the encoded fields under which it would list this value."""
         return []
 
     def holders(self, index: str, head: bytes) -> tuple[bytes, ...]:
-        """Return the encoded keys of the records that have the packed fields `head` in the named unique index."""
+        """Return the encoded keys of the records whose fields in the named unique index are encoded as `head`."""
         return ()
 
     # -- records

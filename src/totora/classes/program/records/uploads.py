@@ -1,7 +1,7 @@
-"""`Uploads`: the pieces of imports that exceed an entry. Only the leader keeps them, and nothing here is replicated.
+"""`Uploads`: the chunks of imports that exceed an entry. Only the leader keeps them, and nothing here is replicated.
 
 A client sends a long value in several entries. Only the leader joins them, and the effects of the last one have the
-whole record. So no snapshot has pieces, and the client sends them again to a new leader.
+whole record. So no snapshot has chunks, and the client sends them again to a new leader.
 """
 
 from __future__ import annotations
@@ -30,9 +30,9 @@ class Uploads(dict[bytes, _Upload]):
     """
 
     def add(self, id: bytes, offset: int, piece: bytes) -> bytearray | None:
-        """Add a piece to an upload, and return all its bytes so far. A piece may come twice.
+        """Add a chunk to an upload, and return all its bytes so far.
 
-        Returns None if an earlier piece is missing, as after a change of the leader.
+        A chunk may come twice. Returns None if an earlier chunk is missing, as after a change of the leader.
         """
         data = self.pop(id, _Upload()).data
         if not 0 <= offset <= len(data):
@@ -47,9 +47,10 @@ class Uploads(dict[bytes, _Upload]):
         return data
 
     def joined(self, id: bytes, offset: int, piece: bytes, is_last: bool) -> bytearray | None:
-        """Add a piece to an upload. With the last piece, end the upload and return all its bytes.
+        """Add a chunk to an upload.
 
-        Until then, the result is empty. It is None if an earlier piece is missing.
+        With the last chunk, end the upload and return all its bytes. Until then, the result is empty. It is None if an
+        earlier chunk is missing.
         """
         whole = self.add(id, offset, piece)
         if whole is not None and not is_last:

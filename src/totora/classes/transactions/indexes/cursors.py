@@ -1,4 +1,4 @@
-"""Cursors: an entry of an index with a checksum, as text that can go into a URL."""
+"""Cursors for paging: the position in an index with a checksum, as text that can go into a URL."""
 
 from __future__ import annotations
 

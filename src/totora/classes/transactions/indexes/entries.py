@@ -94,5 +94,5 @@ def entries_of(rows: Rows) -> Entries:
 
 
 def index_in(rows: Rows, index: Definition) -> Rows:
-    """The entries of one index."""
+    """Return the contents of one index of these rows, which map each sort key to the key of its row."""
     return entries_of(rows).indexes[index.position]

@@ -173,7 +173,7 @@ class Index(Generic[K, V, *Fields]):
     # -- reading
 
     def _read(self) -> tuple[Draft, Rows]:
-        """The table and the entries, as the current call sees them."""
+        """Return the rows of the table and the contents of this index, as the current call sees them."""
         store, index = self._store, self._index
         draft = store.settled_draft()
         entries = index_in(draft.rows, index) if store.is_only_read else index_for_command(draft, index)
@@ -220,7 +220,9 @@ class Index(Generic[K, V, *Fields]):
 
     def _existing(self, keys: Iterable[K]) -> Iterator[V]:
         for key in keys:
-            if (draft := self._store.draft()).has(key):  # Outside of a call, each read has a new draft.
+            # The table is looked up for each key, because outside of a transaction its rows may be replaced between
+            # reads.
+            if (draft := self._store.draft()).has(key):
                 yield draft.get(key)
 
     def one(self) -> V:

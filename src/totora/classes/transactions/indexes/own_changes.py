@@ -1,4 +1,4 @@
-"""`OwnChanges`: the entries as one command sees them, with the records that it has assigned, deleted or changed in place."""
+"""`OwnChanges`: the indexes as one command sees them, with the records that it has assigned, deleted or changed."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ class OwnChanges:
         self.touched: Final[list[Any]] = [*draft.noted_keys(), *draft.values]
         self._definitions: Final = entries_of(draft.rows).definitions
         self._copy: Rows | None = None
-        """A copy of the draft's rows, in which only the index entries are updated with the command's changes."""
+        """A copy of the transaction's rows, in which only the index entries are updated with the command's changes."""
         self._heads: Final[dict[Any, list[bytes]]] = {}
         """The current packed fields in each index, for the keys whose entries were moved in `_copy`.
 

@@ -16,7 +16,7 @@ PIECE_ENTRIES: Final = 8_192
 _SAMPLE_STEP: Final = 128
 
 _Run: TypeAlias = tuple[list[bytes], list[Any]]
-"""Entries, and the keys of their rows."""
+"""Some index entries that are sorted together, and the keys of their rows."""
 
 
 class Sorter:

@@ -29,9 +29,9 @@ _KEYS.maxstring = _KEYS.maxother = 100
 
 
 def require_unique(before: Rows, draft: Draft, encoded: Encoded, waiting: Collection[str] = ()) -> None:
-    """Check that the commit of a draft would add no duplicate to a unique index, or raise NotUnique.
+    """Check that committing a transaction's rows would add no duplicate to a unique index, or raise NotUnique.
 
-    before: the rows with which the draft began.
+    before: the rows with which the transaction began.
     waiting: the fields that cannot be stored yet. All rows have their default, so their indexes are not checked.
     """
     if before.derived is None:

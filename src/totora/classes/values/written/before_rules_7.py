@@ -1,4 +1,6 @@
-"""How entries with rules before `Rule.STORED_AS_WRITTEN` check and encode values. Nothing here may change its effect.
+"""How entries with a feature level before `Rule.STORED_AS_WRITTEN` check and encode values.
+
+Nothing here may change its effect.
 
 Rows are compared with `==` inside sets, keys and `Any`. Jobs, events and timers are not compared, but rewritten.
 """
@@ -54,7 +56,7 @@ def job_encoder(hint: Any) -> Callable[[Any], bytes]:
 
 
 def row_check(layout: Layout, check: Check) -> Check:
-    """Build the check that rows get before rules 7, with the decoder of the current `check`."""
+    """Build the check that rows get before feature level 7, with the decoder of the current `check`."""
     return Check(check.decode, _RowComparison(layout).of_row, check.finish, encode)
 
 
@@ -80,7 +82,7 @@ class _RowComparison:
     def __init__(self, layout: Layout) -> None:
         variants = set(layout.within())
         self._special: Final = {each for each in variants if any(map(_is_special, each.within))}
-        """The variants for which `==` is not enough."""
+        """The classes in the type whose values cannot be compared with `==` alone."""
         self._records: Final = {each: self._record(each) for each in variants if _is_record(each)}
         self._flat: Final = {
             each.kind: record.plain_fields

@@ -50,11 +50,11 @@ class Checks(Enum):
 
     AS_WRITTEN = auto()
     FORMER = auto()
-    """The check for entries with rules before `Rule.STORED_AS_WRITTEN` (`before_rules_7`)."""
+    """The check for entries with a feature level before `Rule.STORED_AS_WRITTEN` (`before_rules_7`)."""
     EITHER = auto()
     """A value passes if either check accepts it.
 
-    The initial rows of an object need this, because they must be valid under all rules.
+    The initial rows of an object need this, because they must be valid at all feature levels.
     """
 
 
@@ -71,7 +71,10 @@ class Unstorable(Exception):
 
 
 IS_CONVERTING: Final = ContextVar("is_converting", default=False)
-"""Whether a collection is being read for its encoding. It may be a view of a table, which then refuses."""
+"""Whether a collection is being read for its encoding.
+
+It may be a view of a table, which then raises TypeError, because a table cannot be inside a value.
+"""
 
 
 def _plain(value: Any) -> Any:
@@ -137,7 +140,10 @@ class Check(NamedTuple):
         raise Unstorable(found)
 
     def _lacks_stack(self, encoded: bytes | None) -> bool:
-        """Whether the levels of a value can explain a RecursionError. Otherwise its own code has caused it, on all replicas."""
+        """Whether the nesting depth of a value can explain a RecursionError.
+
+        Otherwise the code of its classes has caused the error, and does so on all replicas.
+        """
         frames = _free_frames(_LEVEL_FRAMES * self.depth_max + _OTHER_FRAMES) - _OTHER_FRAMES
         if encoded is None:
             return frames < self.depth_max
