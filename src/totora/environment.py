@@ -74,7 +74,11 @@ class ClusterConfig(msgspec.Struct, frozen=True):
     insecure_plaintext: bool | None = None
 
     def completed(self, environ: Mapping[str, str]) -> ClusterConfig:
-        """Take the fields that are not set from variables. Raises ConfigurationError for invalid ones."""
+        """Return a copy in which unset fields come from environment variables.
+
+        With `DEV_NODES` or a matching `REPLACED_ARGUMENTS`, only the variables count.
+        Raises ConfigurationError if a variable is invalid.
+        """
         if nodes := _nodes(environ, DEV_NODES):
             return ClusterConfig(nodes)
         given = ClusterConfig() if environ.get(REPLACED_ARGUMENTS) == repr(self) else self

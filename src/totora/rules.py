@@ -47,7 +47,7 @@ class Rule(IntEnum):
     ETCD_ACCESS = 4
     """The store for etcd's API keeps login tokens, and renewing a lease needs the right to change its keys."""
     TERM_BEGINS = 4
-    """The objects of totora learn that a term begins."""
+    """The built-in replicated objects are notified when a new leader begins its term."""
     CLAIMS = 4
     """A worker that had to wait for a job of a `Queue` must claim the job."""
     PAGES = 4
@@ -57,15 +57,15 @@ class Rule(IntEnum):
     MODEL_RESULTS = 4
     """Replicas compare results that are pydantic models, and results get all their fields."""
     MARKS = 4
-    """Replicas compare their states at marked entries of the log, and exchange `StateReport`."""
+    """Replicas compare their states at log entries that the leader chooses, and exchange `StateReport`."""
     HEALTH_REPORTS = 4
     """Members exchange `HealthReport`."""
 
     TIMERS = 5
-    """There are timers, idempotency keys and delayed jobs."""
+    """Timers, idempotency keys and delayed jobs are available from this feature level on."""
 
     TRANSACTIONS = 6
-    """There are transactional objects."""
+    """Transactional objects are available from this feature level on."""
     IMPORTS = 6
     """An entry can write records directly, for `totora import`."""
     CLOCK_REQUESTS = 6
@@ -115,7 +115,7 @@ class Rule(IntEnum):
     added, until that version is in force.
     """
     LATER_NUMBERS = 7
-    """Snapshots record the numbers that a restore has skipped, for the objects that later versions add."""
+    """Snapshots record the revisions and IDs that a restore has skipped, so that objects added later skip them too."""
     PROGRESS_REPORTS = 7
     """A node reports the progress of requests, with `Receiving` and `QueryState`, to clients of this feature level."""
     FULL_COMPARISONS = 7
@@ -128,13 +128,19 @@ class Rule(IntEnum):
     SCHEDULES = 8
     """Timers can repeat, and those that fail are kept."""
     SET_ASIDE = 8
-    """The log has the types of timers and jobs, and those that need another release wait for it."""
+    """The log records the types of timers and jobs.
+
+    A timer or job that needs another release waits for that release.
+    """
     CHECKED_CALLS = 8
-    """Every node checks the calls of other releases. The entry in place of a refused one fails with InvalidRequest."""
+    """Every node checks calls that come from another release of the program.
+
+    A refused call is replaced by an entry that fails with InvalidRequest.
+    """
     DIVIDED_PROPOSALS = 8
     """The leader may append the calls of one proposal as several batches."""
     LOGGED_CATALOG = 8
-    """Once the log requires this feature level, it can hold a catalog of the stored types.
+    """Once the log requires this feature level, it can hold the schemas of all stored types (a `Catalog`).
 
     From then on, only the changes that the leader logs alter stored bytes.
     """
@@ -193,7 +199,7 @@ class Rule(IntEnum):
     SQLITE_SETTINGS_TABLES = 11
     """An FTS3 table gets the table for its settings before the first statement that needs it, also if that fails."""
     SQL_CONNECTIONS = 11
-    """Nodes know `RunStatement`, and a SQLite record can run without foreign keys."""
+    """Nodes accept the statements of SQL connections (`RunStatement`), and logged SQL can run with foreign keys off."""
 
     CHOSEN_ROWIDS = 12
     """The log has the rowid that an INSERT has chosen at the leader, and a node that gets another one halts."""
@@ -209,7 +215,7 @@ class Rule(IntEnum):
     SQLITE_PARAMETERS = 12
     """The checks of a `SqliteMachine` read a parameter such as `:a(')`, and a text without its end, as SQLite does."""
     SQL_FUNCTIONS = 12
-    """A SQLite record can have the results of Python functions, which other nodes use in place of their own."""
+    """Logged SQL can include the leader's results of Python functions, which other nodes use in place of their own."""
     DEFERRED_KEYS = 12
     """A connection can define a deferred foreign key, and no SQLite command can leave one violated."""
     SINGLE_WRITES = 12

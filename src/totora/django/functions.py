@@ -111,7 +111,10 @@ def _regexp(_original: object, pattern: str | None, text: object) -> bool | None
 
 
 def _require_product(first: object, second: object) -> None:
-    """Refuse a text and a count whose product is too long. Python would build it before SQLite could refuse it."""
+    """Refuse to repeat a text so often that the result is too long. The text and the count may come in either order.
+
+    Python would build the result before SQLite could refuse it.
+    """
     for text, count in ((first, second), (second, first)):
         if isinstance(text, str | bytes) and isinstance(count, int) and len(text) * count > ROW_BYTES_MAX:
             _refuse(f"this text would have over {ROW_BYTES_MAX:,} characters", "use a smaller number")

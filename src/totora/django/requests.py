@@ -37,13 +37,13 @@ def current_request() -> Request | None:
 
 
 def identify_block() -> Callable[[], Block]:
-    """Identify the block that is beginning by a hash of its route and of the calls that lead to it from Django's handler.
+    """Identify a new `atomic` block by a hash of its route and of the calls that lead to it from Django's handler.
 
     One line would not be enough, because decorators and helpers such as `update_or_create` begin many different blocks.
     The result looks up the route at its first call, because middleware may begin a block before the path is resolved.
     """
     stack = list(walk_stack(sys._getframe(1)))[::-1]
-    # The server's own calls are left out, because they may differ between requests.
+    # The stack frames of the web server are left out, because they may differ between requests.
     modules = (frame.f_globals.get("__name__", "") for frame, _ in stack)
     del stack[: next((at for at, name in enumerate(modules) if name.startswith(_HANDLERS)), 0)]
     request = next(filter(None, (_request_in(frame) for frame, _ in stack)), None)

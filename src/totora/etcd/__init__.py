@@ -4,6 +4,9 @@
     async with Node(1, nodes, objects=[kv], data_dir="data/1"), kv.listen("127.0.0.1:2379"):
         await kv.put("color", "blue")
 
+A *revision* numbers a change of the whole store. A *version* is a key with its value after one change. The *rights* are
+all users and roles.
+
 Modules:
 
 - `api`: a key-value store with the semantics of etcd, for Python and for clients of etcd.

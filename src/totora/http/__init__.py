@@ -13,4 +13,7 @@
 - `responses`: responses of HTTP/2, and their flow control.
 - `server`: HTTP/1.1 and HTTP/2 on one port, with or without TLS.
 - `streams`: `Stream` and `TlsStream`: the transport of a connection, without and with TLS.
+
+An *exchange* is a request with its response. An *upload* is a request with a large body. An *account* counts the memory
+of one connection, and a *check* is the server's regular search for clients that stall.
 """

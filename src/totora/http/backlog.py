@@ -12,7 +12,9 @@ PART_BYTES: Final = 64
 
 
 class Backlog:
-    """A queue of bytes. A part counts in the account until all of it is taken, because only then it is freed.
+    """A queue of bytes.
+
+    A part counts towards the connection's memory (`Account`) until all of it is taken, because only then it is freed.
 
     size_bytes: how much is left.
     """

@@ -18,7 +18,7 @@ SMALL_BYTES: Final = 32 << 10
 """Requests and responses up to this size never wait for other clients."""
 
 LARGE_BYTES: Final = 4 << 20
-"""The size of the largest response that may use the reserve when the buffer for responses is full."""
+"""The size of the largest response that may use extra memory when the shared buffer is full (`Account.has_room`)."""
 
 UNREAD_BYTES: Final = 256 << 10
 """The amount of unread data below which a client counts as keeping up with its responses."""
@@ -36,10 +36,13 @@ In the same way, it must send `SENT_BYTES_MIN` for each of its large requests.
 """
 
 UPLOAD_CHECKS_MAX: Final = 120
-"""The number of checks within which a large request must advance by `SENT_BYTES_MIN` while no other client waits."""
+"""How long a large request may take to advance by `SENT_BYTES_MIN` while no other client waits.
+
+The unit is the interval between two calls of `Buffers.check`.
+"""
 
 ANSWER_CHECKS_MAX: Final = 20
-"""The number of checks for which a completely received large request keeps others waiting.
+"""The number of calls of `Buffers.check` for which a completely received large request keeps others waiting.
 
 Its answer may never come, for example if it waits for a lock.
 """
@@ -52,7 +55,7 @@ class Upload(Protocol):
     is_received: bool
 
     def resume(self) -> None:
-        """Let the client send the rest."""
+        """Let the client send the rest of the request's body."""
         ...
 
 
@@ -86,7 +89,7 @@ class Buffers:
         self.request_bytes = self.response_bytes = 0
         self.accounts: Final[set[Account]] = set()
         self._uploads: dict[Upload, int] = {}
-        """The large requests that have memory, each with the number of checks since it was completely received."""
+        """The large requests that have memory, each with the number of calls of `check` since it was complete."""
         self._senders: dict[Account, _Progress] = {}
         self._queued: OrderedDict[Upload, None] = OrderedDict()
         self.waiting: Final[dict[Account, None]] = {}

@@ -31,7 +31,7 @@ _TLS: Final = 0x16
 
 
 class Owner(Protocol):
-    """What a connection needs of its server."""
+    """The part of `HttpServer` that a connection uses."""
 
     handler: Handler
     buffers: Buffers

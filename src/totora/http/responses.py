@@ -29,7 +29,9 @@ FIRST_WINDOW_BYTES: Final = 65_535
 """How much of a request a client may send without permission: the default of the protocol."""
 
 WINDOW_BYTES: Final = 1 << 20
-"""The window of a connection, and of a large request for which the server has memory. Only streams wait for memory.
+"""The flow-control window of a connection, and of a large request for which the server has memory.
+
+Only streams wait for memory.
 If a connection did, all its requests could remain incomplete.
 """
 
@@ -54,7 +56,7 @@ class Http2Stream(Exchange):
         self.is_answered = False
         """Whether the client was sent data."""
         self.waiting: Backlog | None = None
-        """Data that the client is not ready for. `last` follows, which ends the response."""
+        """The data of the response that the client is not ready for. The frames in `last` follow it, and end it."""
         self.last = b""
         self.was_full = False
 

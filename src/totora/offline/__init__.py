@@ -13,4 +13,8 @@
 - `rescue`: makes a new cluster from one node, if the quorum is lost for good.
 - `restoring`: turns a backup into the data directory of a new cluster.
 - `upgrade_check`: tries a new release of a program on a copy of its data.
+
+A *saved state* is a snapshot or a checkpoint. A *point* is the state after one entry. The *trial node* is the node that
+`check_upgrade` starts on a copy of the data. A *declaration*, such as `since=2`, says in which version a program has
+changed.
 """

@@ -197,8 +197,9 @@ class Backup:
         self.fraction_read = None
 
     def checkpoint(self) -> Iterator[bytes]:
-        """Yield the parts of the backup's checkpoint, including its label, and verify each. Yield nothing if it has
-        none.
+        """Yield the parts of the backup's checkpoint, including its metadata (`Label`), and verify each.
+
+        Yield nothing if it has none.
         """
         if (checkpoint := self.details.checkpoint) is not None:
             yield from self._parts(self._checkpoint, checkpoint)

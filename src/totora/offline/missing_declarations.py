@@ -106,7 +106,10 @@ def _without_implied(conflicts: Sequence[Conflict], *catalogs: Catalog) -> list[
 def _with_renames(
     declarations: Sequence[Missing], upgrade: Upgrade, objects: Collection[str]
 ) -> list[Missing]:
-    """Where an object may have been renamed, offer its first name in place of `Removed`, which would discard its data."""
+    """Suggest `name=` with the former name for each object that may have been renamed.
+
+    That replaces the suggestion `Removed`, which would discard the object's data.
+    """
     gone = [each.name for each in declarations if each.keyword == "Removed"]
     pairs = [(old, new) for old in gone for new in objects if upgrade.may_be_renamed(old, new)]
     paired = {name for pair in pairs for name in pair}

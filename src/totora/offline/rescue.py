@@ -102,7 +102,8 @@ def _snapshot(disk: Disk) -> Kept | None:
 def _quarantine(disk: Disk, recovered: Recovered) -> str | None:
     """Return how the node's state differs from that of a majority, or None if it is not known to differ.
 
-    The label of the newest checkpoint is read too, because release 0.3.0 has recorded a difference only there.
+    The metadata (`Label`) of the newest checkpoint is read too, because release 0.3.0 has recorded a difference only
+    there.
     """
     checkpoints = CheckpointFiles(disk)
     checkpoints.inspect()

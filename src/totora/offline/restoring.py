@@ -239,7 +239,8 @@ def initial_batches(
 ) -> tuple[Batch, ...]:
     """The batches after the last entry of the copy: the configuration of the new cluster, then the skipped indexes.
 
-    summary: the summary of the copy. Its version and its rules stay in force, so that the state does not change.
+    summary: the summary of the copy. Its version and its feature level stay in force, so that the state does not
+        change.
 
     If a crash leaves only some of them, the configuration is the first, so the log belongs to the new cluster.
     """

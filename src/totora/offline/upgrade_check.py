@@ -77,12 +77,13 @@ class UpgradeReport:
     """The result of `check_upgrade` for a program that starts on the data.
 
     index: the last entry of the data.
-    unchecked: why its state may differ from the acknowledged one; None: it is the same.
+    unchecked: why its state may differ from the acknowledged one, or None if it is the same.
     warnings: problems that do not prevent a start, such as a state that no snapshot can contain, a stored
         value that `__post_init__` rejects, or duplicates in a unique index.
-    why_not_back: why the previous release may be unable to read what this one stores under a hold; None: it can.
-    back_unless: what the program must not do under a hold, because going back would then be impossible.
-    migrated_to: the version up to which the check has run the migrations; None: it has run none.
+    why_not_back: why the previous release may be unable to read what this one stores while `Settings.hold` is set, or
+        None if it can read that.
+    back_unless: what the program must not do while that is set, because a rollback would then be impossible.
+    migrated_to: the version up to which the check has run the migrations, or None if it has run none.
     """
 
     index: LogIndex
@@ -355,7 +356,8 @@ def _require_applying(node: _Node) -> None:
 
 
 def _is_settled(node: _Node, *, is_held: bool) -> bool:
-    """Whether the trial node is done: it has applied its log and, unless it is held, has raised the version.
+    """Whether the trial node is done: it has applied its log and, unless `Settings.hold` is set, has raised the
+    version.
 
     A node in quarantine is done too.
     """

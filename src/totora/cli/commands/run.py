@@ -205,8 +205,8 @@ def _require_no_node_above(data: Path) -> None:
     remedy = f"move {above} away, and restore with --data {data}"
     with suppress(OSError, ConfigurationError):
         identity = read_identity(RealDisk(str(above), read_only=True))
-        # A directory with schemas but without commands was restored and never started, because only a start records
-        # commands.
+        # A directory whose identity file has schemas but no command types was restored and never started, because only
+        # a start records those types.
         is_only_restored = identity.schemas and identity.commands is None
         # Only ignoring a fresh restore is refused. Other cases get a warning, because the program may always have run
         # like this.

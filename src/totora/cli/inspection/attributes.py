@@ -199,7 +199,7 @@ class AttributeReader:
 
 
 def _with_value(decode: Callable[[bytes], Any] | None) -> Callable[[Any], dict[str, Any]]:
-    """Returns a function that shows an item, a job or a dead letter."""
+    """Return a function that converts a dictionary item, a job or a dead letter to JSON, with its value decoded."""
 
     def show(record: Any) -> dict[str, Any]:
         fields = msgspec.structs.asdict(record)

@@ -51,7 +51,7 @@ def entry_limit(program: object) -> int:
 
 
 def room_bytes(sources: Iterable[Source], entry_max_bytes: int) -> int:
-    """How much of an entry is left for records of these sources."""
+    """Return how many bytes of a log entry are left for the records of these tables or other collections."""
     return entry_max_bytes - sum(len("".join(each.name).encode()) + 8 for each in sources) - _ENTRY_BYTES
 
 

@@ -131,7 +131,10 @@ class Cluster:
 
     @property
     def has_holders(self) -> bool:
-        """Whether the members know the query behind `holders`, which came with the same release as the undo."""
+        """Whether the members can say which rows have a value in a unique index (`holders`).
+
+        That query came with the same release as `totora undo`.
+        """
         return self._has_undo
 
     def _may_take_pieces(self) -> bool:
@@ -149,7 +152,8 @@ class Cluster:
             )
 
     def require_readable(self, source: Source) -> None:
-        """Check that the node has this source with the same types as this process, and raise Failed otherwise.
+        """Check that the node has this table or collection with the same types as this process, and raise Failed
+        otherwise.
 
         With other types, fields might be left out without an error.
         """
@@ -162,7 +166,7 @@ class Cluster:
             )
 
     def require_writable(self, source: Source) -> None:
-        """Check that all members can store new records of this source, and raise Failed otherwise."""
+        """Check that all members can store new records of this table or collection, and raise Failed otherwise."""
         self.require_readable(source)
         if len(self._releases) > 1:
             versions = " and ".join(map(str, self._releases))
@@ -182,9 +186,9 @@ class Cluster:
             )
 
     async def require_known_to_all(self, source: Source) -> None:
-        """Check that the releases of all members have this source, and raise Failed if some may lack it.
+        """Check that the releases of all members have this table or collection, and raise Failed if some may lack it.
 
-        A source that the log has written already needs no such check.
+        The check is skipped if the log has already written to it.
         """
         if self._described[source.name].is_unused and (why := await self._why_members_may_differ()):
             raise Failed(f"{source.label} is unused, so some members may not have it yet, and {why}")
@@ -256,7 +260,10 @@ class Cluster:
     async def export(
         self, sources: Sequence[Source]
     ) -> AsyncGenerator[tuple[int, AsyncIterator[list[tuple[Source, Record]]]]]:
-        """Begin an export of one consistent state of these sources. Yield the number of records, and their pages."""
+        """Begin an export of one consistent state of these tables or collections.
+
+        Yield the number of records, and their pages.
+        """
         id = token_bytes(16)
         stay_at_node(self.client)  # Only the node that has begun an export has its pages.
         total = await self._records.begin_export(id, tuple(each.name for each in sources))

@@ -326,7 +326,10 @@ class Import:
                 batch[position] = write._replace(expected=self._expectation(write.source, current))
 
     def _is_harmless(self, write: Write, current: bytes | None) -> bool:
-        """Whether the record has the checked value in other bytes, or has got the new value meanwhile."""
+        """Whether a concurrent change of a record is no conflict for the import.
+
+        That holds if the record still has the checked value in another encoding, or already has the imported value.
+        """
         if current is None:
             return write.expected is None
         digest_of = self.formats[write.source].digest

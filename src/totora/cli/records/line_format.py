@@ -86,7 +86,7 @@ class LineFormat:
         self._fields |= {"ttl_s", "expires_at"} if isinstance(source, DictSource) else set()
 
     def located(self, key: bytes) -> dict[str, Any]:
-        """The fields of a line that say which record it is."""
+        """Return the fields of an exported line that identify its record, such as the object and the key."""
         if self._keys is None:
             return dict(self._head)
         return self._head | {"key": self._keys.to_json(self.source.decode_key(key))}

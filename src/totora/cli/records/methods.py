@@ -60,7 +60,7 @@ def callees(objects: Iterable[Replicated | Handle], whole: Objects) -> dict[str,
 
 
 def _handles(objects: Iterable[Any]) -> Iterator[tuple[Any, type]]:
-    """The ready-made objects, also those within `Since` and `Batteries`."""
+    """Yield each built-in object that `totora call` supports with its class, also within `Since` and `Batteries`."""
     for each in objects:
         if kind := next((kind for kind in _READY_MADE if isinstance(each, kind)), None):
             yield each, kind

@@ -75,7 +75,7 @@ class PastLines:
         return f"was {found.verb} later, by {escape(found.command)} in entry {found.entry:,}"
 
     def is_overtaken(self, write: Write) -> bool:
-        """Whether the log has changed a record since the check began."""
+        """Whether the log has changed a record since the import began to check its lines."""
         if self._is_forced:
             return False
         return bool(

@@ -64,7 +64,7 @@ class Plan:
         self.touches: Final = Touches(database, sources)
 
     def position_of(self, source: Source) -> int:
-        """Return the number that stands for a source in the tables of the temporary database."""
+        """Return the number that stands for a table or collection of records in the temporary database."""
         return self._positions[source]
 
     def count_unlisted(self) -> int:
@@ -77,7 +77,7 @@ class Plan:
         )
 
     def add_lines(self, lines: Iterable[tuple[int, Source, bytes]]) -> None:
-        """Remember the number, the source and the key of these lines."""
+        """Remember the number of each of these imported lines, and which record it is for."""
         rows = ((number, self._positions[source], key) for number, source, key in lines)
         self.database.executemany("INSERT INTO lines VALUES (?, ?, ?)", rows)
 

@@ -1,4 +1,4 @@
-"""Writes the pages of an export into a new SQLite file, with a table for each source.
+"""Writes the pages of an export into a new SQLite file, with a table for each exported collection.
 
 Values reach SQLite only as parameters, and names only through `_Names`. So neither can become a part of a statement.
 """
@@ -76,7 +76,10 @@ class _Names:
 
 
 class _Table:
-    """The table of one source. It is created at once, so it also exists without records."""
+    """The SQL table for one exported collection of records.
+
+    It is created at once, so it also exists without records.
+    """
 
     def __init__(self, database: Connection, form: LineFormat, table_names: _Names) -> None:
         self._database, self._form, self._table_names = database, form, table_names

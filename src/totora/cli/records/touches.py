@@ -60,7 +60,7 @@ class Touches:
         database.execute("CREATE INDEX uncertain_touches ON touches (entry) WHERE NOT certain")
 
     def add(self, touches: Iterable[tuple[Source, bytes | None, Touch]]) -> None:
-        """Store what entries have done to records, each given by its source and key. The key None stands
+        """Store what entries have done to records, each given by its collection and key. The key None stands
         for all keys.
         """
         self._database.executemany(
@@ -152,14 +152,17 @@ class Touches:
         self._database.execute(f"{change} WHERE NOT certain AND entry = ?", (entry,))
 
     def keys_of(self, entry: LogIndex) -> Iterator[tuple[Source, bytes | None]]:
-        """Yield the source and the key of each record that an entry to undo has written. None stands for all keys."""
+        """Yield the collection and the key of each record that an entry to undo has written.
+
+        None stands for all keys.
+        """
         query = "SELECT source, key FROM touches WHERE undone AND entry = ?"
         for position, key in self._database.execute(query, (entry,)):
             yield self._sources[position], None if key == _ALL_KEYS else key
 
     def later_writers(self) -> Iterator[tuple[Source, Calls]]:
-        """Yield the calls that have written a source after an entry to undo did, and that stay in effect,
-        by command.
+        """Yield the calls that wrote to a table or collection after an entry to undo did, and stay in effect, by
+        command.
         """
         query = (
             "SELECT source, command, count(DISTINCT entry), min(entry), max(entry) FROM touches "

@@ -181,7 +181,7 @@ class UndoWriter:
             self.require_nothing_overwritten()
 
     async def _put_back(self, conflicts: list[LateConflict], entry: LogIndex) -> None:
-        """Give these records the values that this entry has replaced, unless they were touched again."""
+        """Restore the concurrent writes that the undo's `entry` overwrote, unless their records were used again."""
         possible = (each for each in conflicts if self._can_put_back(each.write))
         reversals = {self._reversal_of(each.write, entry): each for each in possible}
         while writes := [each for each in reversals if not self._touches_of(each, entry)]:

@@ -323,7 +323,9 @@ class Undo:
         return batches(self.unique.groups(self._plan.writes_by_kind()), _size_of, self._room_bytes, len)
 
     async def write(self, progress: Callable[[float], None], show: Callable[[Step], None]) -> None:
-        """Write the plan. A record that has been touched since is kept and shown, if the user has chosen to keep conflicts.
+        """Write the plan.
+
+        A record that has been written or fetched since is kept and shown, if the user has chosen to keep conflicts.
 
         Otherwise this raises Failed, and leaves out the rest.
         """

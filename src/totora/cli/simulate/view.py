@@ -146,7 +146,7 @@ class CampaignView:
         self.moved()
 
     def moved(self) -> None:
-        """Update the progress line."""
+        """Update the progress line with the current numbers of the campaign."""
         summary = self._summary
         runs = (
             f"{summary.played:,} runs" if self._runs is None else f"{summary.played:,} of {self._runs:,} runs"
@@ -235,7 +235,7 @@ class CampaignView:
     # -- the end
 
     def end(self) -> None:
-        """Print a summary of the campaign, which includes earlier runs from the ledger."""
+        """Print a summary of the campaign, which includes earlier runs from the file of results (`Ledger`)."""
         self.progress.end()
         seconds = time.monotonic() - self._began_s
         if self._as_json:

@@ -80,7 +80,7 @@ class DevDirectory:
 
     @contextmanager
     def reporting_refusal(self) -> Generator[None]:
-        """Report if the node in this block may have refused its data."""
+        """Tell the parent process if the node in this block fails, possibly because it has refused its data."""
         try:
             yield
         except (ConfigurationError, Failed):
@@ -124,7 +124,7 @@ async def run_with_reloads(command: Sequence[str], grace_s: float, variables: Ma
 
 
 class _Reloader:
-    """The process of the node, and the versions of the files that it has imported."""
+    """Restarts the node process of `totora run --dev` when a source file that it has imported changes."""
 
     def __init__(self, directory: DevDirectory) -> None:
         self._directory = directory

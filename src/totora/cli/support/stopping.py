@@ -126,5 +126,5 @@ def _why_unable(
 
 
 def _largest_group(able: Mapping[NodeId, NodeStatus]) -> int:
-    """The most votes that one of these nodes can get from the others and itself."""
+    """Return the most votes that one of these nodes could get from itself and those that it is connected to."""
     return max(1 + sum(peer.linked and peer.id in able for peer in each.peers) for each in able.values())

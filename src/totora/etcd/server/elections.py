@@ -183,7 +183,10 @@ class Elections:
             )
 
     async def _withdraw(self, name: bytes, entering: Awaitable[tuple[kv.KeyValue, bool]]) -> None:
-        """Delete the key of a call that has failed or was cancelled. Root does it, because the login may have ended."""
+        """Delete the candidate's key of a lock or election call that has failed or was cancelled.
+
+        This is done as the user root, because the caller's login may have ended.
+        """
         with suppress(EtcdError, RaftError):
             own, _ = await entering
             for _ in range(WITHDRAW_ATTEMPTS_MAX):

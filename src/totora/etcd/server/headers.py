@@ -26,7 +26,7 @@ class Headers:
         self._node, self._clock = node, clock
         self._before = self._after = b""
         self._revision_bytes = 0
-        """The size of the encoded revision for which `_before` is valid."""
+        """The size of the encoded revision for which the cached beginning of the header, `_before`, is valid."""
         self._until_ns = 0
 
     def field(self, revision: int) -> bytes:

@@ -139,7 +139,7 @@ class Members:
         return cluster.MemberPromoteResponse(members=self._listed(membership))
 
     async def _current(self) -> Membership:
-        """The members, after the store has caught up with what they have announced."""
+        """Return the members, after the local store has caught up with the names and URLs that they have announced."""
         await self._readiness.catch_up()
         return await self._node.members.list()
 

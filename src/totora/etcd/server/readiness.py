@@ -60,7 +60,7 @@ class Readiness:
         self._status, self._status_at_s = node.status(), self._now_s()
         self._is_loaded = self._has_served = self._is_stopped = False
         self._streams: dict[End, bool] = {}
-        """Whether the client of each stream requires a leader."""
+        """For each open stream, the function that ends it, and whether its client requires a leader."""
         self.held_bytes = 0
         """The size of the requests of streams that wait until this member has caught up."""
         self._next_read: SharedTask | None = None

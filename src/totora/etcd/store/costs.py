@@ -34,7 +34,7 @@ PASSES_MAX: Final = 4
 """How many times a transaction may examine all keys, beyond `EXAMINED_MAX` keys. 4 KiB of values count as a key."""
 
 NUMBERS_BYTES: Final = 56
-"""Maximum size of a version without its key and value."""
+"""The maximum size of an encoded key-value pair, not counting the bytes of its key and its value."""
 
 
 def stored_bytes(history: History, put: PutRequest) -> int:
@@ -44,9 +44,10 @@ def stored_bytes(history: History, put: PutRequest) -> int:
 
 
 def result_bytes(history: History, actions: Iterable[Action], now: int, max_bytes: int) -> Steps[int]:
-    """The size of the versions that the actions return, or any size above `max_bytes` if it exceeds that.
+    """Return the size of the key-value pairs that these operations return, or any size above `max_bytes` if it exceeds
+    that.
 
-    It is an upper bound if an action returns keys that an earlier one changes. Otherwise it is exact.
+    It is an upper bound if an operation returns keys that an earlier one changes. Otherwise it is exact.
     """
     size_bytes = 0
     changes = _Changes()
@@ -99,7 +100,7 @@ def _range_bytes(history: History, request: RangeRequest, changes: _Changes, now
 
 
 def _candidate_sizes(history: History, request: RangeRequest, changes: _Changes) -> Iterator[int]:
-    """The sizes of the existing and the new versions that a range may return after the changes."""
+    """Yield the sizes of the key-value pairs that a range may return after the earlier changes of its transaction."""
     begin, end = bounds(request.key, request.range_end)
     count = history.key_count + len(changes.puts)
     if limit := read_limit(request):
@@ -136,12 +137,12 @@ def examines_too_much(history: History, request: TxnRequest, *, is_command: bool
 
 
 def _within(puts: list[tuple[str, int]], begin: str, end: str) -> range:
-    """The indexes of a sorted list of keys and sizes that are in a range."""
+    """Return the positions in the sorted list `puts` whose keys are from `begin` up to, but excluding, `end`."""
     return range(bisect_left(puts, (begin, 0)), bisect_left(puts, (end, 0)))
 
 
 def _puts(request: TxnRequest) -> Iterator[PutRequest]:
-    """The puts in all branches."""
+    """Yield the put operations in both branches of a transaction, and in all nested transactions."""
     for each in operations((*request.success, *request.failure)):
         if isinstance(each, PutRequest):
             yield each

@@ -27,7 +27,7 @@ class Feed(Component):
         self.compacted = self.compacting = compacted
 
     def frozen(self) -> Feed:
-        """A copy whose `event` ignores later compactions, for changes that are read now."""
+        """Return a copy of this feed that ignores later compactions, to encode changes that have been read already."""
         return Feed(self._history, self.revision, self.compacted)
 
     @property

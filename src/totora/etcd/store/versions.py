@@ -32,7 +32,7 @@ class Version(msgspec.Struct, frozen=True, array_like=True, gc=False):
 def version_of(
     key: bytes, value: bytes, created: int, changed: int, count: int, lease: int, number: int
 ) -> Version:
-    """A version of an existing key."""
+    """Create the `Version` that records a key's value and revisions after a put."""
     changed_data = varint(changed)
     head = b"".join(
         (
@@ -75,18 +75,18 @@ def _head(key_bytes: int, tail_bytes: int) -> bytes:
 
 
 def pair_of(data: bytes) -> memoryview:
-    """The encoded `KeyValue` in the data of a version."""
+    """Return the encoded `KeyValue` in a `Version.data`."""
     return memoryview(data)[_after(data, 0) :]
 
 
 def key_of(data: bytes) -> bytes:
-    """The key in the data of a version."""
+    """Return the key in a `Version.data`."""
     size, at = _number(data, _after(data, 0) + 1)
     return data[at : at + size]
 
 
 def value_of(data: bytes) -> bytes:
-    """The value in the data of a version."""
+    """Return the value in a `Version.data`."""
     at = _value_at(data)
     if data[at : at + 1] != b"\x2a":
         return b""
@@ -95,7 +95,7 @@ def value_of(data: bytes) -> bytes:
 
 
 def without_value(version: Version) -> bytes:
-    """The data of a version without the value."""
+    """Return a `Version.data` with its value left out."""
     data = version.data
     head = data[_after(data, 0) : _value_at(data)]
     tail = b"\x30" + varint(version.lease) if version.lease else b""

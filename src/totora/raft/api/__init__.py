@@ -20,4 +20,7 @@
 - `ranges`: groups of ranges to read: those of one iteration of the event loop are confirmed, loaded and sent together.
 - `steps`: asynchronous iterators that continue after a cancelled or failed step.
 - `watching`: iterators over the log: the present entries, or new ones as they are committed.
+
+A *group* has the requests of one iteration of the event loop, which are sent together. A *lease* here is the
+time-limited hold on a lock or a job, and its *owner* is the thread or task that has taken it.
 """

@@ -115,7 +115,7 @@ _FUNCTION_SLOTS: Final = 2
 
 @lru_cache(maxsize=256)
 def discarded_calls(code: CodeType) -> tuple[DiscardedCall, ...]:
-    """The calls whose result is removed from the stack at once."""
+    """Find the calls in a function's bytecode whose result is discarded at once."""
     flow = _Flow(code)
     return tuple(
         DiscardedCall(function, loading=flow.offsets(function[-1]), calling=flow.offsets(step))

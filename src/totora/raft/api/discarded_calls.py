@@ -61,5 +61,8 @@ class _NoStatement:
 
 
 def no_statement(function: F) -> F:
-    """Mark a coroutine method of a `Wrapper`. A statement that only calls it raises ConfigurationError."""
+    """Decorate a coroutine method so that a statement which calls it without `await` raises ConfigurationError.
+
+    This is for the methods of a `Wrapper`.
+    """
     return cast(F, _NoStatement(function))

@@ -43,7 +43,7 @@ def new_call_future() -> asyncio.Future[R]:
 
 
 def failed(error: Exception) -> asyncio.Future[Any]:
-    """The future of a call that raises this error."""
+    """Return a future that has already failed with this error."""
     future: asyncio.Future[Any] = new_call_future()
     future.set_exception(error)
     return future

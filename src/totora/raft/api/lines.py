@@ -16,7 +16,7 @@ class Line(NamedTuple):
 
 
 def users_line() -> Line | None:
-    """The innermost line of this thread outside of totora and the standard library."""
+    """Return the innermost line of this thread's stack that is outside of totora and the standard library."""
     frame = sys._getframe().f_back
     while frame is not None:
         module = str(frame.f_globals.get("__name__"))

@@ -32,7 +32,7 @@ class Owner:
         self._has_failed = self._has_returned = False
 
     def has_ended(self, caller: Owner | None = None) -> bool:
-        """Whether the owner's thread has ended, or its task has failed or was cancelled.
+        """Whether the thread that took the lease has ended, or the task that took it has failed or was cancelled.
 
         A task that has returned has passed its result on, so it lasts as long as the owner for which it ran.
 
@@ -66,7 +66,7 @@ class _Thread:
 
 
 ORIGIN: Final[ContextVar[Owner | None]] = ContextVar("totora_origin", default=None)
-"""The owner in another thread whose call is now running on the event loop of a node or client."""
+"""The thread or task (`Owner`) whose call from another thread now runs on the event loop of a node or client."""
 
 _local: Final = threading.local()
 _tasks: Final = weakref.WeakKeyDictionary[asyncio.Task[Any], Owner]()

@@ -158,7 +158,7 @@ class Portal:
 
     @property
     def is_here(self) -> bool:
-        """Whether the caller runs on the event loop."""
+        """Whether the caller runs on the event loop to which this portal passes calls."""
         return current_loop() is self._loop
 
     @property
@@ -168,7 +168,7 @@ class Portal:
 
     @property
     def has_calls(self) -> bool:
-        """Whether a call has no outcome yet."""
+        """Whether any call through this portal has no outcome yet."""
         return bool(self._pending)
 
     @property

@@ -8,8 +8,8 @@
 - `earlier_releases`: checks the entry type of a cluster of the first release by its entries.
 - `leader_checks`: when a client asks its node who leads, to connect to that node instead.
 - `leader_requests`: requests of an operator that only the leader serves.
-- `lender`: decides when an idle client lends its connection to callers, and takes it back.
-- `loan`: the connection and the next numbers of an idle client, while callers use them.
+- `lender`: decides when an idle client lets callers use its socket directly, and when that ends.
+- `loan`: the connection and the next request numbers of an idle client, while callers use them.
 - `one_node`: requests that only one node can serve.
 - `pending`: requests of a client other than proposals.
 - `progress`: judges a node by the progress of its messages.

@@ -108,7 +108,7 @@ class ClientLink:
         self._sender = Sender(self._requests, self._connection, self.clock, entries, has_calls=has_calls)
         self._responses = Responses(self._requests, self._connection, self.clock, packages)
         self.lender: Lender | None = None
-        """Lends the idle connection to callers. It is None if callers never send their requests themselves."""
+        """Lets callers use the idle socket directly. It is None if callers never send their requests themselves."""
 
     # -- life
 
@@ -124,13 +124,16 @@ class ClientLink:
         return self._connection.cluster_id
 
     def stay_at_node(self) -> None:
-        """Send all further requests to the client's own node, and no longer move to the leader."""
+        """Send all further requests to the node that the client chose at first, and no longer switch to the leader.
+
+        If that node has failed, its replacement takes its place.
+        """
         self._begin()
         self._sender.flush_soon()
 
     @contextmanager
     def only_this_node(self) -> Generator[None]:
-        """Within the block, wait for the client's own node if it fails, instead of using another one.
+        """Within the block, reconnect to the same node if it fails, instead of using another one.
 
         Call `stay_at_node` first.
         """
@@ -141,7 +144,7 @@ class ClientLink:
             self._connection.keeps_node = False
 
     def delay_move(self, *, even_if_due: bool) -> Callable[[], None]:
-        """Do not move to the leader until the returned function is called. Any thread may call both.
+        """Do not switch the connection to the leader until the returned function is called. Any thread may call both.
 
         even_if_due: whether to delay even a move that could happen now. Pass False for frequent requests, which would
             put the move off for ever.
@@ -426,7 +429,7 @@ class ClientLink:
             )
 
     def _check(self) -> None:
-        """Check that the client is open and not rejected by all nodes, and take the connection back if it is lent."""
+        """Check that the client is open and not rejected by all nodes, and stop callers from using its socket."""
         self.check_open()
         if self.lender is not None and self.lender.loan is not None:
             self.lender.end_loan()
@@ -465,9 +468,9 @@ class ClientLink:
         return self.lender
 
     def _adopt(self, request: OwnRequest) -> None:
-        """Take over a request that a caller may have sent itself while it had borrowed the connection.
+        """Take over a request that a caller may have sent itself directly over the client's socket.
 
-        The request keeps its numbers, so that it takes effect only once even if it is sent again.
+        The request keeps its ID and sequence number, so that it takes effect only once even if it is sent again.
         """
         deadline_ns = request.sent_ns + request.timeout_ns
         respond = request.respond
@@ -505,8 +508,8 @@ class ClientLink:
     def _delivered(self, node: str, message: codec.WireMessage) -> None:
         lender = self.lender
         if lender is not None and lender.lone_calls >= LONE_CALLS_MIN:
-            # Schedule the lending of the socket first, so that it happens before the caller learns its outcome and
-            # makes the next call.
+            # Offer the socket for direct use by callers first, so that this happens before the caller learns its
+            # outcome and makes the next call.
             self.clock.call_soon(lender.lend)
         self._responses.handle(node, message)
         if (

@@ -93,7 +93,7 @@ class ClientIdentity(msgspec.Struct, frozen=True):
 
 
 class _NullOwner:
-    """A stand-in for the owner that `StreamEnd` requires. It only closes the stream after an invalid message."""
+    """A `StreamOwner` that ignores the events of its stream, except that it closes it after an invalid message."""
 
     def flush_soon(self, end: StreamEnd) -> None:
         pass

@@ -46,9 +46,9 @@ from .stages import (
 )
 
 OUTCOMES_NS: Final = 500_000_000
-"""How long a client waits for outstanding outcomes before it leaves the leader to return to its own node.
+"""How long a client waits for outstanding outcomes before it leaves the leader to return to its previous node.
 
-After this time, it sends those commands again to its own node.
+After this time, it sends those commands again to that node.
 """
 
 BACKOFF_MIN_NS: Final = 20_000_000
@@ -66,14 +66,16 @@ _SILENT: Final = "does not answer any more"
 class ClusterConnection:
     """Keeps one stream to one of `nodes`, from the first `dial` until `close`.
 
-    Its own node is the one that it would use if it never moved: only a failure of that node makes another one its own.
+    The client's *own node* is the one that it would use if it never switched to the leader: only a failure of that node
+    makes another one its own.
     Until `stay` it prefers the leader, which saves forwarding. The working stream is kept until the leader has accepted
     another one, so a leader that this client cannot reach delays no request. Whenever it leaves the leader, it dials
     its own node.
 
     stage: only this class changes it.
     keeps_node: whether the own node is dialled again if it fails, instead of the next one.
-    progress: what the node owes over the current stream. Report each message that is sent, and each answer.
+    progress: the messages that the node has not answered on the current stream. Report each message that is sent, and
+        each answer.
 
     changed: called when `can_move` or `deadline` may have changed without a call of the other functions.
     welcomed: called with the commit index when a node has accepted this client. Requests over the former stream will
@@ -102,7 +104,7 @@ class ClusterConnection:
         self.stage: Stage = Idle()
         self.checks: Final = LeaderChecks()
         self._has_moved = False
-        """Whether the client has moved to the leader, and so may have seen entries that its own node lacks."""
+        """Whether the client has switched to the leader, and so may have seen entries that its previous node lacks."""
         self._catch_up_id: int | None = None
         """The ID of the read that is sent in the stage `CatchingUp`.
 
@@ -313,7 +315,8 @@ class ClusterConnection:
         self._plan_dial(end, why)
 
     def _plan_dial(self, end: ClientEnd, why: str | Refusal) -> None:
-        # The failed stream led to a leader that the client had moved to. Its own node has not failed, so it goes back.
+        # The failed stream led to a leader that the client had switched to. The node that it used before has not
+        # failed, so it goes back there.
         if end.address != self._own_address:
             self._failures[end.address] = why
             self._dial_after(0, self._own_address)
@@ -378,9 +381,9 @@ class ClusterConnection:
             self.stage = Draining(stage.end, stage.welcome, self._clock.now_ns() + OUTCOMES_NS)
 
     def hurry(self, deadline_ns: int) -> None:
-        """Shorten the return to the client's own node, so that a read with this deadline can still be answered.
+        """Shorten the switch back from the leader, so that a read with this deadline can still be answered.
 
-        Each wait of the return gets at most a third of the time that is left.
+        Each wait of that switch gets at most a third of the time that is left.
         """
         assert isinstance(self.stage, Returning), "only a return waits"
         now = self._clock.now_ns()
@@ -393,7 +396,7 @@ class ClusterConnection:
         self._changed()
 
     def _end_return(self, stage: CatchingUp) -> None:
-        """End the return from the leader, and send requests to the client's own node again.
+        """Complete the switch back from the leader, and send requests to the client's previous node again.
 
         The node may not have caught up. It is used anyway, because even in a partition it can answer stale reads.
         """
@@ -535,7 +538,7 @@ class ClusterConnection:
         stage.end.give_up(why)
 
     def deadline(self) -> int:
-        """When to call `check_progress` next, or to continue the return to the client's own node if that is earlier."""
+        """Return when to call `check_progress` next, or to continue a switch back from the leader if earlier."""
         when_ns = self.progress.deadline(self._leader_ns())
         if isinstance(self.stage, Returning):
             return min(when_ns, self.stage.until_ns)

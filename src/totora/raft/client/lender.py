@@ -1,4 +1,4 @@
-"""`Lender`: decides when an idle client lends its connection to callers, and takes it back.
+"""`Lender`: decides when an idle client lets callers use its socket directly, and when that ends.
 
 A *loan* is the time in which callers use the socket and the next numbers of the session themselves, one request at a
 time (`loan`). Everything in this module runs on the event loop of the client.
@@ -18,19 +18,19 @@ from .requests import Requests
 from .sender import Sender
 
 LONE_CALLS_MIN: Final = REQUESTS_MIN
-"""The number of calls in a row that must find nothing else pending before the connection is lent to callers.
+"""The number of calls in a row that must find nothing else pending before callers may use the socket directly.
 
-With overlapping calls, each loan would only cost time.
+With overlapping calls, handing the socket over would only cost time.
 """
 
 UNUSED_LOANS_MAX: Final = 3
-"""The number of loans in a row without a call after which the client stops lending its connection.
+"""How often in a row the client offers its socket for direct use by callers (a `Loan`) in vain before it stops that.
 
-Two such loans are usual between two `with` blocks of a lock.
+Two unused offers are usual between two `with` blocks of a lock.
 """
 
 RETURN_NS: Final = 250_000_000
-"""How long a caller that is sending or reading when its loan ends may take to give the socket back."""
+"""How long a caller that uses the client's socket directly may keep it after the event loop has asked for it."""
 
 
 class Lender:
@@ -67,10 +67,10 @@ class Lender:
         self.lone_calls = 0
         self._unused_loans = 0
         self._borrowers: dict[int, Timer] = {}
-        """The timeout of each caller that still has the socket after its loan has ended, by the ID of its request."""
+        """A timeout for each caller that still uses the socket although its `Loan` has ended, by the request's ID."""
 
     def lend(self, is_open: Callable[[], bool] | None = None) -> None:
-        """Lend the connection, if nothing else needs it.
+        """Let callers send their requests directly over the socket (a `Loan`), if nothing else needs the connection.
 
         is_open: whether the command of an open transaction is pending. It needs no attention before the next step of
             that transaction, and each message about it ends the loan.
@@ -87,7 +87,8 @@ class Lender:
             socket,
             self._requests.next_turn(now),
             term=connection.checks.term,
-            # The socket is lent for a limited time, so that the client can find a new leader and renew its session.
+            # Callers may use the socket directly only for a limited time, so that the client can find a new leader and
+            # renew its session.
             until_ns=now + CHECK_NS,
             attempt_ns=connection.progress.limit_ns,
             give_back=self._give_back,
@@ -100,7 +101,7 @@ class Lender:
         is_free = self._requests.has_only_command if in_transaction else self._requests.is_idle
         if not (is_free and self._is_idle()):
             return False
-        # A caller accepts only its own answer, so no other message may be on its way.
+        # A caller that reads the socket itself accepts only its own answer, so no other message may be on its way.
         connection = self._connection
         end = connection.end
         if end is None or not end.is_between_frames:
@@ -112,7 +113,7 @@ class Lender:
         return None if end is None else getattr(end.stream, "transport", None)
 
     def end_loan(self) -> None:
-        """Take the lent connection and the request numbers back from the callers.
+        """End the direct use of the socket by callers, and continue with the request numbers that they have reached.
 
         If a caller's request is unfinished, the client continues it, and assumes that it was sent.
         """
@@ -140,7 +141,9 @@ class Lender:
             loan.socket.take_back(b"", loan.unread)
 
     def _count_calls(self, answered: int, *, is_interrupted: bool) -> None:
-        """Count the calls of a loan that has ended, and stop lending if loans are interrupted or stay unused.
+        """Count the calls that callers have sent directly over the socket during a `Loan` that has ended.
+
+        The client stops offering its socket if loans are interrupted or stay unused.
 
         is_interrupted: whether the loan ended during a further call.
         """
@@ -156,7 +159,7 @@ class Lender:
         self._replace_socket(loan)
 
     def _replace_socket(self, loan: Loan) -> None:
-        # If the connection has another socket by now, the lent one is already closed.
+        # If the connection has another socket by now, the socket that the callers used is already closed.
         if self._socket() is loan.socket:
             self._connection.reconnect()
 
@@ -172,8 +175,8 @@ class Lender:
         if loan is self.loan:
             lone_calls = self.lone_calls
             self.end_loan()
-            # The caller gave the socket back because of an unusual answer, not because calls overlap, so keep lending
-            # it.
+            # The caller gave the socket back because of an unusual answer, not because calls overlap, so keep offering
+            # it to callers.
             if unread:
                 self.lone_calls = lone_calls
         if not loan.release(request):

@@ -49,7 +49,7 @@ _REPORT: Final = _ENCODE(QueryState(0, True))[:2]
 
 @runtime_checkable
 class Lendable(Protocol):
-    """A connection that can be lent, see `SharedSocket`."""
+    """A socket that the event loop can hand to callers for direct use. `SharedSocket` implements it."""
 
     def lend(self) -> bool: ...
 
@@ -65,7 +65,7 @@ class Lendable(Protocol):
 
 
 class Turn(msgspec.Struct, frozen=True):
-    """The use of a lent connection for one request: the request's numbers, and the steps that it has taken.
+    """A caller's direct use of the client's socket for one request: its numbers, and the steps that it has taken.
 
     A step with the value None ends the loan. The first step has the request as its value until that is answered, and
     the last one has the next turn. `_READ` is the last step, unless it has only read a `QueryState`.
@@ -83,7 +83,7 @@ class Turn(msgspec.Struct, frozen=True):
 
 
 class OwnRequest(msgspec.Struct, frozen=True):
-    """A command, a query or a `RunStatement` that its caller sends itself, over a lent connection.
+    """A command, a query or a `RunStatement` that its caller sends itself, without the client's event loop.
 
     level: the consistency of a query, or None for other requests.
     respond: gets the outcome, on the event loop of the client, if the loan ends before the caller has it.
@@ -139,7 +139,10 @@ class Loan:
         self.socket: Final = socket
         self.until_ns: Final = until_ns
         self.turn = turn
-        """The `Turn` of the current or next request, or the previous one if its caller was interrupted."""
+        """The numbers and the progress of the current or next request.
+
+        If a caller was interrupted, this may still be the `Turn` of the previous request.
+        """
         self.routine: Final = RoutineQueries()
         """The queries that the node has reported as running and then answered during this loan.
 
@@ -150,7 +153,10 @@ class Loan:
         self._give_back: Final = give_back
         self._borrower: OwnRequest | None = None
         self.unread = b""
-        """The `QueryState` frame that the last caller has read before it released the socket. `end` sets it."""
+        """The `QueryState` frame that the last caller has read before it released the socket.
+
+        The method `end` sets this field.
+        """
 
     # -- for callers
 
@@ -284,14 +290,14 @@ class Loan:
 
     @property
     def request(self) -> OwnRequest | None:
-        """The request that is in progress."""
+        """The request that a caller is sending or awaiting over the socket now, or None."""
         request = self.turn.steps.get(_CLAIMED)
         return request if isinstance(request, OwnRequest) else None
 
     def end(self) -> tuple[Turn, OwnRequest | None, bool]:
-        """End the loan, by taking the next step before a caller can.
+        """End the callers' direct use of the socket, by taking the next step of the current `Turn` before a caller can.
 
-        Returns the last turn, its unfinished request if any, and whether that request's caller still has the socket.
+        Returns the last `Turn`, its unfinished request if any, and whether that request's caller still has the socket.
         """
         turn = self.turn
         while (request := turn.steps.setdefault(_CLAIMED, None)) is not None:

@@ -92,7 +92,7 @@ class PendingRequest(Struct):
 
     @property
     def count(self) -> int:
-        """The number of parts without an outcome."""
+        """The number of ranges of this request that have no outcome yet. Any other request counts as one part."""
         return 1 if self.ranges is None else self.ranges.count
 
 
@@ -147,7 +147,8 @@ class RequestQueue:
     def kind_of(self, request_id: int) -> Kind | None:
         """Return the kind of progress to expect for a request that is being sent.
 
-        Returns None for a query that stays parked at the node, because another query is repeated to watch that node.
+        Returns None for a query that waits at the node for a change of the state, because another query is repeated to
+        watch that node.
         """
         if request_id in self._parked:
             return None
@@ -155,7 +156,7 @@ class RequestQueue:
         return "wait" if request.changes or request.refusal is not None else "read"
 
     def state_reported(self, state: QueryState, now: int) -> None:
-        """Record the node's report that it has begun, queued or parked a query."""
+        """Record the node's report that a query is running, waits for a thread, or waits for a change of the state."""
         if (request := self.requests.get(state.request_id)) is None:
             return
         if state.is_safe:
@@ -260,7 +261,7 @@ class RequestQueue:
         return waits
 
     def _count_loss(self, request_id: int, loss: Loss) -> None:
-        """Count the loss against a query that was sent, if the node may have executed it."""
+        """Count a lost connection against a query that was sent, if the node may have executed it (`LOSSES_MAX`)."""
         request = self.requests[request_id]
         is_running = request_id in self.running
         # The node still answered when the client left it, so no query has crashed or blocked it.

@@ -101,7 +101,7 @@ class _Lane:
 
     @property
     def since_ns(self) -> int:
-        """The time since which the first message has made no progress, or FAR_NS if there is no message."""
+        """The time since which the oldest unanswered message has made no progress, or FAR_NS if there is none."""
         for sent_ns, _ in self.owed.values():
             return max(sent_ns, self.moved_ns)
         return FAR_NS
@@ -151,8 +151,9 @@ class Progress:
 
     @property
     def owes_only_accepted(self) -> bool:
-        """Whether the node owes only queries that it has reported as running or queued, so that only silence is a
-        reason to leave it.
+        """Whether all unanswered messages are queries that the node has reported as running or queued.
+
+        The client then leaves the node only if it is silent.
         """
         return self._must_answer and not (self._commands.owed or self._reads.owed or self._waits.owed)
 
@@ -188,7 +189,7 @@ class Progress:
 
         is_served: whether the answer is no error.
 
-        Returns how long the message has waited, or None if the node did not owe it.
+        Returns how long the message has waited, or None if no answer to it was expected.
         """
         if request_id in self._unordered:
             return self._overtook(request_id, now)
@@ -255,7 +256,8 @@ class Progress:
         self._commands.moved_ns = self._reads.moved_ns = self._waits.moved_ns = now
 
     def leads(self, now: int, last_index: LogIndex, commit_index: LogIndex) -> None:
-        """Count a leader's status as progress of the commands, until it has committed the log that it first reported.
+        """Count a leader's status as progress of the pending commands, while it commits the entries that it first
+        reported.
 
         No other node could be faster until then.
         """

@@ -98,7 +98,7 @@ class Requests:
         return is_sent and not (has_others or self.polls.watchers.waiting)
 
     def next_turn(self, now: int) -> Turn:
-        """Return the numbers of the next request, to lend them with the connection.
+        """Return the ID and session position of the next request, for callers that use the socket directly.
 
         Call `resume` before any other request.
         """
@@ -109,7 +109,7 @@ class Requests:
         return turn.request_id - 1 - self._request_id
 
     def resume(self, turn: Turn, routine: RoutineQueries) -> None:
-        """Continue after a loan of the connection, with the request numbers that its callers have reached."""
+        """Continue with the request numbers that callers have reached while they used the socket directly."""
         self.queries.routine.update(routine)
         self._request_id = turn.request_id - 1
         self.commit_index = turn.commit_index

@@ -102,7 +102,7 @@ class Responses:
             session.rejected(message, self._clock.now_ns())
 
     def _state_reported(self, state: QueryState) -> None:
-        """Handle the node's report that a query is running, queued or parked.
+        """Handle the node's report that a query is running, queued, or parked until the state changes.
 
         A running or queued query may use its caller's whole timeout. For a parked one, the node's time limit applies
         again.
@@ -150,7 +150,7 @@ class Responses:
     def _failed(self, node: str, message: RequestFailed, owed_ns: int | None) -> None:
         """End the request with its error, or leave the node if another one may be able to answer.
 
-        owed_ns: how long the request has waited for this answer, or None if the node did not owe one.
+        owed_ns: how long the request has waited for this answer, or None if no answer was expected.
         """
         error = error_of(message)
         request_id = message.request_id

@@ -123,13 +123,15 @@ class Sender:
             return
         end = stage.end
         now = self._clock.now_ns()
-        # Hold new commands back, because the move waits for all outcomes and might otherwise never happen.
+        # Hold new commands back, because the switch to the leader waits for all outcomes and might otherwise never
+        # happen.
         if is_moving and now < (until_ns := self._end_of_hold_ns()):
             self._held_until_ns = until_ns
             calls = self._requests.proposals.outgoing_rest(now)
         else:
             calls = self._requests.proposals.outgoing(now, self._requests.commit_index)
-        # Lease renewals are never held back, because a lease could expire while the move waits for a slow command.
+        # Lease renewals are never held back, because a lease could expire while the switch to the leader waits for a
+        # slow command.
         if self._requests.renewals.waiting or self._requests.renewals.in_flight:
             calls += self._requests.renewals.outgoing(now, self._requests.commit_index)
         for call in calls:
@@ -152,7 +154,7 @@ class Sender:
             self.request_sent(pending, message, now)
 
     def _continue_return(self, stage: Returning) -> None:
-        """Take the next step from the leader back to the client's own node, if its wait is over.
+        """Take the next step from the leader back to the client's previous node, if its wait is over.
 
         Nothing is sent meanwhile.
         """

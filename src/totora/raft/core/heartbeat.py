@@ -60,7 +60,7 @@ def broadcast_heartbeat(state: State, leader: Leader) -> None:
 
 
 def is_confirmed(state: State, leader: Leader, configuration: Configuration, asked_round: int) -> bool:
-    """Whether a majority of each set of voters has responded to this round or a later one.
+    """Whether a majority of each set of voters has responded to this round of heartbeats or a later one.
 
     If so, they still followed this leader when the round was sent.
     """

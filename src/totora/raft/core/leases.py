@@ -105,7 +105,7 @@ def holds_lease(state: State, leader: Leader) -> bool:
 
 
 def _is_granted(state: State, leader: Leader, lease: LeaderLease, asked_round: int) -> bool:
-    """Whether a majority has responded to this round.
+    """Whether a majority has responded to this round of heartbeats, and so has granted the lease.
 
     A voter counts only if its log contains the configuration with the lease, because it must know about leases after a restart.
     """

@@ -161,8 +161,8 @@ class RaftLog:
         self._starts, self._terms = [], []
         self._tail, self.tail_bytes = [], 0
         self.summary = base.summary.copy()
-        # The peers and the lease are cached by generation. The copy starts at 0, so it must continue the old count, or
-        # those caches could miss that the members have changed.
+        # The cached peers and lease are recomputed when `generation`, a counter of configuration changes, differs. The
+        # copy starts at 0, so it must continue the old count, or those caches could miss that the members have changed.
         self.summary.generation = generation + 1
 
     def end_of_batch(self, index: LogIndex) -> LogIndex | None:

@@ -143,7 +143,7 @@ def _nodes(ids: frozenset[NodeId], one: str, many: str) -> str:
 
 
 def advance_change(state: State, leader: Leader) -> None:
-    """Take the next step of a change, if there is one."""
+    """Take the next step of the membership change in progress, if there is one."""
     if not _may_step(state, leader):
         return
     changing, configuration = leader.change, state.configuration
@@ -158,7 +158,7 @@ def advance_change(state: State, leader: Leader) -> None:
 
 
 def _may_step(state: State, leader: Leader) -> bool:
-    """Whether the next step can be appended.
+    """Whether the next step of a membership change can be appended.
 
     The previous step and an entry of this leader's term must be committed. And the leader must not have stopped appending for a
     leadership transfer, whose target already has the whole log.
@@ -168,7 +168,10 @@ def _may_step(state: State, leader: Leader) -> bool:
 
 
 def _advance(state: State, leader: Leader, configuration: Configuration) -> None:
-    """Append the next step. If it changes the voters, a majority of the new voters must have responded first."""
+    """Append the next configuration of a membership change.
+
+    If it changes the voters, a majority of the new voters must have responded first.
+    """
     if configuration.voters_old and not _has_new_quorum(state, leader, configuration):
         return
     if leader.change is not None:
@@ -216,13 +219,16 @@ def _append(state: State, leader: Leader, configuration: Configuration) -> None:
 
 
 def _is_new(before: Configuration, member: Member) -> bool:
-    """Whether acknowledgements under this ID no longer count, because they may be from another data directory."""
+    """Whether a member is new, or is a non-voter with another data directory than in the configuration `before`.
+
+    Earlier acknowledgements under its ID then no longer count, because they may be from another directory.
+    """
     known = before.member(member.id)
     return known is None or (known.store_id != member.store_id and not before.is_voter(member.id))
 
 
 def _complete(state: State, leader: Leader, configuration: Configuration) -> None:
-    """Complete the change: its last step is committed."""
+    """Finish a membership change whose last configuration is committed."""
     index = state.log.summary.configurations[-1][0]
     if leader.change is not None:
         keys, leader.change = leader.change.keys, None
@@ -238,7 +244,7 @@ def _complete(state: State, leader: Leader, configuration: Configuration) -> Non
 
 
 def _give_up(state: State, leader: Leader, why: str, reason: str = "") -> None:
-    """Give up the change: no member becomes a voter, and no member is removed."""
+    """Give up the membership change: no member becomes a voter, and no member is removed."""
     leader.quorum_check = None
     leader.catching_up.clear()
     if leader.change is not None:
@@ -281,7 +287,7 @@ def acknowledged(state: State, leader: Leader, sender: NodeId, response: AppendA
 
 
 def _end_rounds(state: State, leader: Leader, configuration: Configuration) -> None:
-    """End the round of each learner that has received all entries of the round.
+    """End the catch-up round of each learner that has received all entries of the round.
 
     A learner has caught up if its round took less than an election timeout. Otherwise its next round starts.
     """
@@ -309,7 +315,7 @@ def _end_rounds(state: State, leader: Leader, configuration: Configuration) -> N
 
 
 def check_change(state: State, leader: Leader) -> None:
-    """Continue the change with each heartbeat, and stop waiting for members that take too long."""
+    """Continue the membership change with each heartbeat, and stop waiting for members that take too long."""
     advance_change(state, leader)
     for joiner, catch_up in leader.catching_up.items() if _may_step(state, leader) else ():
         if not catch_up.done and (why := _why_stuck(state, leader, joiner, catch_up)) is not None:
@@ -355,7 +361,10 @@ def _start_removal_notices(state: State, leader: Leader, configuration: Configur
 
 
 def _notify_removed(state: State, leader: Leader, peer: NodeId) -> None:
-    """Notify `peer` of the commit when it has all entries up to there. When it has responded, send nothing more to it."""
+    """Tell a removed member that its removal is committed, once it has all entries up to there.
+
+    When it has responded, nothing more is sent to it.
+    """
     notice, progress = leader.removal_notices[peer], leader.progress[peer]
     if not notice.round and progress.match_index >= notice.index:
         broadcast_heartbeat(state, leader)
@@ -384,6 +393,6 @@ def record_stores(state: State, leader: Leader) -> bool:
 
 
 def link_up(state: State) -> None:
-    """Continue the change, because the data directory ID of a member may have become known."""
+    """Continue any membership change, because the data directory ID of a member may have become known."""
     if isinstance(state.role, Leader):
         advance_change(state, state.role)

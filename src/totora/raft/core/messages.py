@@ -224,7 +224,11 @@ class RequestTransfer(msgspec.Struct, frozen=True, array_like=True, tag=7):
 
 @encoded_as("totora.core.messages:TransferRejected")
 class TransferRejected(msgspec.Struct, frozen=True, array_like=True, tag=26):
-    """The leader keeps its leadership. why: the reason, as a sentence. reason: see `totora.reasons`."""
+    """The leader's refusal of a `RequestTransfer`.
+
+    why: the reason, as a sentence.
+    reason: a code for programs, from `totora.reasons`.
+    """
 
     term: Term
     current_leader: NodeId | None
@@ -309,7 +313,7 @@ class ChunkAccepted(msgspec.Struct, frozen=True, array_like=True, tag=29):
 
 @encoded_as("totora.core.messages:ChunkRejected")
 class ChunkRejected(msgspec.Struct, frozen=True, array_like=True, tag=30):
-    """The responder does not have this file, or no longer."""
+    """The response to `RequestChunk` if the responder does not have the snapshot file, or no longer has it."""
 
     term: Term
     current_leader: NodeId | None

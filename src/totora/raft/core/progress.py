@@ -55,7 +55,7 @@ class DownloadProgress:
     pause_ns: int = 0
 
     def requested(self, call: RequestChunk, now: int) -> None:
-        """Record a request for the offered file."""
+        """Record that the follower has asked for a chunk of the offered snapshot, or has reported its work on it."""
         steps = self.steps if call.size_bytes else call.offset
         # Releases up to 0.11.0 report no steps, so each of their requests counts as progress. Only the leader's disk
         # space then limits how long the log is kept for them.

@@ -21,7 +21,10 @@ A longer log has them further apart, so it is deleted in larger steps.
 """
 
 SNAPSHOTS_MIN: Final = 3
-"""The lowest limit for the number of snapshots: the oldest, the newest, and one to which to compact the log next."""
+"""The fewest snapshots that a log without a state machine may be limited to.
+
+It needs the oldest, the newest, and the one to which it is compacted next.
+"""
 
 
 class Retention:

@@ -55,10 +55,10 @@ def skip(term: Term, first_index: LogIndex, end: LogIndex, machine_version: int,
     """Return batches that fill the log from `first_index` up to `end`, which is not included.
 
     machine_version: the version in force. 0: there is no state machine.
-    rules: the rules in force.
+    rules: the feature level in force.
 
-    A state machine that follows earlier rules at skipped indexes would get another state than the others. So the batches
-    need a version at which older nodes stop.
+    A state machine that uses an earlier feature level at skipped indexes would get another state than the others. So
+    the batches need a version at which older nodes stop.
     """
     needed = Rule.LATER_NUMBERS if rules >= Rule.LATER_NUMBERS else _NEEDED_RULES
     version = joined(machine_version, library_version(needed)) if machine_version else 0

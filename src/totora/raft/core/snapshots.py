@@ -4,8 +4,9 @@
     a follower needs compacted entries -> InstallSnapshot -> Fetch -> SnapshotFetched -> Install
     a file is damaged -> SnapshotLost -> SnapshotDue, and another file is offered
 
-Each server takes its own snapshots, at marks that depend only on the log. So the files of different servers are mostly identical,
-and a download can continue from another server. A server keeps its two newest snapshots, and the log after the older one.
+Each server takes its own snapshots, at marks, which are fixed sizes or ages of the log. So the files of different
+servers are mostly identical, and a download can continue from another server. A server keeps its two newest snapshots,
+and the log after the older one.
 Without a state machine, it keeps more (`retention`).
 """
 

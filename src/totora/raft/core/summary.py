@@ -139,7 +139,8 @@ class SessionTable:
         return known is not None and known.number > session
 
     def append(self, batch: Batch, age_ns: int) -> Run | Session | None:
-        """Add a batch, and return what it replaced: a run of its session, or the last session of its client.
+        """Add a batch, and return what it replaced: the position of an older batch of its session (a `Run`), or the
+        last session of its client.
 
         age_ns: the age of the log. Sessions that are deleted because of their age or their number are in `forgotten`.
         """
@@ -287,7 +288,7 @@ class LogSummary:
     log_bytes: the size of all batches since the log began.
     clock: computes the age of the log.
     machine_version: the version of the state machine in force, see `versions`.
-    rules: the rules of the last batch.
+    rules: the feature level of the last batch.
     """
 
     def __init__(self, configuration: Configuration) -> None:

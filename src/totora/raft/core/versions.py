@@ -161,7 +161,7 @@ def is_change_due(state: State) -> bool:
 def needed_version(state: State, machine_version: int) -> int:
     """Return the version for the next entry if the state of the state machines needs `machine_version`.
 
-    The version includes `machine_version` only if all members know its rules.
+    The version includes `machine_version` only if all members know the feature level that it needs.
     """
     version = next_version(state)
     return joined(version, machine_version) if library_of(machine_version) <= next_rules(state) else version

@@ -6,4 +6,7 @@
 - `streams`: one side of a stream: frames, the handshake, and joined writes.
 - `tcp`: permanent connections between all nodes over TCP.
 - `udp`: links between all nodes over UDP: each message is JSON in one datagram.
+
+A *link* is the working connection to a peer. With TCP it has two *streams* in each direction: *bulk* for batches and
+snapshots, and *control* for all other messages. The *owner* of a stream is the object that gets its events.
 """

@@ -81,7 +81,7 @@ class LinkObserver(Protocol):
 class PeerLinks(Protocol):
     """The connections of a node to its peers and clients.
 
-    holding: whether the owner will call `flush`. Otherwise messages are sent in the next iteration of the event loop.
+    holding: whether the node will call `flush`. Otherwise messages are sent in the next iteration of the event loop.
     unflushed: the streams with messages that wait for `flush`.
     """
 

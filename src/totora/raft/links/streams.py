@@ -227,7 +227,7 @@ class Dialled(StreamEnd):
         self._held_bytes = 0
 
     def hold(self, parts: list[bytes]) -> None:
-        """Keep a frame until the owner has checked the answer to the handshake, and calls `flush`."""
+        """Keep a frame until the peer's answer to the handshake has been checked, and `flush` is called."""
         self._out += parts
         self._held_bytes += sum(map(len, parts))
         if self._held_bytes > BUFFERED_BYTES_MAX:

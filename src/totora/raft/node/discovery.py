@@ -265,7 +265,7 @@ class BootstrapRunner:
     async def _take_fingerprint(self, address: Address) -> None:
         """Adopt the fingerprint of the entry type that the node at `address` uses; see `NodeTypes`.
 
-        A node of the first release rejects every other fingerprint, even one of the same type.
+        A node of release 0.1.0 rejects every other fingerprint, even one of the same type.
         """
         directory = self._directory
         assert directory is not None, "a node has a directory before it asks"

@@ -1,4 +1,4 @@
-"""What a node does only for peers and data directories of the first release.
+"""What a node does only for peers and data directories of the first release, totora 0.1.0.
 
 That release identifies the entry type by a fingerprint that differs between versions of Python and msgspec. So a new node
 takes over the fingerprint of its cluster, and checks the type by decoding the entries instead.
@@ -27,9 +27,7 @@ READ_BYTES: Final = 1 << 20
 
 
 def types_taken_from(hello: Hello, own: NodeTypes) -> NodeTypes | None:
-    """Return a new node's types with the fingerprint of this peer of the first release, or None if they stay
-    unchanged.
-    """
+    """Return a new node's entry types with the fingerprint of a peer of release 0.1.0, or None if nothing changes."""
     if hello.commands is not None or not own.takes_fingerprint or hello.fingerprint == own.fingerprint:
         return None
     return NodeTypes(hello.fingerprint, own.program)

@@ -14,9 +14,9 @@ AGAIN_NS: Final = 1_000_000_000
 
 
 class LogMaintenance:
-    """The maintenance of one log, until `stop`.
+    """Prepares the next file of a node's log and removes old ones, until `stop` is called.
 
-    A shortage is logged once, until a file could be prepared again.
+    A lack of disk space or file descriptors is logged once, until a file could be prepared again.
     """
 
     def __init__(self, node: NodeContext) -> None:
@@ -29,7 +29,7 @@ class LogMaintenance:
 
     @property
     def is_short(self) -> bool:
-        """Whether the last attempt has lacked disk space or a file descriptor."""
+        """Whether the last attempt to maintain the log's files has lacked disk space or a file descriptor."""
         return self._is_short
 
     def stop(self) -> None:
@@ -42,7 +42,10 @@ class LogMaintenance:
             self._attempt()
 
     def tick(self) -> None:
-        """Try again during a shortage. Otherwise an idle node would report it until the next write."""
+        """Try again to prepare the next log file after a lack of disk space or file descriptors.
+
+        Otherwise an idle node would report that lack until its next write.
+        """
         if self._is_short:
             self._attempt()
 

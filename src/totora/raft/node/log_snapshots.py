@@ -61,7 +61,7 @@ class LogSnapshots(SnapshotContent):
         self._worker.submit(finish, done)
 
     def compacted(self) -> None:
-        """Remove the files before the log's new beginning, which also moves between two snapshots."""
+        """Remove the snapshot files before the log's new beginning, which can also move without a new snapshot."""
         self._snapshots.prune()
 
     def read(
@@ -77,4 +77,4 @@ class LogSnapshots(SnapshotContent):
         return self._files.oldest(self._engine.raft.log.base_index, ())
 
     def restore(self, snapshot: Snapshot) -> None:
-        """Do nothing, because the core has the summary already."""
+        """Do nothing, because such a snapshot holds only the log's summary, which the Raft core already has."""

@@ -29,6 +29,9 @@ extends leases.
 At its timeout, a request usually gets `OutcomeUnknown` (`Proposals.expire`). If it certainly has no effect, it gets
 `Unavailable` if it was never sent, and `NotLeader` or `Overloaded` if all attempts were refused.
 
+A *session* numbers the entries of one sender, so that the leader recognizes a retry. The *owner* of an engine is the
+node or simulator that runs it. The *executor* runs calls at the leader before they are appended.
+
 Invariants:
 
 * Timers, renewals and the other requests of a node each have their own session, so that they do not wait for each

@@ -67,7 +67,7 @@ class Arrivals:
         self._last_session = 0
 
     def add(self, proposal: Proposed, *, is_writing: bool) -> bool:
-        """Keep a proposal. Returns whether the group is complete.
+        """Queue a proposal, and return whether the queued proposals should be appended now.
 
         A session that also sent the previous proposal is probably the only active one, so it does not wait for others.
         """
@@ -83,7 +83,7 @@ class Arrivals:
         return now < self.due_ns
 
     def take(self) -> list[Proposed]:
-        """Remove and return the group."""
+        """Remove and return all queued proposals."""
         held = self.held
         self.held = []
         self._size_bytes = 0

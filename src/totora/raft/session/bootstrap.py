@@ -111,7 +111,7 @@ class Bootstrap:
                 self._note(answer)
 
     def _note(self, present: Present) -> None:
-        """Remember the vote of a node in the list that this node voted for.
+        """Remember for which member list another node has voted, if that node is in the list that this node voted for.
 
         Votes never change, so an old answer counts too.
         """
@@ -188,7 +188,7 @@ class Bootstrap:
         )
 
     def _vote(self, others: list[tuple[Address, Present]]) -> Step:
-        """Vote for the list that all others see too."""
+        """Vote for the list of founding members, if all other nodes see the same list."""
         self._check_consistency(others)
         blocker = self._blocker()
         if blocker is not None:

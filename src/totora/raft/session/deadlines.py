@@ -12,7 +12,7 @@ K = TypeVar("K", int, str)
 
 
 class Deadlines(Generic[K]):
-    """A priority queue of deadlines by key. The owner chooses the clock, such as the age of the log.
+    """A priority queue of deadlines by key. The caller chooses the clock, such as the age of the log.
 
     ends: the deadlines by key. This mapping may be part of the caller's state, and is changed in place.
     """
@@ -20,7 +20,7 @@ class Deadlines(Generic[K]):
     def __init__(self, ends: MutableMapping[K, int]) -> None:
         self._ends: MutableMapping[K, int] = ends
         self._hidden: dict[K, Hashable] = {}
-        """The keys that are left out of the order, each with the reason."""
+        """The keys whose deadlines `hide` has suspended, each with the reason."""
         self._by_reason: dict[Hashable, dict[K, None]] = {}
         self._hidden_order: SortedKeys[tuple[int, K]] = SortedKeys()
         self._order: SortedKeys[tuple[int, K]] = SortedKeys((end_ns, key) for key, end_ns in ends.items())
@@ -55,7 +55,7 @@ class Deadlines(Generic[K]):
             self._order.remove((end_ns, key))
 
     def hide(self, key: K, reason: Hashable) -> None:
-        """Leave a key out of the order until it is put again."""
+        """Suspend the deadline of a key, so that it does not become due until `put` sets it again."""
         self._unlist(key, self._ends[key])
         self._hidden[key] = reason
         self._by_reason.setdefault(reason, {})[key] = None
@@ -69,7 +69,7 @@ class Deadlines(Generic[K]):
             self.put(key, self._ends[key])
 
     def first_of_all(self) -> K:
-        """The key with the earliest deadline, including the hidden ones. There must be one."""
+        """Return the key with the earliest deadline, including those that `hide` has suspended. There must be a key."""
         firsts = self._order.first(), self._hidden_order.first()
         return min(each for each in firsts if each is not None)[1]
 
@@ -84,10 +84,12 @@ class Deadlines(Generic[K]):
         return iter(self._order)
 
     def all_after(self, end_ns: int, key: K) -> Iterator[tuple[int, K]]:
-        """Iterate in order over the deadlines and keys that follow this pair, including the hidden ones."""
+        """Iterate in order over the deadlines and keys that follow this pair, including those that `hide` has
+        suspended.
+        """
         return merge(self._order.after((end_ns, key)), self._hidden_order.after((end_ns, key)))
 
     def earliest(self) -> int | None:
-        """Return the earliest deadline that is not hidden, or None if there is none."""
+        """Return the earliest deadline that `hide` has not suspended, or None if there is none."""
         first = self._order.first()
         return None if first is None else first[0]

@@ -21,7 +21,7 @@ class EffectHandler(SnapshotHandler, Protocol):
     def send_client(self, client: ClientKey, message: Message) -> None: ...
 
     def write(self, group: Sequence[Persist]) -> None:
-        """Write the group to stable storage, then call `Engine.written`."""
+        """Write a group of changes to stable storage, then call `Engine.written`."""
         ...
 
     def read_entries(self, effect: fx.ReadEntries) -> None:

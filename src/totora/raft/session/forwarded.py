@@ -20,7 +20,7 @@ FORWARD_TIMEOUT_NS: Final = 1_000_000_000
 """Over a transport that may lose messages, a forwarded request counts as lost after this time. The client then sends it again."""
 
 ClientKey: TypeAlias = object
-"""Identifies a connected client process. The owner of the engine chooses it."""
+"""Identifies a connected client process. The node that runs the engine chooses it."""
 
 
 class ClientRef:

@@ -385,7 +385,7 @@ class Proposals:
     # -- first attempts that a caller makes itself
 
     def position(self, now: int) -> Position | None:
-        """Lend the position of the idle session to a caller that sends the next proposal itself.
+        """Return the idle session and its next sequence number, for a caller that sends the next proposal itself.
 
         The caller must pass it to `resume` before any other method is used. Returns None if the next proposal must wait
         for others, or open a new session.
@@ -397,7 +397,10 @@ class Proposals:
         )
 
     def resume(self, position: Position) -> None:
-        """Take back the session that `position` has lent. All entries before this position must be committed."""
+        """Continue the session at this position, after callers have sent proposals themselves (see `position`).
+
+        All entries before this position must be committed.
+        """
         assert position.session == self._session, "a session does not end while its position is lent"
         self._next_sequence = position.sequence
         self._last_sent_ns = position.last_sent_ns

@@ -33,7 +33,8 @@ class Scheduler:
 
     def __init__(self) -> None:
         self.queued: list[Persist] = []
-        # The tokens of the last write that was started, and of the last that is synced. They differ during a write.
+        # These are the numbers of the last write that was started, and of the last that is synced. They differ during a
+        # write.
         self._writing: WriteToken = 0
         self._durable: WriteToken = 0
         self._held: deque[Send] = deque()
@@ -53,7 +54,8 @@ class Scheduler:
     def next_group(self) -> list[Persist]:
         """Take all queued writes, to be written with one sync. Returns none while a group is being written.
 
-        Writing one group at a time makes writes durable in order, so a single token tells which of them are.
+        Writing one group at a time makes writes durable in order, so the number of a single write tells which of them
+        are.
         """
         if self._writing != self._durable or not self.queued:
             return []
@@ -62,10 +64,14 @@ class Scheduler:
         return group
 
     def written(self) -> tuple[WriteToken, list[Send]]:
-        """Record that the current group is durable. Returns its last token, and the messages that can be sent now."""
+        """Record that the current group of writes is durable.
+
+        Returns the number of its last write, and the messages that can be sent now.
+        """
         self._durable = self._writing
         released = []
-        # Each held message waits for the latest write at the time when it was queued, so the queue is sorted by token.
+        # Each held message waits for the latest write at the time when it was queued, so the queue is sorted by the
+        # numbers of those writes.
         while self._held and (self._held[0].after or 0) <= self._durable:
             released.append(self._held.popleft())
         return self._durable, released

@@ -85,7 +85,8 @@ class Download:
         if snapshot != self.snapshot:
             self.end()
         if peer != self.peer:
-            # `_repeat_factor` stays, because chunks of the former download may still fill this node's line.
+            # The backoff for repeated requests (`_repeat_factor`) is not reset, because chunks from the former peer may
+            # still congest this node's network link.
             self._asked.clear()
         if not self._asked:
             self._silent_since_ns = now

@@ -29,7 +29,7 @@ class SortedKeys(Generic[K]):
         # Only a sample or a chunk is sorted at once, so that other threads can run in between.
         keys = list(keys)
         self._bounds = sorted(keys[:: CHUNK_MAX // 2])[1:]
-        """Where each chunk after the first begins. A chunk is empty only if there is no other."""
+        """The lower bound of each chunk of keys after the first. A chunk is empty only if there is no other."""
         chunks: list[list[K]] = [[] for _ in range(len(self._bounds) + 1)]
         for key in keys:
             chunks[bisect_right(self._bounds, key)].append(key)

@@ -26,6 +26,9 @@ Words of this package:
 - A segment is *sealed* once it has its footer. A *torn tail* is what a crash has left of an unfinished write.
 - A *mark* is a record without data, which says that all earlier records are synced.
 - The *salt* is a random number of each segment, with which each of its records begins.
+- The *reserve* is the prepared file for the next segment. The *active* segment is the one that is being written.
+- The *sparse index* of a segment has the file offsets of some of its batches.
+- A *label* is the first part of a checkpoint, which says where its state comes from.
 - A *shortage* is a lack of disk space or file descriptors.
 - A *stored machine* is a state machine that keeps its data on disk.
 """

@@ -60,14 +60,17 @@ class Label(msgspec.Struct, frozen=True, array_like=True):
 
 
 class Labelled(NamedTuple):
-    """A checkpoint and its label."""
+    """A checkpoint with its `Label`, which says where its state comes from."""
 
     checkpoint: Snapshot
     label: Label
 
 
 def state_of(parts: Iterator[T]) -> Iterator[T]:
-    """Skip the label among the parts of a checkpoint. The remaining parts are the same as in a snapshot."""
+    """Return the parts of a checkpoint without the first, which has its metadata (`Label`).
+
+    The remaining parts are the same as in a snapshot.
+    """
     return islice(parts, 1, None)
 
 
@@ -100,7 +103,7 @@ class CheckpointFiles(SnapshotFiles):
                 yield Labelled(checkpoint, self._label_of(checkpoint))
 
     def overtaken_label(self, base_index: LogIndex, damaged: Callable[[StorageError], None]) -> Label | None:
-        """Return the label of the newest intact checkpoint that ends before the log begins, or None.
+        """Return the metadata (`Label`) of the newest intact checkpoint that ends before the log begins, or None.
 
         The later snapshots continue the state of that checkpoint, so its label still applies to them.
         """

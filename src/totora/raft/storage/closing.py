@@ -73,9 +73,13 @@ def read_closed(disk: Disk, header: SegmentHeader) -> tuple[Closed, int, bytes] 
 
 
 def _has_records(file: File, header: SegmentHeader, start: int) -> bool:
-    """Whether a record begins after this offset, valid or not. Each begins with the salt."""
+    """Whether a record begins after this offset, valid or not.
+
+    Each begins with the segment's random marker, the salt.
+    """
     salt = header.salt.to_bytes(4, "little")
-    # Chunks of only zeros are skipped, because comparing them is much faster than searching them for the salt.
+    # Chunks of only zeros are skipped, because comparing them is much faster than searching them for the marker with
+    # which records begin.
     zeros = bytes(_READ_BYTES + len(salt) - 1)
     chunks = (file.pread(len(zeros), at) for at in range(start, file.size(), _READ_BYTES))
     return any(chunk != zeros and salt in chunk for chunk in chunks)

@@ -141,7 +141,7 @@ class DataDirectory:
         )
 
     def take_fingerprint(self, fingerprint: bytes) -> None:
-        """Store the fingerprint that the nodes of the first release in this cluster use, durably. Raises StorageError."""
+        """Store the fingerprint that the nodes of release 0.1.0 in this cluster use, durably. Raises StorageError."""
         self._replace(fingerprint=fingerprint.hex(), takes_fingerprint=False, commands=None, schemas=b"")
 
     def check_commands(self, version: int, *, may_add: bool = False) -> None:

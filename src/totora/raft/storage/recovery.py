@@ -128,8 +128,8 @@ class Tail:
 class LogContents:
     """The content of a log. `extents` are in ascending order, and the log continues in the last one.
 
-    marked_index: the commit index in the mark at the end of the newest segment. 0 if the segment has no records; None if it
-        ends with another record.
+    marked_index: the commit index in the `MARK` record at the end of the newest segment. 0 if the segment has no
+        records; None if it ends with another record.
     unsealed: the summary at the end of the last segment but one, if a crash prevented its footer; empty: the summary is not
         known.
     unused: names of segments that are not part of the log.
@@ -360,7 +360,7 @@ def _needed_segments(disk: Disk, names: list[str], extents: list[Extent], reach:
     needed = next((extent.header.prev_log_index for extent in extents if extent.header.can_begin), None)
     snapshots = [name for name in names if needed is not None and (index_of(name) or 0) >= needed]
     if snapshots:
-        # A valid snapshot would be included in `reach`, so this one is damaged.
+        # The newest valid snapshot ends at `reach`, before the log begins. So this later snapshot must be damaged.
         raise StorageError(
             f"{disk.path}/{snapshots[-1]}",
             None,
@@ -397,7 +397,7 @@ def _check_chain(disk: Disk, extents: list[Extent]) -> None:
 
 @dataclass(slots=True)
 class _Begin:
-    """Where `_fold` begins to add entries to a summary.
+    """The point from which recovery rebuilds the log's summary by replaying records (see `_fold`).
 
     at: the position of the first segment in the list.
     summary: the summary of the entries before.
@@ -507,7 +507,11 @@ def _scan_newest(disk: Disk, extent: Extent) -> tuple[Scan, Tail]:
 
 
 def _last_salt_end(data: bytes, header: SegmentHeader, filled: int) -> int:
-    """The position after the last occurrence of the segment's salt, with which each record begins, valid or not."""
+    """Return the position after the last occurrence of the salt, the random marker that begins each record of a
+    segment.
+
+    Invalid records count too.
+    """
     salt = header.salt.to_bytes(_SALT_BYTES, "little")
     at = data.rfind(salt, 0, filled)
     return at + len(salt) if at >= 0 else 0
@@ -518,7 +522,8 @@ def _filled(data: bytes) -> int:
     end = len(data)
     while data.endswith(_ZEROS, 0, end):
         end -= len(_ZEROS)
-    # Include a few of the zeros, because the salt at the start of a record may itself end with zero bytes.
+    # Include a few of the zeros, because the random marker (salt) at the start of a record may itself end with zero
+    # bytes.
     return min(len(data), end + _SALT_BYTES)
 
 

@@ -48,7 +48,7 @@ class Reserve:
         return SPARE_BYTES + (0 if self.ready or self._filling is not None else self._segment_bytes)
 
     def find(self) -> None:
-        """Look for a reserve file of an earlier start, and remove an unfinished one."""
+        """Look for a file that an earlier start has prepared for the next segment, and remove an unfinished one."""
         with self._named(RESERVE, self._segment_bytes):
             names = self._disk.list()
             if _UNFINISHED in names:
@@ -96,14 +96,17 @@ class Reserve:
             filling.close()
 
     def need_bytes(self, size_bytes: int) -> int:
-        """The free space that is needed for a segment of this size and the next reserve."""
+        """The free space that is needed for a segment of this size and the prepared file for its successor."""
         return max(size_bytes, self._segment_bytes) + self._segment_bytes + SPARE_BYTES
 
     def _named(self, name: str, size_bytes: int, *, ends: bool = True) -> AbstractContextManager[None]:
         return named(self._disk, name, need_bytes=self.need_bytes(size_bytes), ends=ends)
 
     def _open(self, size_bytes: int) -> File | None:
-        """Open the reserve file. None if it is too small: the segment size was changed, or the file was cut off."""
+        """Open the prepared file for the next segment.
+
+        Returns None if it is too small: the segment size was changed, or the file was cut off.
+        """
         file = self._disk.open(RESERVE)
         fits = False
         try:

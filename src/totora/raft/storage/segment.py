@@ -75,7 +75,10 @@ def is_shortage(error: BaseException) -> bool:
 def storage_error(
     disk: Disk, name: str, offset: int | None, error: OSError, need_bytes: int = 0, *, ends: bool = True
 ) -> StorageError:
-    """Turn an OSError into a StorageError that tells the operator what to do. ends: whether a shortage also stops the node."""
+    """Turn an OSError into a StorageError that tells the operator what to do.
+
+    ends: whether a lack of disk space or file descriptors also stops the node.
+    """
     if error.errno in _FULL:
         why = f"no space left: free at least {need_bytes:,} bytes there"
     elif error.errno in _NO_DESCRIPTOR:
@@ -177,7 +180,7 @@ FOOTER_BYTES: Final = 1 + 4 * 9 + 2 * 5 + 2
 """The largest size of a footer without a summary and without the items of its lists. A number takes up to 9 bytes."""
 
 FOOTER_PAIR_BYTES: Final = 1 + 2 * 9
-"""The largest size of an item of `runs` or `sparse`."""
+"""The largest encoded size of an item of `Footer.runs` or `Footer.sparse`."""
 
 _FOOTER_ENCODER: Final = msgspec.msgpack.Encoder()
 _FOOTER_DECODER: Final = msgspec.msgpack.Decoder(Footer)

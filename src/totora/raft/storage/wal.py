@@ -51,7 +51,7 @@ _SLACK_BYTES: Final = 2 * RECORD_HEADER_BYTES + FOOTER_BYTES + TRAILER_BYTES
 """The space that is kept free at the end of a segment, for a `MARK` record, an empty footer and the trailer."""
 
 _INDEX_BYTES: Final = 2 * FOOTER_PAIR_BYTES
-"""What a batch can add to the footer: a term, and an entry of the sparse index."""
+"""The most bytes that a batch can add to its segment's footer: one item for its term, and one for its offset."""
 
 SMALL_BYTES: Final = 32 << 10
 """The largest group of records that counts as small: it takes longer to sync than to write."""
@@ -244,7 +244,10 @@ class WriteAheadLog:
         self._marked_index = 0
 
     def _clean_up(self, unused: Sequence[str]) -> None:
-        """Remove files that a crash left behind, and allocate the reserve file if there is none. It is filled later."""
+        """Remove files that a crash left behind, and allocate the file for the next segment if there is none.
+
+        It is filled later.
+        """
         self._reserve.find()
         with _ignore_shortage():
             self._remove(unused)
@@ -351,7 +354,7 @@ class WriteAheadLog:
             self._rotate(need_bytes)
 
     def _put(self, kind: RecordType, payload: bytes) -> int:
-        """Add a record to the group and return its offset. There must be room for it."""
+        """Add a record to the pending write, and return its offset. There must be room for it."""
         self._marked_index = self._commit_index if kind == RecordType.MARK else None
         active, offset = self._active, self._offset
         salt, number = active.header.salt, active.header.number
@@ -474,7 +477,10 @@ class WriteAheadLog:
     # -- segments
 
     def _rotate(self, need_bytes: int) -> None:
-        """Begin the successor of the full segment, then seal the full one. So a sealed segment always has a successor."""
+        """Begin the successor of the full segment, then write the footer of the full one.
+
+        So a segment with a footer always has a successor.
+        """
         self._flush()
         full, file, summary = self._active, self._writable, self._summarize().encode()
         self._begin_segment(self._segments.extents, full.last_index + 1, need_bytes)
@@ -627,8 +633,8 @@ class WriteAheadLog:
         if self._marked_index is None:
             self._mark()
         elif self._marked_index < self._commit_index:
-            # Only the commit index has risen since the last mark record, which may have used up the space reserved for
-            # such a record. A full disk is ignored here, because no entry is lost without another one.
+            # Only the commit index has risen since the last `MARK` record, which may have used up the space reserved
+            # for such a record. A full disk is ignored here, because no entry is lost without another one.
             with _ignore_shortage():
                 if self._room_bytes < 0:
                     self._rotate(0)

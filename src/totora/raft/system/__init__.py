@@ -43,6 +43,8 @@
 - `windows_processes`: child processes on Windows, which has neither SIGTERM nor process groups that can be killed.
 - `worker`: runs jobs in a thread, outside of the event loop.
 
+An event loop *lends* a socket when it lets other threads use it directly. A *hub* is gevent's event loop in one thread.
+
 These differences of Windows concern several modules:
 
 * The default event loop cannot wait until a socket is readable. So a thread waits for each listening or UDP socket, and

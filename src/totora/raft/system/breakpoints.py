@@ -129,7 +129,7 @@ class PausingClock(LoopClock):
 
 
 class _Repeated:
-    """A timer that is set again after each pause."""
+    """The handle of a `PausingClock` timer, which is set again after each pause in a debugger."""
 
     def __init__(self, current: Timer) -> None:
         self.current = current

@@ -79,7 +79,7 @@ def refill() -> bool:
 
 
 def has_spare(count: int = SPARE) -> bool:
-    """Whether the reserve is complete, and about `count` more descriptors are free."""
+    """Whether all file descriptors that nodes keep in reserve are open, and about `count` more are free."""
     if not refill():
         return False
     try:

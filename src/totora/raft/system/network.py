@@ -336,7 +336,7 @@ class AsyncioNetwork:
         Contexts with a `HostCheck` use that instead.
     nodes: which node is expected at an address, for handlers that do not know it.
     other_addresses: `listen` also accepts connections there.
-    shares_sockets: `connect` opens connections that can be lent to other threads (`SharedSocket`).
+    shares_sockets: `connect` opens connections that other threads can use directly (`SharedSocket`).
     """
 
     def __init__(

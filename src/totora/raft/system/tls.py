@@ -111,7 +111,7 @@ class _Files:
         self._paths, self._load = paths, load
         self._state = self._read_state()
         self.failure: tuple[object, str] | None = None
-        """The state of the files if they cannot be used, and the cause."""
+        """The state of the files (`_read_state`) at the last failed attempt to load them, and the cause, or None."""
         self.contexts = self._loaded()
 
     def _loaded(self) -> Sequence[ssl.SSLContext]:

@@ -16,6 +16,9 @@
 - `source_lines`: the source lines of a remote traceback.
 - `texts`: makes the texts of errors encodable.
 
+The *dialler* opens a connection, and the *acceptor* answers. A *blob* is the part of a frame with the batches. The
+*first release* is totora 0.1.0. A *catalog* has the schemas of a program's commands and stored data.
+
 To add a request of a client:
 
 1. Add the request and its response in `raft/wire/client.py`, each with a free tag, and add both to the union of

@@ -77,7 +77,7 @@ class EntryCodec(EntryReader[T]):
         or a custom state machine, and also turns on limits for their depth and size.
     must_read_back: a caller may change its entry, so the response must have the copy that `encode_with_copy` gives.
     schema: the schema of the whole type.
-    stored: the catalog of the data directory, once a node has opened one that has a catalog.
+    stored: the schemas that the data directory has recorded, once a node has opened one that has any.
     types: the entry types that members, clients and data directories compare.
     """
 

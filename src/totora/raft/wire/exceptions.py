@@ -53,7 +53,7 @@ class Raised(msgspec.Struct, frozen=True, array_like=True):
     arguments: the encoded `args`; None: they cannot be encoded.
     fields: the encoded attributes; None: they are not plain data, or the node runs release 0.1.0.
     typed: both with their types (`_tagged`); None: all are plain, or the node runs a release before 0.3.0.
-    frames: the innermost lines of the user's code in the traceback, with the marks of `source_lines`.
+    frames: the innermost lines of the user's code in the traceback, with a digest of each file (`source_lines`).
     """
 
     position: int
@@ -382,7 +382,7 @@ def _pydantic_error(title: str, problems: list[Any]) -> Exception:
 
 
 def _declared_in(kind: type[Exception]) -> list[type]:
-    """The records in the annotations of an exception and of its constructor."""
+    """Return the classes that the annotations of an exception and of its constructor refer to."""
     found: list[type] = []
     for owner in kind, kind.__init__:
         with suppress(NameError, TypeError):

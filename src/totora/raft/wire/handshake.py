@@ -91,7 +91,7 @@ class Hello(msgspec.Struct, frozen=True, array_like=True, tag=64):
     fixed: a checksum of the commands that cannot be added without a new version (`EntryTypes.fixed_digest`), for its
         latest version. It is 0 if its release cannot run beside one with additions.
     fixed_before: the same checksum for the version before its latest.
-    has_catalog: its log contains a catalog of the stored types.
+    has_catalog: its log records the schemas of the stored types.
     """
 
     magic: str
@@ -378,8 +378,9 @@ def _check_cluster(hello: Hello, local: Local) -> Refusal | None:
 def _migration_refusal(hello: Hello, local: Local) -> Refusal | None:
     """Refuse a new node whose migrations differ from those that have run in the cluster.
 
-    A new node assumes that its migrations have run. Without a catalog in the log, only the members know better. A node
-    that has entries is never refused here, because its start has compared its migrations with its own history.
+    A new node assumes that its migrations have run. Unless the log records the program's schemas, only the members know
+    better. A node that has entries is never refused here, because its start has compared its migrations with its own
+    history.
     """
     is_new_host = hello.cluster_id is None and not hello.membership
     if not is_new_host or hello.has_catalog or local.has_catalog:
@@ -403,7 +404,8 @@ def _migration_refusal(hello: Hello, local: Local) -> Refusal | None:
 def _may_differ_by_additions(hello: Hello, local: Local) -> bool:
     """Whether two nodes may connect although one has commands or data that the other lacks.
 
-    Each must be able to keep what only the other has, and then compares its own release with the catalog in the log.
+    Each must be able to keep what only the other has, and then compares its own release with the schemas that the log
+    records.
     Peers dial each other, so the one with the later version compares the digests. A version that is not active yet may
     differ, so that a release can be corrected (`disputed_version`).
     """
@@ -420,7 +422,7 @@ def _in_force(local: Local) -> int:
 
 
 def has_other_types(hello: Hello, local: Local) -> bool:
-    """Whether a dialler that was accepted has other types in the version that is in force now."""
+    """Whether a peer or client that was accepted earlier has other entry types in the version that is active now."""
     return (
         type_refusal(hello, local.node_id, local.types, local.machine_version, _in_force(local)) is not None
     )

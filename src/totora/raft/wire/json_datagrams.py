@@ -206,7 +206,8 @@ def encode_datagram(hello: Hello, hears: bool, content: Message | Refusal | None
             values = _replaced(values, tuple(batch.data for batch in content.batches))
         message = msgspec.Raw(_ENCODER.encode(_FORMS[type(content)](*values)))
         if commands is not None:
-            # Messages are sent only after the types were compared, so these digests are not needed.
+            # Leave out the digests of the commands and migrations, because messages are sent only after both nodes have
+            # compared their types.
             commands = msgspec.structs.replace(commands, short=b"", migrations=None)
     assert hello.to is not None, "a datagram is for one node"
     text = _ENCODER.encode(

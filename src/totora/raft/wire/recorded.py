@@ -24,7 +24,8 @@ Such an entry is alone in its batch.
 """
 
 TEXT_CHARACTERS_MAX: Final = 8 << 20
-"""The total length of the SQL texts that a record remembers, so that later steps can refer to them by number.
+"""The total length of the SQL texts that a `Recorded` entry remembers, so that its later statements can refer to them
+by number.
 
 Beyond it, the texts are forgotten, and the next one has the number 0. No single batch holds that much.
 """

@@ -257,7 +257,10 @@ def _canonical_digest(outcome: object, value: bytes) -> int:
 
 
 def _canonical(value: Any) -> Any:
-    """A decoded value with `canonical_number` in place of each float, and without `model_fields_set`."""
+    """Normalize a decoded result for its checksum.
+
+    Floats become their `canonical_number`, and the record of which fields of a pydantic model were set is left out.
+    """
     if type(value) is float:
         return canonical_number(value)
     if type(value) is dict:

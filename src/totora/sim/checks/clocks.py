@@ -38,7 +38,9 @@ class HostClocks:
         The time of commands never decreases, so it may stay ahead after the clocks are corrected.
         """
         self._behind: Final[list[tuple[int, int]]] = []
-        """The time of each sample, and how far the time of a command was allowed to be behind UTC then."""
+        """The time of each measurement of the clocks, and how far the time of a command was allowed to be behind UTC
+        then.
+        """
 
     def sample(self) -> None:
         """Measure the clocks and the network. Call this several times a second."""

@@ -48,7 +48,11 @@ def read_snapshot(machine: Any) -> Parts | None:
 
 
 class _Changed(NamedTuple):
-    """The snapshots before and after some commands. late: the one that began before them, and was read after them."""
+    """Evidence that commands have changed a snapshot which was begun before them.
+
+    before, after: the snapshots that were read completely before and after the commands.
+    late: the snapshot that began before the commands and was read after them, or the error of reading it.
+    """
 
     before: Parts
     after: Parts

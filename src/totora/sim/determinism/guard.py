@@ -117,7 +117,9 @@ def _check_caller(source: Source, frame: FrameType) -> Report | Replacement | No
 
 
 def guarded() -> AbstractContextManager[ExitStack]:
-    """Guard the functions in all modules of this process until the block ends. Calls can be nested.
+    """Detect real clocks and unseeded random numbers in all modules of this process until the block ends.
+
+    Calls can be nested.
 
     Yields a stack of callbacks that run when the outermost block ends.
     """

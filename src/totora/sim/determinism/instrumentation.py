@@ -36,14 +36,14 @@ OBJECTS_MAX: Final = 100_000
 """The maximum number of objects that are examined. Some objects create a new object for every attribute, without end."""
 
 _seen: Final[dict[int, object]] = {}
-"""The objects that were examined since the guard started, by `id`."""
+"""The objects that `instrument` has examined in the current `guarded` block, by `id`."""
 
 _codes: Final[dict[str, tuple[str, dict[CodeType, CodeType]]]] = {}
 """For each file with state machines: its text, and its code objects with their replacements."""
 
 
 def instrument(*roots: object) -> None:
-    """Check the order of sets in these state machines, and in the functions that make them, until the guard ends."""
+    """Check the order of sets in these state machines, and in the functions that make them, until `guarded` ends."""
     waiting = [value for value in roots if id(value) not in _seen]
     if not waiting:
         return

@@ -101,7 +101,7 @@ class _CheckInserter(ast.NodeTransformer):
 
     def __init__(self) -> None:
         self._free: set[ast.AST] = set()
-        """Nodes of the tree whose order does not matter."""
+        """The nodes of the syntax tree in which the order of a set does not matter, and which so need no check."""
 
     def visit(self, node: ast.AST) -> Any:
         # Assertions get no checks, because the order of a set affects only their message.

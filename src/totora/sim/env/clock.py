@@ -337,7 +337,7 @@ def _fail(loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
 
 
 class VirtualClock:
-    """The clock of one incarnation of a node. It implements `ports.Clock`.
+    """The clock of a node's process, from one start to its end. It implements `ports.Clock`.
 
     offset_ns: the difference between its monotonic clock and the loop's time.
     drift_ppm: how many microseconds per second it runs too fast.

@@ -1,4 +1,4 @@
-"""The boundary between one incarnation of a node and the simulated world. Every call and effect passes it.
+"""The boundary between a node's process and the simulated world. Every call and effect passes it.
 
 A gate is open, paused (the process is suspended, and calls into it wait) or crashed. After a crash
 nothing that the node does has an effect, including its cleanup code.
@@ -52,7 +52,7 @@ class Gate:
 
     @staticmethod
     def inside() -> Gate | None:
-        """Return the gate of the node whose code is running. None: no node's code is running."""
+        """Return the `Gate` of the simulated process whose code is running, or None if no node's code is running."""
         return _INSIDE.get()
 
     def enter(self, callback: Callable[[], object], priority: int = ARRIVAL) -> None:

@@ -92,7 +92,7 @@ class MachineFiles:
 
     @property
     def image(self) -> Image:
-        """The present files."""
+        """Return the current contents of the machine's directory."""
         return self._images[-1] if self._directory is None else read_image(self._directory)
 
     def replace(self, image: Image) -> None:

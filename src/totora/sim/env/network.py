@@ -100,7 +100,7 @@ class _End:
 
     @property
     def is_open(self) -> bool:
-        """Whether its process has used this end, and has not closed it."""
+        """Whether this end of the stream has been written to, and is not closed."""
         return self._first_write is not None and not self.closed
 
     # -- ports.Stream, called by the node

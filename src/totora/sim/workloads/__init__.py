@@ -20,4 +20,7 @@
 - `stored_edits`: edits the code of a stored machine between restarts, joins, rebuilds and restores.
 - `tally`: clients of a counter whose replicas can diverge, and the checks of quarantines and repairs.
 - `timers`: a simulated workload for the time, IDs, timers, events and idempotency keys of commands.
+
+An *order* is the argument of a command, which tells it what to do. A *model* predicts the state with plain values. A
+*turn* is what a client does between two pauses.
 """

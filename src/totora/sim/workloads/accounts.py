@@ -57,12 +57,12 @@ FAILURES: Final[Sequence[Step]] = ("raise", "spoil")
 
 
 class Order(msgspec.Struct, frozen=True, array_like=True):
-    """The argument of a command.
+    """The argument of a command of `Bank`, which says what the command does.
 
-    number: unique to a call. Its timer has the negative one.
+    number: identifies the call. The order for its timer has the same number with a minus sign.
     steps: what the command does, each with the name of an account.
-    later: the steps of its timer.
-    cancels: the ID of the timer that it cancels.
+    later: the steps that the command's timer performs.
+    cancels: the ID of the timer that the command cancels.
     """
 
     number: int
@@ -171,7 +171,10 @@ class _State(NamedTuple):
     timers: frozenset[int]
 
     def after(self, order: Order, timers: Sequence[int]) -> _State:
-        """The state after an order that succeeds. timers: the IDs that its timers have got."""
+        """Return the expected state after a command has carried out this `Order` successfully.
+
+        timers: the IDs of the timers that the command has set.
+        """
         accounts, reserve, jobs, events, pending = dict(self.accounts), *self[1:]
         for step, name in order.steps:
             if step == "pay":
@@ -224,9 +227,10 @@ class Progress(Replicated):
 
 
 class _Machine(Objects):
-    """The objects of one node. check: is called after each command and each restore.
+    """The replicated objects of one node.
 
-    executed: the order that the current entry has executed, with the IDs of its timers; None: there is none.
+    check: called after each command and each restore.
+    executed: the `Order` that the current entry has executed, with the IDs of its timers, or None if there is none.
     """
 
     def __init__(self, check: Callable[[_Machine], None]) -> None:

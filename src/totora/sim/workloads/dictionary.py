@@ -167,7 +167,10 @@ class DictWorkload:
                 self.counts[call.status] += 1
 
     def _enter(self, host: Host, what: Callable[[], Coroutine[Any, Any, None]]) -> list[asyncio.Task[None]]:
-        """Run a coroutine inside the node's process. The list contains its task once the process runs, which a pause delays."""
+        """Run a coroutine inside the node's process.
+
+        The returned list gets the coroutine's task when it starts, which a pause of the process delays.
+        """
         begun: list[asyncio.Task[None]] = []
         host.gate.enter(lambda: begun.append(self.world.task(what())))
         return begun

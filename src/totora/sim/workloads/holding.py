@@ -112,7 +112,7 @@ class _Deliveries:
             self._unexplained += not (result[1] if name.endswith(".claims.take") else result)
 
     def received(self, id: int, deliveries: int) -> None:
-        # Each receipt counts as at least one delivery, because the count of a requeued job begins at 1 again.
+        # Each received job counts as at least one delivery, because the count of a requeued job begins at 1 again.
         self._unexplained += max(1, deliveries - self._latest[id])
         self._latest[id] = deliveries
         assert self._unexplained <= 0, f"a delivery to a dead worker does not count: job {id}"
@@ -212,7 +212,7 @@ class HoldingWorkload:
         return self.world.loop.now_ns < self._until_ns
 
     async def _client(self, rng: random.Random) -> None:
-        """Run one incarnation of the client after the other, each at a random node."""
+        """Keep starting a client in the process of a random node, each after the previous one has ended."""
         while self._is_running:
             await self.world.sleep(2 * rng.random())
             if (host := self.world.any_member(rng)) is not None:

@@ -65,7 +65,11 @@ _ENCODER: Final = msgspec.msgpack.Encoder()
 
 @dataclass(slots=True, eq=False)
 class _Client:
-    """A client. number: its number in the history. link: the node that it uses, and the gate of that incarnation."""
+    """A simulated client of the key-value store.
+
+    number: identifies the client in the history.
+    link: the node that it uses, and the `Gate` that tells whether that process has crashed.
+    """
 
     number: int
     link: tuple[_Api, Gate] | None = None

@@ -71,7 +71,7 @@ class _Operation:
 
 @dataclass(slots=True)
 class _Connection:
-    """A channel to one incarnation of a node. answered: the number of responses to `sent`."""
+    """A channel to a node, which lasts at most until its process ends. answered: the number of responses to `sent`."""
 
     number: int
     host: Host

@@ -51,7 +51,11 @@ class Person:
 
 
 class Step(msgspec.Struct, frozen=True, array_like=True):
-    """One change of a command. number: the rank, or the other person of a swap."""
+    """A change that a command makes to the table of people.
+
+    id: the key of the person to change.
+    number: the rank of a new person or, for a swap of names, the key of the other person.
+    """
 
     kind: _Kind
     id: int
@@ -60,7 +64,7 @@ class Step(msgspec.Struct, frozen=True, array_like=True):
 
 
 class Declined(Exception):
-    """The command has seen by itself that it would end with a duplicate."""
+    """The error of a command that has found by itself that it would leave two people with the same name."""
 
 
 class Registry(Transactional):

@@ -38,7 +38,12 @@ ONCE: Final = "a method takes effect at most once"
 
 
 class Line(NamedTuple):
-    """previous: the token of the line before. token: drawn in Python. luck, added: computed by SQLite."""
+    """A row that a command has added, with values that differ at each execution.
+
+    previous: the `token` of the row before it.
+    token: a random number that was drawn in Python.
+    luck, added: values that SQLite has computed.
+    """
 
     number: int
     previous: int
@@ -49,7 +54,10 @@ class Line(NamedTuple):
 
 @encoded_as("totora.sim.workloads.sqlite_methods:Refused")
 class Refused(Exception):
-    """The error of a command that is meant to fail. Its argument is the last token that the command has seen."""
+    """The error of a command that is meant to fail.
+
+    Its argument is the random `token` of the last row that the command has seen.
+    """
 
 
 class RecordedLines(Lines):

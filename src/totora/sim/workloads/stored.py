@@ -47,7 +47,10 @@ RECALLED: Final = "a repeated request gets the stored result"
 
 
 class Add(msgspec.Struct, frozen=True, array_like=True):
-    """Adds a line, and returns its position. is_refused: it fails instead, and leaves the stored index behind."""
+    """The command that adds a line to a journal, and returns its position.
+
+    is_refused: whether the command fails instead, without advancing the journal's stored index.
+    """
 
     number: int
     is_refused: bool = False
@@ -59,7 +62,10 @@ class Line(NamedTuple):
 
 
 class Content(msgspec.Struct):
-    """The file of a journal. results: those that the node has encoded."""
+    """The content of a journal's file.
+
+    results: the results of commands as the node has encoded them, by log index.
+    """
 
     lines: list[Line] = []
     results: dict[LogIndex, bytes] = {}
@@ -136,7 +142,7 @@ class Journal(ABC):
 class LineJournal(Journal):
     """A journal that writes its file after each command.
 
-    It stores no owner, so a node can recognize foreign data only by its index.
+    It does not store to which data directory it belongs, so a node can recognize foreign data only by its index.
     """
 
     def result_at(self, index: LogIndex) -> int:

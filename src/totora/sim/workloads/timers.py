@@ -81,13 +81,13 @@ These are the ones that were set before the other timer became due.
 
 
 class Request(msgspec.Struct, frozen=True, array_like=True):
-    """The argument of a command.
+    """The argument of a command of `Agenda`, which says what the command does.
 
-    name: unique to a call and its repetitions, or to a timer.
-    variant: differs between calls that use one key for other arguments.
-    delays_s: it sets a timer for each. A negative one is a time in the past.
-    cancels: the ID of a timer that it cancels; 0: none.
-    fails: whether it raises an error at its end. Its timers do the same.
+    name: identifies a call and its retries, or a timer.
+    variant: differs between calls that reuse an idempotency key with other arguments.
+    delays_s: the command sets a timer for each of these delays. A negative one gives a time in the past.
+    cancels: the ID of a timer to cancel, or 0 for none.
+    fails: whether the command and its timers raise an error at their end.
     is_chained: whether its timers set further ones.
     """
 
@@ -100,7 +100,7 @@ class Request(msgspec.Struct, frozen=True, array_like=True):
 
 
 class Action(msgspec.Struct, frozen=True, array_like=True):
-    """What a command did. It is also its result and its event.
+    """A record of what a command of `Agenda` did. The command returns it, and emits it as an event.
 
     number: counts all actions from 0.
     timers: the IDs of the timers that it set.
@@ -147,7 +147,7 @@ class Agenda(Replicated):
 
     @query
     def latest(self) -> tuple[int, int]:
-        """The number of actions, and the position of the last one."""
+        """Return the number of executed commands, and the position of the event that the last one has emitted."""
         return self.count, self.actions.position
 
     def _perform(self, by: Literal["call", "timer"], request: Request) -> Action:
@@ -289,7 +289,7 @@ class _Listener:
     """A reader of the events that moves between nodes.
 
     count, position: the number of actions that it has passed, and the position of the last one.
-    turn: counts its moves. A paused node may continue an earlier turn.
+    turn: counts its moves to another node, so that a reader that a paused node resumes can be recognized as outdated.
     """
 
     count = position = turn = 0
@@ -367,7 +367,7 @@ class TimersWorkload:
     def _enter(
         self, host: Host, what: Callable[[Agenda], Coroutine[Any, Any, None]]
     ) -> list[asyncio.Task[None]]:
-        """Run a coroutine inside the node's process. The list contains its task once the process runs."""
+        """Run a coroutine inside the node's process. The returned list gets the coroutine's task when it starts."""
         agenda, begun = self._handle(host), list[asyncio.Task[None]]()
         host.gate.enter(lambda: begun.append(self.world.task(what(agenda))))
         return begun
@@ -406,7 +406,10 @@ class TimersWorkload:
                 await self.world.sleep(5 * self._pause_s * rng.random() ** 4)
 
     def _request(self, rng: random.Random) -> tuple[Request, str | None]:
-        """A new call or a repeated one, with its key. Most repeated calls are recent, and many still in progress."""
+        """Choose a new call or a retry, and return it with its idempotency key.
+
+        Most retries are of recent calls, many of which are still in progress.
+        """
         if self._keyed and rng.random() < 0.4:
             request = self._keyed[-1 - int(rng.random() ** 4 * len(self._keyed))]
             return replace(request, variant=int(rng.random() < 0.2)), request.name

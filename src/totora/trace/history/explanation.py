@@ -98,7 +98,10 @@ class _Reducer:
         return since(moments[low - 1]), True
 
     def weaken(self, calls: _Calls, may: Callable[[Call[Hashable]], bool]) -> _Calls:
-        """Weaken as many as possible of the calls for which `may` is true, first in large groups, then one by one."""
+        """Remove reads and make writes optional, as long as the history stays non-linearizable.
+
+        Only calls for which `may` is true are tried, first in large groups, then one by one.
+        """
         size = sum(map(may, calls))
         while size:
             candidates = [call for call in calls if may(call)]

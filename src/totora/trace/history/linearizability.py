@@ -169,14 +169,16 @@ class _Search(Generic[S]):
             self._optional.setdefault((call.needs, call.leaves), []).append(number)
 
     def _add_without(self, number: int, before: _Configurations[S]) -> None:
-        """Add the configurations in which an expired optional operation had no effect."""
+        """Add the states of the search in which the operation `number`, whose outcome is unknown, has had no effect."""
         for (state, done), sets in before.items():
             if not done & 1 << number:
                 for used in sets:
                     _add(self._found, state, done, used)
 
     def _returned(self, number: int) -> _Configurations[S]:
-        """Return the configurations in which operation `number` has taken effect, after only the operations that it requires."""
+        """Return the states of the search in which operation `number` has taken effect, after only the operations that
+        it requires.
+        """
         bit = 1 << number
         reached: _Configurations[S] = {}
         seen: _Configurations[S] = {}
@@ -200,7 +202,7 @@ class _Search(Generic[S]):
         return reached
 
     def _following(self, state: S, done: int, used: int) -> Iterator[tuple[S, int, int]]:
-        """Yield the configurations after one more operation."""
+        """Yield the states of the search that follow if one more operation takes effect."""
         needed: set[S] = set()
         anything = False
         for number in self._pending:
@@ -253,7 +255,10 @@ def _unused(alike: Iterable[int], used: int) -> int | None:
 
 
 def _add(found: _Configurations[S], state: S, done: int, used: int) -> bool:
-    """Add a configuration unless an existing one allows everything that it allows. Returns whether it was added."""
+    """Add a state of the search unless an existing one allows everything that it allows.
+
+    Returns whether it was added.
+    """
     sets = found.setdefault((state, done), [])
     if any(other & used == other for other in sets):
         return False

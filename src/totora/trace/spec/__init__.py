@@ -5,4 +5,6 @@
 - `rules`: the rules of the specification in words.
 - `servers`: the state of all servers in the specification, with their logs, their durable data and their promises.
 - `specification`: an executable specification of Raft, which checks every step of every node.
+
+A *promise* is the state that must be durable before a message may be received, such as the vote that it grants.
 """

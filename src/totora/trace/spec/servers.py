@@ -156,7 +156,10 @@ class Grant(NamedTuple):
     length_ns: int = 0
 
     def renewed(self, now_ns: int, to: tuple[int, int], length_ns: int) -> Grant:
-        """The promise after another request. It may end early, because the server's clock may be 10 % too fast."""
+        """Return the promise not to vote after another lease request.
+
+        It may end early, because the server's clock may be 10 % too fast.
+        """
         until_ns = now_ns + length_ns * 10 // 11 - 1
         if until_ns >= self.until_ns:
             return Grant(until_ns, max(to, self.to), length_ns)
@@ -240,7 +243,7 @@ def format_voters(voters: Voters) -> str:
 
 
 def keep_promises(server: Server) -> None:
-    """Mark the promises whose state is now durable as kept."""
+    """Allow the receipt of the sent messages whose promised state, such as a vote, is now durable."""
     for promise in server.promises:
         promise.kept = promise.holds(server.stable)
     server.promises = [promise for promise in server.promises if not promise.kept]

@@ -158,7 +158,7 @@ class Specification:
         )
 
     def crashed(self, record: Crashed) -> None:
-        """Stop a server. Messages whose promises are not durable can no longer be received."""
+        """Stop a server. Messages that depend on state which is not durable yet can no longer be received."""
         server = self._state.servers.get(record.node)
         if server is not None:
             server.up = False

@@ -1,7 +1,7 @@
 """`Tokens`: issues and checks the tokens of users (docs/design/etcd-store.md#access-to-etcds-api).
 
 name.login.expiry.code    the code needs the password; the store has only a digest of the token
-name.login.code           before rules 4: the code needs the stored hash of the password
+name.login.code           before feature level 4: the code needs the stored hash of the password
 
 The code is an HMAC. Its key is 32 more bytes of the scrypt output whose first 64 bytes are the stored hash. So guessing
 the password from a digest costs as much as from the hash. For a password that is stored with bcrypt, as in etcd, the
@@ -44,7 +44,7 @@ Logins of a user within one step get the same token, so no number of logins disp
 class Tokens:
     """Issues and checks the tokens of users. Every member accepts the tokens of all members.
 
-    rules: returns the rules that are in force.
+    rules: returns the active feature level.
     ttl_s: the lifetime of tokens; None: they last until the password changes or users are disabled.
     extends: as in etcd, each use of a token begins its lifetime again, on this member only.
     """

@@ -20,7 +20,7 @@ MESSAGE_BYTES: Final = 1 << 20
 """Maximum size of a response with several revisions. gRPC clients accept 4 MiB by default."""
 
 EVENT_BYTES: Final = 9
-"""Maximum size of an event without its versions."""
+"""The maximum size of an encoded watch event, not counting its current and previous key-value pairs."""
 
 _FRAGMENT: Final = b"\x38\x01"
 """The encoded protobuf field that marks a `WatchResponse` as a fragment."""

@@ -57,7 +57,7 @@ class GuardedWatches:
         self._user: User | None = None
         """The user that created the watches, or None if there were none yet."""
         self._access = store.access
-        """The rights that permit all watches of the stream."""
+        """The users and roles under which all watches of this stream were last found to be permitted."""
         self._held: list[bytes] = []
         self._starting: asyncio.Task[None] | None = None
         self._ending: asyncio.Handle | None = None

@@ -82,7 +82,7 @@ class RangeIndex(Generic[T]):
         return self._sections[first : None if end == NO_END else bisect_left(self._begins, end)]
 
     def _divide(self, edge: bytes) -> None:
-        """Begin a section at a key."""
+        """Split the section of the key space that contains the key `edge`, so that a section begins at that key."""
         index = bisect_right(self._begins, edge)
         if self._begins[index - 1] != edge:
             section = self._sections[index - 1].copy()

@@ -28,16 +28,16 @@ class OwnData(Protocol):
     """The data that a stored machine keeps on disk. The calls block, and raise ConfigurationError for foreign data."""
 
     def open(self, ports: Ports, owner: str, stack: ExitStack) -> None:
-        """Open the machine.
+        """Open the state machine and its data.
 
-        owner: see `stored.Claimable`.
-        stack: closes it.
+        owner: identifies the data directory to which the data must belong (see `stored.Claimable`).
+        stack: gets the callback that closes the machine.
         """
         ...
 
     @property
     def is_empty(self) -> bool:
-        """Whether the data had no index when it was last opened or restored."""
+        """Whether the machine's data included no command when it was last opened or restored."""
         ...
 
     def is_older(self, pieces: Iterator[bytes]) -> bool:
@@ -206,7 +206,7 @@ class Restorer:
         Raises the errors of the state machine, and ConfigurationError if an edit would change stored values.
 
         usable: the checkpoints, newest first.
-        former: the catalog of the directory.
+        former: the schemas that the data directory has recorded.
         """
         edited = self._machine.values.edited_since(former)
         # After an edit of the stored types, restore the state instead of replaying the log. The program's fingerprint

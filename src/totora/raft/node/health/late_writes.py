@@ -28,7 +28,7 @@ LATE_WRITES: Final = (
 
 
 class _Marks(NamedTuple):
-    """How far the writes had come at one sample: in the log, and on their way to the leader (see `Engine.sent_id`)."""
+    """The progress of a node's writes at one moment, as log indexes and as request IDs (see `Engine.sent_id`)."""
 
     last_index: LogIndex
     commit_index: LogIndex
@@ -52,7 +52,7 @@ class LateWrites:
         self._late_ns = node.settings.election_max_ns
         self._marks = deque([_Marks(0, 0, 0, 0, 0)], math.ceil(self._late_ns / SECOND_NS))
         self._verdicts: deque[tuple[int, bool]] = deque()
-        """The samples of the window that had writes, and whether those were late."""
+        """The time of each sample in the last `WINDOW_NS` that had writes, and whether those writes were late."""
         self._was_late = False
         self._accepted_ns = 0
         """When a leader last committed a proposal of this node."""
@@ -115,7 +115,8 @@ class LateWrites:
             # A write can be late although the leader's small answer has arrived, because this node needs the entry
             # itself to get a command's result. An append to a log without a state machine does not.
             if marks.commit_index < earlier.accepted_index and self._health.fitness().can_lag:
-                # One write must not count for the whole time in which this node catches up.
+                # Stop counting the write as late after half of `WINDOW_NS`, so that a single write cannot raise the
+                # alarm while this node catches up.
                 return True if now_ns - self._accepted_ns < WINDOW_NS // 2 else None
             has_advanced = marks.answered_id > previous.answered_id
         # Progress directly after a late sample proves nothing, because it is probably the late write itself.

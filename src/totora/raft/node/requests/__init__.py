@@ -7,4 +7,7 @@
 - `serving`: requests that clients send to a node.
 - `state_requests`: the requests whose answers depend on the kind of state.
 - `statements`: takes the steps of open SQL transactions to the leader.
+
+A *step* is one request within an open SQL transaction, such as a statement. A *flush* passes the collected requests to
+the engine.
 """

@@ -23,7 +23,10 @@ LOOK_NS: Final = 50_000_000
 """How often an unanswered step of a SQL transaction checks for a new leader."""
 
 RESEND_NS: Final = 1_000_000_000
-"""The time after which an unanswered step is sent to the leader again. It answers sooner unless a message was lost."""
+"""The time after which an unanswered step of a SQL transaction is sent again.
+
+The leader answers sooner unless a message was lost.
+"""
 
 STEPS_BYTES_MAX: Final = 64 << 20
 """The maximum total size of the SQL steps that wait at this node for a leader, or for its answer."""
@@ -73,9 +76,9 @@ class Statements:
         self._steps: Final[dict[int, _Step]] = {}
         self._size_bytes = 0
         self._last_id = self._clock.wall_ns()
-        """The ID of the latest step.
+        """The ID of the latest step of a SQL transaction.
 
-        It starts at the time, so that an answer for an earlier process of this node matches no step.
+        It starts at the current time, so that an answer for an earlier process of this node matches no step.
         """
         self.take: TakeStep | None = None
         self.is_for_this_node: Callable[[bytes], bool] = lambda _: False
@@ -83,7 +86,10 @@ class Statements:
     def send(
         self, body: bytes, deadline_ns: int, respond: Respond, is_gone: Callable[[], bool], is_repeated: bool
     ) -> None:
-        """Route a step of this process, or of one of its clients, to the node that executes it. Raises Overloaded."""
+        """Route a step of a SQL transaction, from this process or one of its clients, to the node that executes it.
+
+        Raises Overloaded.
+        """
         if self.take is not None and self.is_for_this_node(body):
             self.take(body, respond, is_gone, is_repeated)
             return
@@ -130,7 +136,9 @@ class Statements:
             )
 
     def _taker(self) -> TakeStep | None:
-        """Return the function that executes steps, or None unless this node leads and can serve SQL connections."""
+        """Return the function that executes the steps of SQL transactions, or None unless this node leads and can serve
+        SQL connections.
+        """
         has_rules = self._raft.log.summary.rules >= Rule.SQL_CONNECTIONS
         return self.take if has_rules and isinstance(self._raft.role, Leader) else None
 
