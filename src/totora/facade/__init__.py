@@ -14,4 +14,11 @@
 - `service`: a client that connects at its first call.
 - `used_machines`: warns when a second node gets a state machine in memory.
 - `value_decoder`: decodes the results of commands and queries.
+
+Words:
+
+* The *backend* of a node or client carries out its requests. Its *portal* passes calls from other threads to its loop.
+* A *group* has the entries or commands that are sent as one request.
+* During a *loan*, an idle client lets its callers use its socket from their own threads.
+* A *side* is what the plug-in of the replicated objects implements for one layer of the library.
 """

@@ -1,4 +1,4 @@
-"""`Delayed`: keeps commands in call order while one of them needs an answer of the cluster first."""
+"""`Delayed`: keeps commands in call order while one of them waits to learn the cluster's version."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ OVERHEAD_BYTES: Final = 1_024
 
 
 class Delayed:
-    """A queue of commands that wait until the cluster has answered a question for one of them.
+    """A queue of commands that wait, in order, while one of them asks the cluster which version is in force.
 
     While `queue` is not empty, every command must be added to it, or it would overtake earlier ones.
     """

@@ -126,9 +126,7 @@ class Lifecycle(ABC):
         return self._portal.call(lambda: ask(*args, **kwargs))
 
     def _wait_here(self, ask: object, args: tuple[Any, ...], kwargs: dict[str, Any]) -> Any:
-        """Try to make a call in the thread of its caller. Return its result, or NOT_SENT if the event loop must make
-        it.
-        """
+        """Try to make a call in the caller's thread. Return its result, or NOT_SENT if the event loop must make it."""
         return NOT_SENT
 
     def _fixed_arguments(self, ask: Callable[..., object], /, *args: Any, **kwargs: Any) -> Arguments:

@@ -34,8 +34,9 @@ class LocalQueries:
                 self._frozen = set(filter(is_frozen, flat_classes(hint)))
 
     def fixed(self, query: Any) -> Any:
-        """Return the query, or a copy if its caller could change it. Warns if a client would send it as
-        another class.
+        """Return the query, or a copy if its caller could change it.
+
+        Warns if the query would arrive as another class when a client sends it.
         """
         if type(query) in CONSTANT:
             return query

@@ -322,7 +322,10 @@ class LogApi(Lifecycle, Generic[T]):
         readers.answers.append(answer)
 
     def _ends_later(self, timeout_s: float, deadline_ns: int) -> bool:
-        """Whether the deadline of a group is too early for a new call, because the program has blocked since the first one."""
+        """Whether a new call needs a later deadline than the requests that it would be sent with.
+
+        That happens if the program has blocked since the first of them.
+        """
         return self._backend().deadline_ns(timeout_s) - deadline_ns >= SAME_DEADLINE_NS
 
     def _read_to_end(

@@ -373,7 +373,7 @@ class MachineApi(LogApi[T], Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
         index: the index of its entry, or 0 if that is unknown.
         """
         assert self._signature is not None, "it was asked for with a machine's command"
-        # The outcomes of transactional classes are not wrapped, even if the call has an idempotency key.
+        # The outcomes of a `SqliteMachine` with methods are not wrapped, even if the call has an idempotency key.
         if self._signature.has_methods:
             return outcome
         if type(outcome) is msgspec.Raw:
@@ -394,7 +394,10 @@ class MachineApi(LogApi[T], Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
         question: asyncio.Future[object],
         timeout_s: float,
     ) -> None:
-        """Send the command if all members know its version by now. They never forget a version."""
+        """Send a command that was too new, if the answer to `question` shows that its version is now in force.
+
+        Raises VersionTooNew otherwise. A version that is in force stays so.
+        """
         answer = question.result()
         if type(answer) is msgspec.Raw:
             answer = self._decoded(answer, VersionAnswer)
@@ -405,7 +408,7 @@ class MachineApi(LogApi[T], Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
         self._codec.in_force(version)
         if not includes(version, joined(library_version(refused.library), refused.version)):
             why = answer.why
-            # A command of a transactional class needs a feature level and a version of the program. Name the one that
+            # A command may need both a feature level and a version of the program. Name the one that
             # is missing.
             missing_rules = refused.library if refused.library > answer.library else 0
             # A node with an earlier release does not know that a later feature level exists, so its explanation would
@@ -541,9 +544,7 @@ class MachineApi(LogApi[T], Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
             return self._decoded_otherwise(value, kind, error)
 
     def _decoded_otherwise(self, value: msgspec.Raw, kind: Any, error: Exception) -> object:
-        """Try more lenient ways to decode a result that has failed with `error`. Return it, or an error for
-        the caller.
-        """
+        """Try more lenient ways to decode a result that has failed with `error`. Return it, or the error to raise."""
         # A leader with a later release may have added fields to the result, so try to decode it without them. If that
         # fails too, the original error is reported.
         with suppress(Exception):

@@ -76,14 +76,15 @@ class OwnIo:
         """When the event loop of the client next looks for a call that takes too long."""
 
     def give_back(self, loan: Loan, request: OwnRequest, rest: tuple[bytes, bytes] | None) -> None:
-        """Hand a borrowed socket and its unfinished request back to the client's event loop. Any thread may
-        call this.
+        """Let the client's event loop take over its socket, on which a caller has begun this request itself.
+
+        Any thread may call this.
         """
         if not self._portal().is_forked:
             try:
                 self._loop.call_soon_threadsafe(self._lender.given_back, loan, request, rest)
             except RuntimeError:
-                # The client and its event loop are closed, so this thread must close the borrowed socket itself.
+                # The client and its event loop are closed, so this thread must close the client's socket itself.
                 if loan.release(request):
                     loan.socket.take_back()
 
@@ -116,13 +117,13 @@ class OwnIo:
         options: Mapping[str, Any],
         respond: Callable[[object], None],
     ) -> OwnRequest | None:
-        """Build the request that a caller sends on the borrowed socket.
+        """Build the request that a caller sends itself on the client's socket.
 
         Returns None if the event loop of the client must send this call, or report what is wrong with it.
         """
         turn = loan.turn
         now = self._now_ns()
-        # Another caller is using the socket, or the time for which the client has lent it is over.
+        # Another caller is using the socket, or the time for which callers may use it directly is over.
         if turn.steps or now >= loan.until_ns:
             return None
         # This command would have to open a session, which only the client's event loop can do.
@@ -192,14 +193,16 @@ class OwnIo:
 
     def lend_for_statements(self, is_open: Callable[[], bool]) -> None:
         if not uses_gevent():
-            # `call_soon` lends the socket after the flush that the last answer has scheduled, and before the caller
-            # that waits for that answer continues.
+            # `call_soon` hands the client's socket to the caller after the flush that the last answer has scheduled,
+            # and before the caller that waits for that answer continues.
             self._loop.call_soon(self._lender.lend, is_open)
 
     def _exchange(self, loan: Loan, request: OwnRequest, later: SimpleQueue[object]) -> object:
-        """Send a request on the borrowed socket, and wait for its outcome. Return NOT_SENT if the socket is not free.
+        """Send a request on the client's socket from this thread, and wait for its outcome.
 
-        later: gets the outcome from the client's event loop if the loan ends before the answer arrives.
+        later: gets the outcome if the client's event loop takes the socket back before the answer arrives.
+
+        Returns NOT_SENT if the socket is not free.
         """
         outcome = None
         try:
@@ -254,7 +257,7 @@ class OwnIo:
         return future
 
     def _reader_for(self, loop: asyncio.AbstractEventLoop, loan: Loan) -> _Reader | None:
-        """Return a reader that watches the borrowed socket on this event loop, or None if the loop cannot do that."""
+        """Return a reader that watches the client's socket on a caller's event loop, or None if that is impossible."""
         reader = self._reader
         if reader is None or not reader.is_active or reader.loop is not loop or reader.loan is not loan:
             self.drop_reader()
@@ -265,9 +268,7 @@ class OwnIo:
         return reader
 
     def drop_reader(self) -> None:
-        """Stop watching the borrowed socket on a caller's event loop, because no call waits for an answer there any
-        more.
-        """
+        """Stop watching the client's socket on a caller's event loop, because no call waits for an answer there."""
         reader, self._reader = self._reader, None
         if reader is not None and reader.is_active:
             # If the caller's event loop is closed, it raises RuntimeError, and no longer watches the socket anyway.

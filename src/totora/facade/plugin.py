@@ -32,15 +32,15 @@ class CallerObjects(Protocol):
         """Reset the objects that were used before. Raises ConfigurationError if that is not possible."""
 
     def share_portal(self, portal: Relay) -> None:
-        """Let other event loops call the objects through this portal, unless the objects have one already."""
-
-    def guard_state(self, report: Callable[[str], None]) -> None:
-        """Call `report` whenever the program uses the state of the objects, because a client does not have
-        that state.
+        """Let other event loops call the objects through `portal`, which relays calls, unless they have a relay
+        already.
         """
 
+    def guard_state(self, report: Callable[[str], None]) -> None:
+        """Call `report` whenever the program uses the state of the objects, which a client does not have."""
+
     def unguard_state(self) -> None:
-        """Undo `guard_state`."""
+        """Stop reporting uses of the objects' state, which `guard_state` has begun."""
 
     def kept_result(self, command: str, outcome: KeptOutcome) -> msgspec.Raw | OutcomeUnknown:
         """The result that was stored for an idempotency key, converted to the present result type of the command."""

@@ -10,7 +10,7 @@ from weakref import WeakValueDictionary
 from ..raft.api.lines import warn_at_users_line
 
 HELD_MAX: Final = 64
-"""The maximum number of machines in `_held`, beyond which the oldest is forgotten.
+"""The most machines without weak references that are remembered as used. Beyond it, the oldest is forgotten.
 
 Without a limit, machines that refer to themselves would stay there for ever.
 """

@@ -46,7 +46,7 @@ class ValueDecoder:
 
 
 class StoredDecoder(ValueDecoder):
-    """Decodes values in their stored form (`schema.translation`)."""
+    """Decodes results whose fields still have the names from before any renaming (`schema.translation`)."""
 
     def _adapted(self, kind: Any, decode: Callable[[Any], Any]) -> Callable[[Any], Any]:
         if (translate := FromStored(result_schema(kind))).is_needed:

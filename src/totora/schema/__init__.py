@@ -8,6 +8,8 @@ The package uses these words:
 - The version *in force* is the one that the cluster has activated. Changes with a later mark cannot be used yet.
 - The *baseline* is the earliest version that a program can still execute.
 - The *first name* of a field is its name before any renaming. Stored data keeps that name.
+- A *catalog* has the schemas of all commands and stored data of a program.
+- An *addition* is a new object, command or field without a mark. A *closed* record refuses unknown fields.
 - *Rules* are totora's own feature levels.
 
 It has these modules:

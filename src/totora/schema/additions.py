@@ -61,7 +61,7 @@ def _extended_records(base: Schema, extended: Schema, *, is_stored: bool) -> Ite
 def _adds_only_removed_fields(pair: RecordPair) -> bool:
     """Whether every field that seems new is one that the base record declares as removed.
 
-    The base is then the later release, so its own new fields are not these fields under other names.
+    The base record then belongs to the later release, so the fields were not renamed.
     """
     removed = dict(pair.former.removed)
     return all(field.name in removed for field in pair.new_fields)
@@ -97,9 +97,7 @@ def with_added_fields(base: Schema, extended: Schema) -> Schema:
 
 
 def has_other_classes(stored: Schema, now: Schema) -> bool:
-    """Whether a type adds fields to a stored one, splits or merges its classes, or changes whether they refuse unknown
-    fields.
-    """
+    """Whether a type adds fields to a stored one, splits or merges its classes, or treats unknown fields otherwise."""
     comparison = SchemaComparison(stored, now, Use.STATE)
     pairs = comparison.record_pairs
     splits = len({pair.former_index for pair in pairs}) < len(pairs)
@@ -144,8 +142,8 @@ class _CutDefaults(Rewriter):
 class Additions:
     """The objects, commands and fields that one program has beyond a base program, in the version in force.
 
-    Attributes are not covered. With the log's catalog as the base, this is what a release adds. In the other direction,
-    it is what the release lacks.
+    Attributes are not covered. With the types that the log records as the base, this is what a release adds. In the
+    other direction, it is what the release lacks.
 
     names: the additions, such as "Coupons", "Ledger.annotate", "Ledger.pay.tip" and "Mail.copy".
     rest: the catalog without the additions. `Upgrade` can check that its remaining changes are declared.

@@ -56,8 +56,8 @@ class Command(msgspec.Struct, frozen=True, omit_defaults=True):
     """The type of a command's entries, and the versions in which the command exists.
 
     since: the version of the state machine that added it.
-    removed: the version of the program that removed it; 0: none.
-    is_builtin: it belongs to totora, whose rules cover its changes.
+    removed: the version of the program that removed it, or 0.
+    is_builtin: it belongs to totora, whose feature levels cover its changes.
     """
 
     schema: Schema
@@ -106,7 +106,7 @@ class ObjectTypes(msgspec.Struct, frozen=True, omit_defaults=True):
     values: all types with which its values may have been stored, the current one last.
     migrations: the version of each migration.
     named_migrations: the same migrations with their names. Release 0.6.0 stores none.
-    removed: the version that removes it; 0: none, or release 0.6.0 has stored these types.
+    removed: the version that removes it. It is 0 if none does, or if release 0.6.0 has stored these types.
     unlogged: the types in `values` that were replaced while the log had no catalog. Only data directories and
         backups have them, because the log's catalog begins with the types that all members have at that time.
     """
@@ -131,8 +131,7 @@ class ObjectTypes(msgspec.Struct, frozen=True, omit_defaults=True):
         return not any(each.conflict or each.dropped or each.lost or each.rounded for each in comparisons)
 
     def after(self, former: ObjectTypes, *, is_logged: bool = False) -> ObjectTypes:
-        """Return the types to store for this object, including what must be remembered of its types in the former
-        program.
+        """Return the types to store for this object, with what must be remembered of those in the former program.
 
         The first types of the attributes stay, because they describe snapshots of earlier releases of totora.
         Later snapshots describe themselves.
@@ -160,7 +159,7 @@ class Catalog(msgspec.Struct, frozen=True, omit_defaults=True):
     needs_marks: other members may run the previous program, so additions must wait for a version. It is false in
         `totora run --dev`.
     withdrawn: the additions that the program removes by name, each with the version. In the log, also the objects and
-        attributes that its marks have removed.
+        attributes that it has declared as removed.
     history: the migrations that have run. Only the log, data directories and backups have it, and it is None if release
         0.6.0 or an earlier one wrote this catalog last.
 
@@ -218,9 +217,7 @@ class Catalog(msgspec.Struct, frozen=True, omit_defaults=True):
         return {name: each for name, each in self.objects.items() if name in added or not each.values}
 
     def includes(self, former: Catalog) -> bool:
-        """Whether this program has all objects and attributes of another one, and the commands that its timers may
-        call.
-        """
+        """Whether this program has all objects and attributes of `former`, and the commands its timers may call."""
         commands = {(name, each.since) for name, each in self.commands.items()}
         return all((name, each.since) in commands for name, each in former.commands.items()) and all(
             name in self.objects and self.objects[name].includes(each)
@@ -228,7 +225,7 @@ class Catalog(msgspec.Struct, frozen=True, omit_defaults=True):
         )
 
     def after(self, former: Catalog | None, version: int, *, is_logged: bool = False) -> Catalog:
-        """Return the catalog to store when this program takes over the data of a former one.
+        """Return the schemas to store when this program takes over a former one's data, with what must be remembered.
 
         version: the version in force.
         is_logged: the log has recorded the types with which the former program has stored values.

@@ -3,10 +3,10 @@
 A version may be corrected until it comes into force. So a handshake has digests for the last six versions that changed
 commands, each with its number, and one digest of the stored types.
 
-Earlier releases ignore a catalog in `IDENTITY`, a backup or a snapshot, and do not join a log that has one. 0.2.0
-compares the first encoding of each command, which is stored beside the catalog. 0.1.0 compares a hash of msgspec's JSON
-schema. So a data directory keeps that hash permanently, and a new node adopts the hash of its first peer with that
-release. If Python computes another one, the directory opens if all its data can be decoded.
+Earlier releases ignore the stored schemas (the `Catalog`) in `IDENTITY`, a backup or a snapshot, and do not join a log
+that has them. 0.2.0 compares the first encoding of each command, which is stored beside the catalog. 0.1.0 compares a
+hash of msgspec's JSON schema. So a data directory keeps that hash permanently, and a new node adopts the hash of its
+first peer with that release. If Python computes another one, the directory opens if all its data can be decoded.
 """
 
 from __future__ import annotations
@@ -62,7 +62,7 @@ class Difference(Exception):
 
     path: the field, such as "order.sku"; "" for the type itself.
     change: what happened to it.
-    remedy: the declaration or edit that allows it; None: there is none.
+    remedy: the declaration or edit that allows it, or None if there is none.
     missing: the declarations that the remedy names.
     """
 
@@ -97,22 +97,22 @@ def paired_fields(former: Schema, now: Schema) -> Iterator[tuple[Record, Field, 
 
 
 class SchemaComparison:
-    """The comparison of two schemas.
+    """Compares a former schema with a new one, and collects the changes that matter for stored values.
 
     next_version: the version to suggest in declarations.
     baseline: declarations of additions up to this version may be left out.
-    in_force: the version in force; None: the one before `next_version`.
+    in_force: the version in force. None stands for the one before `next_version`.
     are_calls_converted: the types are those of calls that a leader converts, so a remedy may be to declare a removal.
 
-    compared: the indexes of each former record and the one that replaces it; empty: the types are equal.
+    compared: the indexes of each former record and the one that replaces it. It is empty if the types are equal.
     conflicts: the changes that are not allowed. Whether the following are allowed depends on the data:
     added: the paths of new fields.
     defaults: changed defaults, by path.
     former_defaults: the fields whose default has changed or is gone, by former record.
     dropped: fields of the state that no longer exist, by former record and name, each with the difference to
-        report if it has data; None: its data may be discarded.
+        report if it has data, or None if its data may be discarded.
     lost: members of enums in the state that no longer exist, by former enum.
-    rounded: changes from int to float, which round large numbers, by former field; None: outside of records.
+    rounded: changes from int to float, which round large numbers, by former field, or by None outside of records.
     """
 
     def __init__(
@@ -173,7 +173,7 @@ class SchemaComparison:
 
     @property
     def undeclared_drops(self) -> list[Difference]:
-        """The fields in `dropped` whose data must not be discarded."""
+        """The differences for those removed fields whose data no declaration allows to be discarded."""
         return [loss for fields in self.dropped.values() for loss in fields.values() if loss is not None]
 
     def _record_conflict(self, check: Callable[[], None]) -> None:
@@ -196,7 +196,7 @@ class SchemaComparison:
         return Difference(path, change, remedy, *missing)
 
     def _fits(self, former: Kind, now: Kind, path: str) -> bool:
-        """Whether the new type may replace the former one. Raises a Difference that is inside an enum."""
+        """Whether the new type may replace the former one. Some changes within an enum raise a Difference instead."""
         if not self._is_exact and (former in ("any", "custom") or now == "any"):
             return self._untyped_fits(former, now)
         successors = [self._successor(old, members_of(now)) for old in members_of(former)]
@@ -548,7 +548,7 @@ def _compound(kind: Kind) -> Compound:
 
 
 def _category(schema: Schema, kind: Kind) -> object:
-    """What distinguishes a type from the other members of a union."""
+    """Return the key that distinguishes a type from the other members of a union: its kind, or a record's tag."""
     if isinstance(kind, int):
         record = schema.records[kind]
         return record.in_order, record.tag_field, record.tag

@@ -14,8 +14,8 @@ class Missing(NamedTuple):
     name: the name of the record or enum, the command, or the object.
     keyword: such as "since", "added" or "Removed".
     key: the field, member, parameter or attribute, if the keyword takes a dictionary. The first name of a migration.
-    value: the first name for "renamed" and "name", and the version for "Baseline". None: the version of the new
-        release.
+    value: the first name for "renamed" and "name", and the version for "Baseline". None stands for the version of the
+        new release.
     """
 
     place: Place

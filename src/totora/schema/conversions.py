@@ -67,9 +67,7 @@ def first_conversion(sent: Any, decoded: Any) -> tuple[type, type] | None:
 
 
 def _has_only_scalars(value: Any) -> bool:
-    """Whether a value is a list, dictionary or struct of scalars only, which is much faster than
-    searching its parts.
-    """
+    """Whether a value is a list, dictionary or struct of scalars only. This is much faster than a full search."""
     if type(value) is list:
         return CONSTANT.issuperset(map(type, value))
     if type(value) is dict:

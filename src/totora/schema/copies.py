@@ -31,7 +31,7 @@ _BASES: Final = (OrderedDict, defaultdict, dict, list, tuple, set, frozenset)
 def with_copies(
     function: Callable[..., R], args: Sequence[Any], kwargs: Mapping[str, Any]
 ) -> Callable[[], R]:
-    """The call of a function with copies of these arguments.
+    """Return a function that calls `function` with copies of these arguments, which are made now.
 
     If they cannot be copied, that call raises InvalidRequest.
     """
@@ -68,7 +68,7 @@ def copied_if_mutable(value: T) -> T:
 
 
 def _is_mutable(value: Any) -> bool:
-    """Whether a part that `_copy` copies can change."""
+    """Whether a value is or contains a mutable collection or record."""
     kind: Any = type(value)
     if kind in CONSTANT or issubclass(kind, Enum):
         return False

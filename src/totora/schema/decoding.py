@@ -62,7 +62,7 @@ def reader_of(hint: Any) -> Callable[[Any], Any]:
 
 
 def _builder(model: Any) -> _Build:
-    """Return a function that creates a pydantic model from its decoded fields, faster than `model_with` does.
+    """Return a function that creates a pydantic model from its decoded fields, faster than `model_with`.
 
     The model takes over the dictionary that the function gets.
     """
@@ -161,7 +161,7 @@ def _marked(kind: Any, data: Any) -> Any:
 def _custom(kind: Any, data: Any, hook: _Hook | None = None) -> Any:
     """Decode a type that msgspec does not know.
 
-    hook: decodes such types inside it; None: this function.
+    hook: decodes such types inside it. By default, this function does.
 
     Without a hook, each level of a value needs only two frames of Python. More would exceed the stack before
     `DEPTH_MAX`.
@@ -178,7 +178,7 @@ def _custom(kind: Any, data: Any, hook: _Hook | None = None) -> Any:
 
 
 def _member(union: ModelUnion, data: Any) -> Any:
-    """The model that the tag in the data names."""
+    """Return the pydantic model of a union that the tag field in the data names. Raises ValueError if it names none."""
     if isinstance(data, dict) and (model := union.models.get(data.get(union.tag_field))):
         return model
     raise ValueError(f"Expected `{union!r}`")

@@ -13,7 +13,7 @@ from .models import is_model, model_data
 from .type_info import fields_of, types_in
 
 COMPUTED: Final = b""
-"""A default that may differ between calls or processes, such as that of `default_factory=uuid4`."""
+"""The placeholder for a default that may differ between calls or processes, such as `default_factory=uuid4`."""
 
 _EMPTY: Final = (list, dict, set, frozenset, tuple, bytearray, bytes, str, int, float, bool)
 

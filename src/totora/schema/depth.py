@@ -23,7 +23,7 @@ TOO_DEEP: Final = (
 """The end of the error message for a value that exceeds `DEPTH_MAX`."""
 
 _SPLIT_LEVELS: Final = 4
-"""The number of outer levels that msgspec splits into items.
+"""The number of outer levels of a value that the check of its depth lets msgspec split into items.
 
 Each split reads the data again, but much faster than `_scan`.
 """

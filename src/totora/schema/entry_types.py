@@ -33,7 +33,7 @@ from .upgrade import Upgrade, command_remedy
 from .value_forms import FORMS_BYTES_MAX, Form, Forms, conflict, encode_forms
 
 COMMANDS_NAMED_MAX: Final = 64
-"""The maximum number of short digests in a handshake.
+"""The maximum number of commands that get a digest of their own in a handshake.
 
 With more commands, a refusal does not name the command that differs.
 """
@@ -50,7 +50,10 @@ RECENT_BYTES: Final = 8
 _Digest: TypeAlias = Annotated[bytes, msgspec.Meta(max_length=64)]
 
 DECLARATION_CHARS_MAX: Final = 120
-"""The maximum length of a command in a refusal, which must fit into a frame of the handshake in any script."""
+"""The maximum length of a command's signature in the message that refuses a connection.
+
+That message must fit into a frame of the handshake, even if each character takes several bytes.
+"""
 
 
 class CommandDigests(msgspec.Struct, frozen=True, array_like=True):
@@ -83,9 +86,7 @@ class CommandDigests(msgspec.Struct, frozen=True, array_like=True):
         return b""
 
     def differs_at(self, other: CommandDigests, version: int) -> bool | None:
-        """Whether two programs have different commands in a version that both know, or None if the
-        digests do not tell.
-        """
+        """Whether two programs have different commands in this version, or None if the digests do not tell."""
         own, theirs = self.at(version), other.at(version)
         return own != theirs if own and theirs else None
 
@@ -104,11 +105,11 @@ class CommandDigests(msgspec.Struct, frozen=True, array_like=True):
 class EntryTypes:
     """The entry types of one program.
 
-    fingerprint: the hash by which the first release identifies these types, in handshakes and in data directories. It
+    fingerprint: the hash by which totora 0.1.0 identifies these types, in handshakes and in data directories. It
         is computed from msgspec's JSON schema, which changes with docstrings and with the versions of Python and
         msgspec.
     commands: the commands by name; "" for entries without a tag.
-    version: the latest version of the state machine that the program knows; 0: there is no state machine.
+    version: the latest version of the state machine that the program knows, or 0 without a state machine.
     values: the form of the values of each object, by the name of the object.
     objects, baseline, needs_marks: see `Catalog`.
     interface: the types of the calls of the objects or methods, or None if there are none.
@@ -182,8 +183,9 @@ class EntryTypes:
 
     @cached_property
     def summary(self) -> CommandDigests | None:
-        """The digests for the handshake, or None if the types are not known, for example in a client that only reads
-        the status.
+        """The digests of the commands for a handshake.
+
+        It is None if the types are not known, for example in a client that only reads the status.
         """
         if not self.commands:
             return None
@@ -253,9 +255,7 @@ class EntryTypes:
         return self.fingerprint in _PLAIN
 
     def may_have(self, fingerprint: bytes) -> bool:
-        """Whether the first release could compute this fingerprint for these types, with any version of Python and
-        msgspec.
-        """
+        """Whether totora 0.1.0 could compute this fingerprint for these types, with some Python and msgspec."""
         return fingerprint == self.fingerprint or _PLAIN.isdisjoint((fingerprint, self.fingerprint))
 
     def require_compatible(
@@ -264,9 +264,10 @@ class EntryTypes:
         """Check that this program keeps the meaning of stored data, and raise ConfigurationError with a remedy if not.
 
         source: the data directory or backup.
-        former: its catalog; None: it has none.
-        version: the version in force in its log; 0: the log is empty, or has not been read yet.
-        may_add: the catalog in the log decides about what only one of both programs has.
+        former: the schemas that are stored there, or None if there are none.
+        version: the version in force in its log, or 0 if the log is empty or has not been read yet.
+        may_add: ignore the objects, commands and fields that only one program has, because the schemas in the log
+            decide about those.
         """
         version = 0 if is_undecided(version) else version
         # Before the log is read, its version is at most that of the former program.
@@ -355,7 +356,7 @@ class EntryTypes:
         return bool(self.objects) and shared < known
 
     def describe_objects(self) -> str:
-        """The names of the objects that the user has listed, shortened for a refusal."""
+        """The names of the objects that the user has listed, shortened for the message that refuses a client."""
         parts = {part for queue in queues_in(self.catalog) for part in parts_of_queue(queue)[1:]}
         owners = {name.rpartition(".")[0] for name in self._first_of_objects}
         return _one_line(", ".join(sorted(owners - parts - {LEASES})))
@@ -418,12 +419,12 @@ _POSITION: Final = re.compile(r"\[(\d+)\](.*)`$")
 class NodeTypes(msgspec.Struct, frozen=True):
     """The entry types that a node sends in a handshake, and compares with those of others.
 
-    fingerprint: the fingerprint for nodes of the first release. It is stored in the data directory, because other
+    fingerprint: the fingerprint for nodes of totora 0.1.0. It is stored in the data directory, because other
         versions of Python or msgspec may compute another one.
     program: the types of its program.
-    takes_fingerprint: no other node has confirmed the fingerprint yet. A peer of the first release is then accepted
+    takes_fingerprint: no other node has confirmed the fingerprint yet. A peer of that release is then accepted
         with another fingerprint, and this node adopts it.
-    schemas: the encoded catalog of its data directory, for backups; empty: it is that of the program.
+    schemas: the encoded `Catalog` of its data directory, for backups. It is empty if that is the program's.
     """
 
     fingerprint: bytes
@@ -449,7 +450,7 @@ def _declaration(name: str, schema: Schema) -> str:
 
 
 def _one_line(text: str) -> str:
-    """Return a text for a refusal: shortened, and without control characters."""
+    """Shorten a text for an error message, and replace its control characters."""
     text = "".join(character if character.isprintable() else "?" for character in text)
     return text if len(text) <= DECLARATION_CHARS_MAX else f"{text[: DECLARATION_CHARS_MAX - 3]}..."
 
@@ -486,7 +487,7 @@ _PLAIN: Final = frozenset((plain_types(str).fingerprint, plain_types(bytes).fing
 
 @once_per_type
 def json_schema_digest(entry_type: Any) -> bytes:
-    """Compute `EntryTypes.fingerprint`. Raises TypeError for types without a JSON schema."""
+    """Hash the JSON schema of a type, for `EntryTypes.fingerprint`. Raises TypeError if it has no such schema."""
     schema = schema_of(entry_type) if has_models(entry_type) else _json_schema(entry_type)
     return hashlib.sha256(b"msgpack " + msgspec.json.encode(schema, order="deterministic")).digest()[:16]
 

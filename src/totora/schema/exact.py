@@ -76,10 +76,10 @@ _DISTINCT: Final = (
     mi.ListType,
     mi.DictType,
 )
-"""The types whose unions are recognized, because the encoding tells to which member a value belongs."""
+"""The types whose unions `exact_test` accepts, because the encoding tells to which member a value belongs."""
 
 _KEYS: Final = (mi.StrType, mi.IntType, mi.UUIDType, mi.DateType, mi.EnumType, mi.LiteralType)
-"""The types that are recognized as keys and as members of sets, because decoding never merges two of their values."""
+"""The types that `exact_test` accepts as keys and in sets, because decoding never merges two of their values."""
 
 _ATTRIBUTES: Final = "True", "value.name{}"
 _ITEMS: Final = "len(value) == count", "value[key{}]"
@@ -229,7 +229,9 @@ def _each_pair(measured: _Measured, key_classes: _Classes, value_classes: _Class
 
 
 def _parts(measured: _Measured, form: tuple[str, str], parts: dict[Any, _Classes]) -> Test:
-    """The test for the fields or items of a value. It is one expression, because a loop is no faster than decoding.
+    """Generate a function that checks the classes of a value's fields or items, and estimates its encoded size.
+
+    It is one expression, because a loop is no faster than decoding.
 
     Its source has only text of this module and positions. The names of attributes are filled in after the compilation.
     """

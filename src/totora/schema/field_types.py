@@ -19,7 +19,7 @@ _VALUE_TYPES: Final[dict[str, Any]] = {
 
 
 class StandIn(type):
-    """Replaces the annotation `hint`, so that msgspec passes its values to the `dec_hook`."""
+    """A placeholder class for the annotation `hint`, which makes msgspec pass the values to its `dec_hook`."""
 
     hint: Any
 

@@ -1,6 +1,4 @@
-"""`Fitting`: writes a stored value so that a program with another type reads the same value, or finds out that it
-cannot.
-"""
+"""`Fitting`: converts a stored value so that a program with another type reads the same value, if possible."""
 
 from __future__ import annotations
 
@@ -76,7 +74,7 @@ class Fitting:
         return self._fit(self._source.kind, self._target.kind, data)
 
     def convert(self, source: Kind, target: Kind, data: bytes) -> bytes:
-        """Convert a value of one of the types in the source."""
+        """Convert an encoded value from `source`, a type within the source schema, to `target`. Raises Unfit."""
         return self._fit(source, target, data)
 
     def keeps(self, source: Kind, target: Kind, data: bytes) -> bool:
@@ -306,8 +304,9 @@ def _parts_read(schema: Schema, member: Record | Compound, data: bytes) -> list[
 
 
 def without_ignored(schema: Schema, version: int, *, drops_fields: bool = False) -> Schema:
-    """This type without the later fields that programs of this version ignore, so that a `Fitting` leaves them as they
-    are.
+    """Return a schema without the fields that were added after `version`, if programs of that version ignore them.
+
+    A `Fitting` from the result leaves the values of these fields as they are.
 
     drops_fields: they also ignore those of a record that forbids unknown fields, as they do in a snapshot.
     """

@@ -33,8 +33,8 @@ def arguments(hint: Any, owner: type) -> Mapping[Any, Any]:
 def filled_in(hint: Any, scope: Mapping[Any, Any], *, mark: bool = False) -> Any:
     """Replace the type variables in a type by their values in `scope`.
 
-    mark: replace unknown type variables by Any, with a mark for `schema.lossless`. Only values that can be decoded
-        without a type are allowed there.
+    mark: replace unknown type variables by Any, annotated with their names for `schema.lossless`. Only values that can
+        be decoded without a type are allowed there.
     """
 
     def argument(variable: Any) -> Any:

@@ -19,7 +19,7 @@ INTERFACE_BYTES_MAX: Final = 4 << 20
 ANY: Final = Schema("any")
 
 REFUSED: Final = "?"
-"""The name of the entry that takes the place of a refused call, because a session has no gaps.
+"""The name of the entry that replaces a refused call, so that the sequence numbers of its session have no gap.
 
 It is shorter than any call.
 """
@@ -82,9 +82,9 @@ class Interface(msgspec.Struct, frozen=True, array_like=True, dict=True, eq=Fals
 
 
 class CallMatch:
-    """How the release of a node understands one call of a caller.
+    """Compares the types of one call in the releases of a caller and a node, and provides the converters.
 
-    Raises Mismatch if it cannot, whatever the arguments are.
+    Raises Mismatch if the node cannot understand the call, whatever the arguments are.
 
     in_force: commands are decoded with its version. A timer was accepted earlier, so it may use all additions.
     arguments, result: the converters between the two releases, or None if no conversion is needed.
@@ -150,7 +150,7 @@ def refused_call(why: str) -> bytes:
 
 
 def refusal_in(call: bytes | memoryview) -> str | None:
-    """Why a node has replaced a call by this entry, or None if it is another entry."""
+    """If this entry replaces a refused call, return the reason for the refusal. Otherwise return None."""
     try:
         name, why = msgspec.msgpack.decode(call, type=tuple[str, str])
     except ValueError:

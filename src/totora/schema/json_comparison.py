@@ -22,7 +22,7 @@ _Fields: TypeAlias = frozenset[tuple[Record, str]]
 
 _NO_FIELDS: Final[_Fields] = frozenset()
 _SEARCHES_MAX: Final = 32
-"""Limits the passes over one set, and the attempts for one of its members."""
+"""Limits the work of matching the members of a set: the passes over the set, and the attempts for one member."""
 
 
 class _Part(NamedTuple):
@@ -107,7 +107,7 @@ def _parts_of_maps(place: Place, given: list[Any], written: Any) -> Iterator[_Pa
 
 
 class _Members:
-    """Finds the members of a set, as they were given, among those that were written again after decoding."""
+    """Matches the members of a set in the user's JSON with those that result from decoding and writing it again."""
 
     def __init__(self, place: Place, written: list[Any]) -> None:
         self._place = place
@@ -115,7 +115,7 @@ class _Members:
         self._indexes: dict[_Fields, dict[Hashable, list[int]]] = {}
 
     def require_same(self, given: list[Any]) -> None:
-        """Check that the given members are the written ones. They may be given in any order, and more than once."""
+        """Check that the members in the user's JSON equal the decoded ones, in any order and with any repetitions."""
         # Several given members may match the same list of written members. Each such list is read only once.
         groups = {id(positions): positions for positions in map(self._positions_of, given)}
         found = {position for positions in groups.values() for position in positions}

@@ -223,7 +223,7 @@ class Place:
         return write_untyped(value)
 
     def rewrite(self, data: Any) -> Any:
-        """Convert exact JSON data, which `read` accepts, to what `write` gives for its value with `Purpose.COMPARED`.
+        """Convert the JSON data of a value to the canonical form in which it is compared (`Purpose.COMPARED`).
 
         It does not decode the data, so it runs no code of the user that could change it.
         """
@@ -280,7 +280,10 @@ class Place:
         return None
 
     def pairs_of(self, data: Any) -> Iterable[Any] | None:
-        """The keys and values of data that is no record, or None if it is no dictionary."""
+        """Return the key-value pairs of JSON data that stands for a dictionary, or None for other data.
+
+        The caller has checked that it is no record.
+        """
         if type(data) is not dict:
             return None
         if (mark := self._mark_of(data)) is not None:

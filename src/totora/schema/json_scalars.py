@@ -1,8 +1,8 @@
 """Parses JSON that a person wrote, and converts the single values that JSON lacks. `json_places` does the rest.
 
 {"$float": "NaN"}                       also "Infinity" and "-Infinity"
-{"$base64": "/w=="}                     bytes that are no UTF-8, or whose place allows any type
-{"$datetime": "2026-01-31T12:00:00Z"}   a time whose place allows any type
+{"$base64": "/w=="}                     bytes that are no UTF-8, or whose annotation allows any type
+{"$datetime": "2026-01-31T12:00:00Z"}   a time whose annotation allows any type
 {"$ext": [1, "/w=="]}                   an extension of MessagePack
 {"$pairs": [[[1, 2], "a"]]}             a dictionary whose keys are neither text nor integers
 {"$int": "0x1f00"}                      an integer with more digits than Python converts; it is only written

@@ -59,7 +59,7 @@ class JsonForm:
         )
 
     def digest(self, value: Any, exact: Any = UNSET) -> str:
-        """A short hash of `compared`. It stays the same when a later version of the program adds a field."""
+        """Return a short hash of a value's data. It stays the same when a later version of the program adds a field."""
         return _hashed(self.compared(value, exact))
 
     def digest_of_json(self, data: Any) -> str:

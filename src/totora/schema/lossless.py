@@ -94,12 +94,12 @@ def check_zone(value: Any, path: str) -> None:
 
 
 class Losses(msgspec.Struct, frozen=True):
-    """The checks for entries of one type.
+    """The checks that find out whether an entry of one type would lose data when it is encoded and decoded.
 
     exact: the type for a trial decoding. It is the entry type, but its structs forbid unknown fields. This finds
         instances of subclasses without a check of each value.
     checks: the checks for entries of these classes.
-    rest: the check for all other entries; None: they cannot lose data.
+    rest: the check for all other entries, or None if they cannot lose data.
     whole: the check that explains why an entry was rejected.
     """
 

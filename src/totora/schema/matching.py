@@ -1,17 +1,17 @@
 """`Matching`: whether one release understands the values of another, by their names and types (docs/design/schemas.md).
 
-In a command, `added=` on a field of a stored class does not count if its version is in force, or if the catalog has the
-field. A leader that lacks the field would keep a row's value, although the caller has replaced it with the default.
-Until the removal of a field is in force, the new release understands that field only with its default, which must also
-be that of the stored rows, and a new caller counts as lacking it. Classes are identified by name, so a call with two
-classes of one name is not understood if the caller lacks a field in only one of them.
+In a command, `added=` on a field of a stored class does not count if its version is in force, or if the stored schemas
+have the field. A leader that lacks the field would keep a row's value, although the caller has replaced it with the
+default. Until the removal of a field is in force, the new release understands that field only with its default, which
+must also be that of the stored rows, and a new caller counts as lacking it. Classes are identified by name, so a call
+with two classes of one name is not understood if the caller lacks a field in only one of them.
 
-An unmarked argument counts even with its default, because `archived=False` may be a filter that the old code lacks.
-Another name in the same position is another parameter, unless `renamed=` declares it.
+An argument without `added=` counts even with its default, because `archived=False` may be a filter that the old code
+lacks. Another name in the same position is another parameter, unless `renamed=` declares it.
 
-A default must not stand in for a stored value. So a result gets no default for a field that the catalog has: the caller
-could save it over the real value. This does not cover clients of 0.5.0, or a retry with an idempotency key, which gets
-only the fields that the first call returned.
+A default must not stand in for a stored value. So a result gets no default for a field that the stored schemas have:
+the caller could save it over the real value. This does not cover clients of 0.5.0, or a retry with an idempotency key,
+which gets only the fields that the first call returned.
 
 For commands and timers, the removal of a field counts only once its version is in force, because the previous release
 may return.
@@ -41,11 +41,11 @@ _SEQUENCES: Final = frozenset(("list", "set", "tuple"))
 
 @encoded_as("totora.schema.matching:Mismatch")
 class Mismatch(Exception):
-    """The reader would ignore or misplace a part of a value. The text names that part."""
+    """Raised if one release would ignore or misplace a part of another's value. The text names that part."""
 
 
 class Purpose(enum.Enum):
-    """What the values are. This decides which of the writer's fields the reader may lack."""
+    """What the values are that one release writes and another reads. This decides which fields the reader may lack."""
 
     CALL = enum.auto()
     """The values are the arguments of a call, so the reader must have each field that was added without a version.
@@ -99,7 +99,7 @@ class Matching(Fitting):
     Its attributes follow from the types alone, so they are known for a result before its call has any effect.
 
     conflicts: why values cannot be read.
-    risks: why some cannot, such as those with an unmarked new member of an enum.
+    risks: why some cannot, such as those with an undeclared new member of an enum.
     lacked: the reader's fields that the writer does not have, by the name of their class and their stored name.
     missing: those among them that a result must have.
     extra: the writer's fields that the reader does not have.
@@ -139,7 +139,7 @@ class Matching(Fitting):
             raise Mismatch(f"the value is not of its type: {error}") from None
 
     def _sources(self, own: Record, other: Record) -> list[Field | None]:
-        """The writer's field for each field of the reader."""
+        """For each field of the reading record `other`, return the field of `own` that supplies it, or None."""
         by_name = {field.name: field for field in own.fields}
         found = [by_name.get(field.name) for field in other.fields]
         if not own.in_order or None not in found:
@@ -300,7 +300,7 @@ class Matching(Fitting):
     def _may_ignore(self, own: Record, other: Record, field: Field, value: bytes | None) -> bool:
         """Whether the reader, which lacks this field, may ignore the value that the writer gave it.
 
-        Only the default may be ignored. In a call, the field also needs a mark, which promises that its default means
+        Only the default may be ignored. In a call, the field also needs `added=`, which promises that its default means
         what the previous release does. That is not so if rows may have another value: the reader would keep it, where
         the caller has replaced it.
         """

@@ -54,7 +54,7 @@ class Migration(msgspec.Struct, frozen=True, array_like=True):
     name: the first name of its method.
     number: the argument of `@migration`.
     version: the version with which it runs. That is later than `number` if a later version adds the object.
-    removed: the version that removes the object; 0: none.
+    removed: the version that removes the object, or 0.
     """
 
     owner: str
@@ -220,9 +220,7 @@ class MigrationHistory(msgspec.Struct, frozen=True):
     def repeated(
         self, migrations: Iterable[Migration], in_force: int
     ) -> Iterator[tuple[Migration, Migration]]:
-        """Yield each pending migration of a release that has already run under another number, with the
-        one that ran.
-        """
+        """Yield each pending migration that has already run under another number, together with that earlier one."""
         have_run = {(each.owner, each.name): each for each in self._have_run(in_force)}
         for each in migrations:
             earlier = have_run.get((each.owner, each.name))
@@ -247,10 +245,11 @@ class MigrationHistory(msgspec.Struct, frozen=True):
 
     def _has_groups(self, digests: MigrationDigests, unknown_until: int, in_force: int) -> bool:
         if in_force < digests.first_version:
-            # The peer's first groups combine all versions up to `first_version`. They cannot be compared yet, because
-            # they may include pending migrations.
+            # The peer's first checksums combine all versions up to `first_version`. They cannot be compared yet,
+            # because they may include pending migrations.
             return True
-        # The peer's first groups are skipped if they may include migrations from before this history began.
+        # The peer's checksums up to `first_version` are skipped if they may include migrations from before this history
+        # began.
         after = max(unknown_until, digests.first_version) if unknown_until else digests.baseline
         theirs = sum(
             each.total

@@ -29,18 +29,18 @@ class _Overlap(Exception):
 
 
 def check_model(value: Any, given: Collection[str]) -> None:
-    """Raise ValueError if the validators refuse a model.
+    """Check that the validators of a pydantic model accept it, or raise ValueError.
 
     given: the fields that the data has.
 
-    They may change values, because an edited record has passed them before, and a validator may change a value each
-    time.
+    The validators may change values here, because an edited record has passed them before, and a validator may change a
+    value each time.
     """
     _in_either_form(partial(_validated, type(value), _inputs(value, given)))
 
 
 def completed_model(value: Any, given: Collection[str]) -> Any:
-    """The model with its given fields, and the others as its validators set them.
+    """Validate a pydantic model, and return it with the fields that were not given as its validators set them.
 
     Raises ValueError if they refuse or change a given value. Keeping it would bypass a validator that hashes a
     password.
@@ -78,7 +78,10 @@ def _are_equal(one: Any, other: Any) -> bool:
 
 
 def _inputs(value: Any, given: Collection[str]) -> dict[str, Any]:
-    """The values to validate. pydantic does not validate a default, such as that of `note: str = None`."""
+    """Return the given fields of a model to validate, without unset defaults, which pydantic does not validate.
+
+    A default such as that of `note: str = None` would fail.
+    """
     return {name: vars(value)[name] for name in given if not _has_unset_default(value, name)}
 
 
@@ -91,7 +94,7 @@ def _has_unset_default(value: Any, name: str) -> bool:
 
 
 def _validated(model: Any, inputs: dict[str, Any], as_dictionaries: bool) -> Any:
-    """The model that pydantic makes of these values of its fields. Raises ValueError, also if it has ignored one."""
+    """Let pydantic validate these fields and create the model. Raises ValueError, also if it ignores a field."""
     # The inputs are copied, because a validator may change them in place, which would hide that it has changed a value.
     data, options = _arguments(model, copied(inputs), as_dictionaries)
     try:

@@ -45,7 +45,10 @@ def restored(model: Any, fields: dict[str, Any], fields_set: set[str]) -> Any:
 
 @lru_cache(maxsize=1)
 def _can_restore() -> bool:
-    """Whether `restored` works. pydantic does not document its keys, and would ignore those that it has renamed."""
+    """Whether this pydantic lets `restored` create a model through `__setstate__`.
+
+    pydantic does not document the keys of that state, and would ignore those that it has renamed.
+    """
     sample = sys.modules["pydantic"].create_model("Sample", given=(int, 0), unset=(int, 0))
     try:
         value = restored(sample, {"given": 1, "unset": 0}, {"given"})
@@ -102,7 +105,10 @@ def first_names(model: Any) -> dict[str, str]:
 
 
 def field_values(value: Any) -> Any:
-    """The fields of a model or a frozen time, as an `enc_hook` of msgspec. Raises TypeError for other values."""
+    """Convert a pydantic model to its fields, or a time of freezegun to a real one, as an `enc_hook` of msgspec.
+
+    Raises TypeError for other values.
+    """
     kind: Any = type(value)
     if not is_model(kind):
         if (time := real_time(value)) is not None:

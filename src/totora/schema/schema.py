@@ -209,8 +209,9 @@ class Schema(msgspec.Struct, frozen=True, omit_defaults=True, dict=True):
         return replace(kind, of=tuple(of))
 
     def with_fields(self, fields: Mapping[int, Sequence[Field]], source: Schema) -> Schema:
-        """Return this schema with fields of the schema `source` appended. `fields` has them by the index of their
-        record.
+        """Return this schema with fields of the schema `source` appended to its records.
+
+        fields: the fields to append, by the index of the record that gets them.
         """
         records = list(self.records)
         shift = len(self.records).__add__
@@ -315,9 +316,7 @@ def _merged(root: Kind, records: Sequence[Record]) -> Schema:
 
 
 def _reachable(root: Kind, records: Sequence[Record], groups: Sequence[int]) -> Schema:
-    """Return a schema with only the records that `root` contains. Records with the same number in
-    `groups` are merged.
-    """
+    """Return a schema with only the records that `root` contains, merging those with equal numbers in `groups`."""
     numbers: dict[int, int] = {}
     kept: list[int] = []
 

@@ -64,7 +64,7 @@ class Rewriter:
         raise NotImplementedError
 
     def _edit(self, record: Record, values: dict[str, bytes]) -> dict[str, bytes]:
-        """Return the new fields of a record, and `rewrite` the values that remain."""
+        """Return the rewritten fields of a record. An implementation calls `rewrite` for the values that it keeps."""
         raise NotImplementedError
 
     def _check(self, kind: Compound | str, value: object) -> None:
@@ -270,7 +270,7 @@ class WithoutLaterFields(Rewriter):
 class WithoutRemovedFields(Rewriter):
     """Drops the fields that a schema declares as removed.
 
-    Replicas must get equal bytes, so a change needs new rules.
+    Replicas must get equal bytes, so a change of this class needs a new feature level.
     """
 
     def _selects(self, kind: Record | Compound | str) -> bool:

@@ -30,12 +30,13 @@ def command_remedy(version: int) -> str:
 class Upgrade:
     """Checks whether a program may use the data of another one, in an upgrade or a downgrade.
 
-    If the new program needs no marks, no member runs the former one. Then it suffices that it can read what is stored.
+    If `now.needs_marks` is false, as in development, no member runs the former program. Then it suffices that it can
+    read what is stored.
 
     version: the version in force. What later versions declare has not been used yet, so it may change freely.
     next_version: the version to suggest in missing declarations. It is the new release's, and not yet in force.
-    is_logged: the log has a catalog, so a leader converts the calls of other releases.
-    is_last_program: `former` is the program that was started last. False: it is the catalog of the log.
+    is_logged: the log records the program's schemas, so a leader converts the calls of other releases.
+    is_last_program: `former` is the program that was started last. Otherwise it has the schemas from the log.
     """
 
     def __init__(
@@ -82,8 +83,7 @@ class Upgrade:
                 yield from self._values(name, types.values, self._now.objects[name].values)
 
     def removal_conflicts(self, names: Container[str]) -> Iterator[Conflict]:
-        """Yield all conflicts between two programs whose descriptions (`Catalog`) omit the commands of ready-made
-        objects.
+        """Yield all conflicts between two programs whose schemas omit the commands of ready-made objects.
 
         names: the objects that the new program must still have.
         """
@@ -111,9 +111,7 @@ class Upgrade:
                 yield from self._values(name, types.values, values)
 
     def may_be_renamed(self, former: str, now: str) -> bool:
-        """Whether an object that is gone may be a new one under another name: they are of one kind, with fitting
-        values.
-        """
+        """Whether a removed object may have been renamed to a new one: both are of one kind, and their values fit."""
         is_known = bool(_commands_of(self._former, now))
         if is_known or former in self._now.objects:
             return False
@@ -427,9 +425,7 @@ def _commands_of(catalog: Catalog, owner: str) -> dict[str, Command]:
 
 
 def _kind(catalog: Catalog, owner: str) -> set[str] | None:
-    """The commands that identify the class of a ready-made object in every release of totora, or None if it is the
-    user's.
-    """
+    """Return the commands that identify the class of a ready-made object in every release, or None for a user's."""
     commands = _commands_of(catalog, owner)
     if commands and not any(each.is_builtin for each in commands.values()):
         return None

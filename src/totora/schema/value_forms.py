@@ -1,5 +1,4 @@
-"""`Form`: the encoded form of the values of a dictionary, a set or a queue, which nodes and clients compare when they
-connect.
+"""`Form`: how the values of a dictionary, set or queue are encoded. Nodes and clients compare it on connecting.
 
 The state machine stores values as bytes, and each process decodes them with its own type. Small differences between
 types are allowed, because programs change: a struct gets a field, or an int becomes a float. A value that cannot be
@@ -135,7 +134,7 @@ Forms: TypeAlias = Annotated[bytes, msgspec.Meta(max_length=FORMS_BYTES_MAX)]
 
 
 def encode_forms(forms: Mapping[str, Form]) -> bytes:
-    """Encode the forms for a handshake.
+    """Encode the kinds of values (`Form`) that the objects store, for a handshake.
 
     forms: by the name of the object.
     """

@@ -27,7 +27,10 @@ WIDE_ERRORS: Final = (OverflowError, UnicodeEncodeError)
 _TIMESTAMP: Final = -1
 _PREFIX: Final = b"totora wide value "
 _MARK: Final = b"\xff" + _PREFIX
-"""The bytes by which an encoded wide value is recognized: the type of its extension, and the prefix of its data."""
+"""The bytes by which an encoded oversized integer or text with lone surrogates is recognized.
+
+They are the type of its MessagePack extension, and the prefix of its data.
+"""
 _INTEGER, _TEXT = b"i", b"s"
 _HEAD_BYTES: Final = {0xC7: 3, 0xC8: 4, 0xC9: 6}
 """The size of the header of an extension, by its first byte."""
@@ -59,9 +62,9 @@ def wide_pieces(value: Any, usual: Callable[[Any], bytes] = encode) -> Iterator[
 
 
 def _record_pieces(record: Any, usual: Callable[[Any], bytes]) -> Iterator[bytes]:
-    """Encode a record that contains a wide value, in chunks.
+    """Encode a record in chunks, if it contains an integer beyond 64 bits or a text with a lone surrogate.
 
-    Only the fields with a wide value are encoded beforehand. The others stay as they are, because the record may leave
+    Only the fields with such a value are encoded beforehand. The others stay as they are, because the record may leave
     them out.
     """
     encoded: dict[int, msgspec.Raw] = {}
@@ -101,7 +104,7 @@ def encode_wide(value: Any, usual: Callable[[Any], bytes] = encode) -> bytes:
 
 
 def encode_each(values: Sequence[Any], usual: Callable[[Any], bytes]) -> list[bytes]:
-    """Encode each value as `encode_wide` does. If the usual encoder accepts them all, the loop runs in C."""
+    """Encode each value, even oversized integers and lone surrogates. Without any of these, the loop runs in C."""
     try:
         return list(map(usual, values))
     except WIDE_ERRORS:
@@ -114,7 +117,7 @@ def exceeds_floats(number: int) -> bool:
 
 
 def may_be_wide(data: Any) -> bool:
-    """Whether encoded data may contain a wide value. Only a negative answer is certain."""
+    """Whether encoded data may have an integer beyond 64 bits or a lone surrogate. Only False is certain."""
     # Searching a copy as `bytes` is several times faster than using a regular expression on the original buffer.
     return _MARK in bytes(data)
 

@@ -11,4 +11,11 @@
 - `replica`: saves and restores the state of a node, compares it with the other replicas, and repairs it.
 - `stored`: the parts of a node that differ for a stored machine.
 - `supervision`: supervises code of users that may be slow, never end, or end its process.
+
+Words:
+
+* A *custom* state machine is a user's class with `apply` and `query`. A *stored* machine keeps its own data on disk.
+* The *effects* of a call are its changes and its result, which the leader puts in the log if it alone executes calls.
+* The *age of the log* is the clock that all replicas share. They compute it from the times in the batches.
+* A version is *in force* from the first batch that carries it.
 """

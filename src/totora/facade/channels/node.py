@@ -51,9 +51,7 @@ STOP_AFTER_BLOCK_S: Final = 10.0
 
 
 class _Refused(NamedTuple):
-    """A request with an invalid entry. It is queued like any other, so that its error keeps its place in
-    the responses.
-    """
+    """A request with an invalid entry. It is queued like any other, so that the responses stay in order."""
 
     error: RaftError
 

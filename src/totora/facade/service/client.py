@@ -67,9 +67,7 @@ class ServiceClient(Client[Any]):
         return self.portal.submit(self._request_for(call, changes, options))
 
     def wait_for_call(self, call: object, changes: bool, options: Mapping[str, Any]) -> Any:
-        """Send a command if `changes` is true, and otherwise a query, and block this thread until the
-        result arrives.
-        """
+        """Send a command if `changes` is true, and otherwise a query, and block until the result arrives."""
         if self._own_io is not None and (result := self._own_io.wait(call, changes, options)) is not NOT_SENT:
             return result
         return self.portal.call(self._request_for(call, changes, options))

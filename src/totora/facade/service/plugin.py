@@ -27,7 +27,7 @@ class ServiceObjects(Protocol):
     def names(self) -> Iterable[str]: ...
 
     def attach(self, portal: Callable[[], Relay], timeout_s: float, now_ns: Callable[[], int]) -> None:
-        """Let calls of the objects connect through `portal`, and refuse other uses of their state.
+        """Let calls of the objects reach the client that `portal` starts, and refuse other uses of their state.
 
         timeout_s: the default timeout of calls.
         """
@@ -56,7 +56,7 @@ class TestingSide(Protocol):
         ...
 
     def client_ports(self, node: Node[object], breakpoints: Breakpoints) -> Callable[[], Ports]:
-        """Return a function that creates the ports of a client whose clock advances with that of the node."""
+        """Return a function that creates the `Ports` of a client, with a clock that advances with the node's."""
         ...
 
     def advance(self, node: Node[object], duration_s: float | timedelta) -> None:

@@ -1,4 +1,4 @@
-"""Keeps a session of SQLAlchemy from hiding a lost transaction.
+"""Keeps a session of SQLAlchemy from hiding that the cluster has rolled its transaction back ("lost" it).
 
 A failed flush rolls its transaction back. If the program catches that error, its block ends normally, without a commit.
 Programs may replace or wrap errors, so only the connection is asked whether its transaction was lost.
@@ -16,14 +16,14 @@ from sqlalchemy.orm import Session, SessionTransaction
 from ...raft.system.log_messages import log_event
 
 _LOSS: Final = "totora_loss"
-"""A key in the `info` of a pooled connection. Its value says why the transaction of its last rollback was lost."""
+"""The key in a pooled connection's `info` for the error that had aborted its transaction before the rollback."""
 
 _connection_infos: Final = WeakKeyDictionary[SessionTransaction, list[dict[str, Any]]]()
 """The `info` of each connection that a session's transaction uses. A session has a connection for each engine."""
 
 
 def before_rollback(pooled: Any) -> None:
-    """Remember why this connection's transaction was lost, if it was, because the rollback clears that error."""
+    """Remember the error that has aborted this connection's transaction, if any, because the rollback clears it."""
     if (loss := pooled.dbapi_connection._loss) is not None:
         pooled.info[_LOSS] = str(loss)
 
@@ -45,9 +45,9 @@ def _after_rollback(session: Session, _: SessionTransaction) -> None:
     # The block then tries to commit, and SQLAlchemy raises the error of the flush as a PendingRollbackError.
     vars(root).update(_transaction_is_active=lambda: session.get_transaction() is root)
     if not isinstance(session.bind, Engine):
-        # The session may use a connection of the program, also through `binds` or `get_bind`. That loss can only be
-        # logged, because the transaction of `engine.begin()` has neither such an event nor a method that could be
-        # replaced.
+        # The session may use a connection of the program, also through `binds` or `get_bind`. The aborted transaction
+        # can then only be logged, because the transaction of `engine.begin()` has neither such an event nor a method
+        # that could be replaced.
         log_event(logging.ERROR, "session_lost_transaction", {"why": losses[0]})
 
 

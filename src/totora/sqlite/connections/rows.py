@@ -42,7 +42,7 @@ class Sizes(NamedTuple):
 
 
 class Overflow(NamedTuple):
-    """Where the rows of a read go if they exceed a message.
+    """Says where the rows of a read go if they are too large for one message: into a temporary file.
 
     new_file: creates the file for the rows, or returns None if only their digest is needed.
     keep: is called with the digest and the complete file.
@@ -150,7 +150,7 @@ class Rows:
 
 
 class _Output:
-    """A file that is being written, and its digest."""
+    """The temporary file of a large result while it is being written, with the digest of its content."""
 
     def __init__(self, overflow: Overflow) -> None:
         self.file = overflow.new_file()

@@ -1,6 +1,6 @@
-"""`Step`, `Reply` and `Fetch`: the bodies of `RunStatement` and `StatementAnswered`.
+"""The messages that a client and the leader exchange during a transaction: `Step`, `Reply` and `Fetch`.
 
-A step has the same effect if it arrives twice.
+They are the bodies of `RunStatement` and `StatementAnswered`. A `Step` has the same effect if it arrives twice.
 """
 
 from __future__ import annotations
@@ -14,14 +14,14 @@ from ...raft.wire.recorded import Stamp
 from .statements import Failure, Sql
 
 POLL_NS: Final = 400_000_000
-"""The time within which the leader replies to a step.
+"""The time within which the leader replies to a message of a transaction, even if its statement has not ended.
 
 A waiting client then asks again, which shows that it is alive.
 """
 
 STATEMENTS_MAX: Final = 256
 MORE_BYTES_MAX: Final = 32 << 10
-"""The limits for the statements that share a step, and for their answers. A follower may forward them as a datagram."""
+"""The limits for the statements in one message, and for their results. A follower may forward it as a datagram."""
 
 SAVEPOINTS_MAX: Final = 16
 """The maximum number of savepoint statements that are sent together with the next statement.
@@ -36,25 +36,28 @@ If so, its answer has that failure. The transaction stays open.
 """
 
 Token: TypeAlias = tuple[int, int]
-"""A term and a number, which name one turn. The command of a transaction may get another turn, for example at a new leader."""
+"""A term and a number, which identify one period in which a transaction holds the write lock.
+
+A transaction may get the lock again with another token, for example at a new leader.
+"""
 
 
 RESERVE_NS: Final = 3_000_000_000
-"""The part of its timeout that a writer never spends on a paused transaction.
+"""The part of its timeout that a writer never spends waiting for an idle transaction that has the write lock.
 
-It is enough to wait for one further transaction until that counts as paused too.
+It is enough to wait for one further transaction until that counts as idle too.
 """
 
 REMEDY_OF_PAUSE: Final = "for a longer pause, raise the `timeout` of all writers"
 
 
 def affordable_wait_ns(timeout_ns: int) -> int:
-    """For how long a writer with this timeout can afford to wait for a paused transaction. It may be negative."""
+    """How long a writer with this timeout can wait for an idle transaction with the write lock. It may be negative."""
     return timeout_ns - max(RESERVE_NS, timeout_ns // 2)
 
 
 class Mode(IntEnum):
-    """How firmly a transaction keeps its turn while its client pauses. A transaction's mode never decreases."""
+    """How firmly a transaction keeps the write lock while its client is idle. A transaction's mode never decreases."""
 
     DEFERRED = 0
     """The transaction counts as holding the write lock only from its first write on."""
@@ -66,16 +69,16 @@ class Step(msgspec.Struct, array_like=True, frozen=True):
     """A message from the client of a transaction to the leader.
 
     id: identifies the transaction. Its command `transact_sql` has the same value.
-    token: identifies the turn that has answered the earlier steps, if any.
+    token: identifies the grant of the write lock under which the earlier steps ran, if any.
     number: counts the steps of the transaction from 1.
-    action: "ask" polls for the answer to a step that the leader has acknowledged. "alive" is a sign of life, which has
+    action: "ask" polls for the answer to a step that the leader has acknowledged. "alive" is a heartbeat, which has
         no number and ends no pause; see `Reply.expects_signs`.
     stamp: the time and the seed of the statement's first execution, if this is a repetition.
     wait_ns: how long the leader may wait for the answer before it replies, at most `POLL_NS`.
     more: the next statements, with their stamps. The leader executes as many as it chooses, and one of 0.9.0 none. It
         stops after an error. In a first execution, each gets the `last_rowid` of the answer before it.
     mode: a leader before 0.11.0 ignores it, so there a migration has the limits of any other transaction.
-    slack_ns: what is left of `affordable_wait_ns` while it waits for its turn. A client before 0.11.0 sends none.
+    slack_ns: what is left of `affordable_wait_ns` while it waits for the write lock. A client before 0.11.0 sends none.
     """
 
     id: bytes
@@ -93,11 +96,11 @@ class Step(msgspec.Struct, array_like=True, frozen=True):
 class Reply(msgspec.Struct, array_like=True, frozen=True):
     """The leader's response to a `Step`. Without an answer, a loss or a failure, it only acknowledges the step.
 
-    token: identifies the turn. It is None while the transaction waits for one.
-    is_behind: whether other calls wait too, or have the turn.
+    token: identifies this grant of the write lock. It is None while the transaction waits for the lock.
+    is_behind: whether other calls wait too, or have the lock.
     answer, stamp: an encoded `Answer`, and the time and the seed with which the statement ran.
     has_written: whether a commit would have any statements to record.
-    loss: why the turn has ended without a commit, if the transaction may be repeated.
+    loss: why the transaction was rolled back, if it may be repeated.
     failure: why it has ended without a commit, if a repetition would fail too.
     has_vanished: with a loss, whether a node that may have been executing this step has not answered it.
     more: the answers and stamps of the further statements that the leader has executed.

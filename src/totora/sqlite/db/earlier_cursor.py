@@ -1,4 +1,7 @@
-"""The cursor of commands that every node executes, before `Rule.SQLITE_CURSORS`. Its behaviour must not change."""
+"""The cursor of commands that every node executes, before the feature level `Rule.SQLITE_CURSORS`.
+
+Its behaviour must not change.
+"""
 
 from __future__ import annotations
 

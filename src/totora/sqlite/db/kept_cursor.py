@@ -7,12 +7,12 @@ from typing import Any, Self
 
 
 class KeptCursor:
-    """Stands for a new cursor in each call, which follows the rules of that call.
+    """A cursor that was created outside of commands and queries. It forwards to a new real cursor in each call.
 
     One cursor for all calls would remember `lastrowid`, which a replica loses when it restarts.
 
     new: creates a cursor for the current call.
-    of_call: returns the cursors that this call has got for kept ones; None: no call runs in this thread.
+    of_call: returns the cursors that this call has got in this way, or None if no call runs in this thread.
     """
 
     __slots__ = ("_new", "_of_call", "_options")

@@ -19,9 +19,9 @@ Row: TypeAlias = tuple[Any, ...]
 TakeRows: TypeAlias = Callable[[Iterator[Row]], None]
 
 KEPT_BYTES_MAX: Final = 256 << 20
-"""The limit for the rows that are kept for a cursor, because a recursive statement may have rows without end."""
+"""The limit for the unread rows that are buffered for a cursor. A recursive statement may have rows without end."""
 MEMORY_BYTES_MAX: Final = 256 << 10
-"""The size above which kept rows go into a temporary file."""
+"""The size above which the buffered unread rows of a cursor go into a temporary file."""
 
 _SIZE: Final = struct.Struct("<I")
 _ENCODE: Final = msgspec.msgpack.Encoder().encode

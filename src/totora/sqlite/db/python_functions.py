@@ -1,4 +1,6 @@
-"""The Python functions that a class of totora declares for SQL. This is private, because a careless one can stop a majority.
+"""The Python functions that a class of totora declares for SQL.
+
+This is private, because a careless function can stop a majority.
 
 SQLite is told that they are not deterministic, and no index, check or generated column may use one. So snapshots, exports and
 comparisons never call them.
@@ -59,7 +61,10 @@ class PythonFunctions:
         self._refuse: Final = refuse
         self._require_time: Final = require_time
         self.kinds: Final[dict[str, bool]] = {}
-        """Whether each registered function is an aggregate. A record may add one that this node does not declare."""
+        """Whether each registered function is an aggregate.
+
+        A leader's log entry may add a function that this node does not declare.
+        """
         self._register(declaration.kinds)
 
     def _register(self, kinds: Mapping[str, bool]) -> None:

@@ -1,9 +1,10 @@
 """Notices that another program has changed, replaced or removed the open database, and sets such a file aside.
 
-Commits of other programs change `data_version`. Writes that bypass SQLite show only in `stat`. The node's own copies and
-trials look the same, so each is excused, but for no longer than it writes.
+Commits of other programs change `data_version`. Writes that bypass SQLite show only in `stat`. The node's own
+checkpoints and trial migrations look the same, so each is excused, but for no longer than it writes.
 
-A finding leaves a mark beside the file. That outlasts a crash, and the next opening moves the file away.
+A detected change leaves a marker file beside the database. That outlasts a crash, and the next opening moves the file
+away.
 """
 
 from __future__ import annotations
@@ -27,7 +28,10 @@ from .files import KEPT_WAL_BYTES, PAGE_BYTES
 from .flushing import Flushing
 
 _KEPT: Final = "former"
-"""The directory with the last file that was set aside. Earlier ones are not kept, because a cause may recur every minute."""
+"""The directory to which a database is moved after another program has changed it.
+
+Only the last such file is kept, because the cause may recur every minute.
+"""
 _MARK: Final = "set-aside"
 """The name of the file that marks the database as unusable. It is empty, because the disk may be full."""
 _BEGIN: Final = f"{OWN}BEGIN IMMEDIATE"
@@ -40,7 +44,7 @@ It covers the header and the first table, which has the index of the last comman
 
 
 def mark_as_wrong(path: Path) -> None:
-    """Durably mark this database as unusable, so that the next opening sets it aside. Raises OSError."""
+    """Durably mark this database as unusable, so that the next opening moves it away. Raises OSError."""
     # If the directory has been removed, there is no database left to mark.
     with suppress(FileNotFoundError):
         path.with_name(_MARK).touch()
@@ -110,9 +114,12 @@ class Changes:
         self.wal_bytes = 0
         """The size of the WAL at the last check."""
         self.held_bytes = 0
-        """The part of the WAL that a reader has kept the last copy from writing to the file. The `Copier` sets it."""
+        """The bytes of the WAL that the last checkpoint could not copy into the file because of a reader."""
         self._written = self._look()
-        """The file as the node's last write has left it. It is None during such a write, or if that is unknown."""
+        """The file's time and first bytes after the node's last write.
+
+        It is None during such a write, or if that is unknown.
+        """
         self._wal_bytes_min = 0
         self._writer: sqlite3.Connection | None = None
         self._data_version = 0
@@ -163,7 +170,10 @@ class Changes:
 
     @contextmanager
     def trial(self, writer: sqlite3.Connection, other: sqlite3.Connection) -> Generator[None]:
-        """Begin a transaction of another connection of the node. The caller undoes it after this block."""
+        """Begin a transaction on the node's connection `other`, without taking its writes for another program's.
+
+        The caller rolls it back after this block.
+        """
         self.begin_transaction(writer, other)
         try:
             yield

@@ -1,4 +1,4 @@
-"""Runs SQLite's own checks of a file, without the reports that are no damage."""
+"""Runs SQLite's own integrity checks of a file, and filters out their false alarms."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ def check_pages(connection: sqlite3.Connection, pragma: str) -> str:
 
 
 def true_reports(connection: sqlite3.Connection, pragma: str) -> Generator[str]:
-    """Check the whole file with this PRAGMA, and yield its reports, without the false ones (`NULL_REPORT`).
+    """Check the whole file with this PRAGMA, and yield its messages, except false alarms about NULL values.
 
     Any number of false ones may come first. Only a check of the whole file can continue after 100 reports.
     """
@@ -51,7 +51,7 @@ def true_reports(connection: sqlite3.Connection, pragma: str) -> Generator[str]:
 
 
 def _is_false(connection: sqlite3.Connection, report: str) -> bool:
-    """Whether this report names a NULL that no row has.
+    """Whether this message of an integrity check complains of a NULL that no row has.
 
     The search uses `typeof`, because for IS NULL, SQLite would trust the constraint, and read nothing.
     """

@@ -38,7 +38,10 @@ Two of these codes are not in `_MESSAGES`, because after the first read they con
 
 @contextmanager
 def read_only(file: Path) -> Generator[sqlite3.Connection]:
-    """A connection that also sees the rows in the WAL. Raises OSError, and StorageError for what is wrong with the file."""
+    """Open a read-only connection, which also sees the rows in the WAL.
+
+    Raises OSError, and StorageError for what is wrong with the file.
+    """
     # Resolve symbolic links, because SQLite keeps the WAL beside the real file.
     path = file.resolve()
     before = _state_of(path)

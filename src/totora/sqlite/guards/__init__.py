@@ -9,4 +9,7 @@
 - `hidden_tables`: keeps commands away from the tables that differ between replicas, and that the authorizer must allow.
 - `rowids`: notices a command that stores the largest rowid.
 - `stored_expressions`: keeps the clock and random numbers out of checks, indexes and generated columns.
+
+A *refusal* is the message that says why a statement is not allowed. The *inner tables* of a virtual table hold its
+data. A *counter* is a row of `sqlite_sequence`. A *single insert* is a statement that adds at most one row.
 """

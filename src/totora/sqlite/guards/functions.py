@@ -122,6 +122,6 @@ def refusal_of_call(name: str, arguments: Sequence[object], *, may_draw: bool = 
 
 
 def word_of(argument: object) -> str:
-    """An argument as the date functions compare it: a blob counts as text, and text ends at a zero byte."""
+    """Normalize an argument as SQLite's date functions do: to lower-case text that ends at the first zero byte."""
     text = argument.decode("latin-1") if isinstance(argument, bytes) else str(argument)
     return text.partition("\0")[0].lower()

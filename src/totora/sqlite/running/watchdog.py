@@ -17,7 +17,7 @@ CHECK_INTERVAL_S: Final = 0.05
 
 
 class Watchdog:
-    """Interrupts a connection once its query is abandoned. Its thread runs only while there are queries.
+    """Interrupts a connection once nobody waits for its query. Its thread runs only while there are queries.
 
     has_interrupted: whether the current query was interrupted.
     """

@@ -30,7 +30,7 @@ The suffix alone would not do: with some options a module needs fewer tables, an
 """
 
 _TOKENS_MAX: Final = 16
-"""How many tokens of a CREATE TABLE are read. They suffice to reach the second column of an implicit table."""
+"""How many tokens of a CREATE TABLE are read to recognize, by its second column, a table that SQLite creates."""
 
 
 def implicit_among(statements: Iterable[str]) -> set[str]:
@@ -58,7 +58,7 @@ def implicit_among(statements: Iterable[str]) -> set[str]:
 
 
 def without_implicit_tables(script: str) -> str:
-    """Remove the statements that create implicit tables from a script, and keep the line numbers of the others.
+    """Remove a script's statements for tables that SQLite creates by itself, keeping the line numbers of the others.
 
     This changes only scripts that would fail.
     """

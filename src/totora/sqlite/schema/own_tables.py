@@ -30,8 +30,8 @@ _DEFINITIONS: Final = (
 class Position(NamedTuple):
     """The log index and the schema version that a database has reached. They are the same on all replicas.
 
-    version: the version of the program that the tables are for; 0: they do not exist yet.
-    scripts_checksum: of the scripts that have built these tables.
+    version: the version of the program that the tables are for, or 0 if they do not exist yet.
+    scripts_checksum: the checksum of the scripts that have built these tables.
     last_rowid: the value of `last_insert_rowid()`. A connection forgets it, and the next command may read it.
     """
 
@@ -74,7 +74,9 @@ class OwnTables:
         )
 
     def set_last_rowid(self, rowid: int) -> None:
-        """Set `last_insert_rowid()`. Only an insert does that. Its second row fails, which undoes all but that value.
+        """Set `last_insert_rowid()`, which only an insert can do.
+
+        The second row of the insert fails on purpose, which undoes everything but that value.
 
         With ROLLBACK TO, SQLite would read the whole schema each time, once the transaction has changed a trigger.
         """

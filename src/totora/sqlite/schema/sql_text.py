@@ -60,7 +60,7 @@ _SINGLE_INSERT: Final = re.compile(
     r"insert (or (abort|fail|ignore) )?into \w+ (\(\) )?(values \(\)|default values)"
     r"( on conflict (\(\) )?do nothing)?"
 )
-"""The outline of a statement that adds at most one row, and changes no other."""
+"""Matches a statement that adds at most one row and changes no other, once its parentheses are emptied."""
 
 _ENDS_BATCH: Final = (
     "ROLLBACK would also undo other commands: use ABORT, and totora undoes the failed command"
@@ -86,7 +86,7 @@ _REFUSED_PAIRS: Final = {
 
 
 def tokens_of(sql: str, is_early: bool = False) -> Iterator[str]:
-    """The words, quoted texts and signs, without comments. Words are in lower case."""
+    """Yield the words, quoted texts and punctuation of SQL, without comments. Words are in lower case."""
     for token in (_EARLY_TOKEN if is_early else _TOKEN).finditer(sql):
         if token.lastgroup == "word":
             yield token[0].lower()
@@ -95,7 +95,7 @@ def tokens_of(sql: str, is_early: bool = False) -> Iterator[str]:
 
 
 def normalized(sql: str) -> str:
-    """A form for comparisons, in which comments, spacing and the case of words do not count."""
+    """Return SQL in a form for comparisons, in which comments, spacing and the case of words do not count."""
     return " ".join(tokens_of(sql))
 
 
@@ -271,8 +271,8 @@ class Statement(NamedTuple):
     names: see `names_in`.
     may_change: whether it may do more than read.
     is_insert: whether it is an INSERT or a REPLACE.
-    table_of_row: the table to which it adds a single row; None: it may do something else.
-    refusal_in_query, refusal_in_command: why it may not be executed there; None: the text shows no reason.
+    table_of_row: the table to which it adds a single row, or None if it may do something else.
+    refusal_in_query, refusal_in_command: why it may not be executed there, or None if the text shows no reason.
     """
 
     first_word: str

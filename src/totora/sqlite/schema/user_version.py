@@ -1,7 +1,7 @@
 """Keeps the `PRAGMA user_version` of an application in a table.
 
-The header of a node's file names the build that has checked it (`file_check`), and neither records nor snapshots have a
-header. To all of these, this is an ordinary table. It does not exist until the version is set.
+The header of a node's file names the build that has checked it (`file_check`), and neither log entries nor snapshots
+have a header. To all of these, this is an ordinary table. It does not exist until the version is set.
 """
 
 from __future__ import annotations

@@ -34,4 +34,7 @@ Words:
 
 A snapshot consists of *parts*, which are written in chunks, called *pieces*. The *rules* of a batch are its feature
 level.
+
+A state is *lent* while another thread tries migrations on it. A query is *parked* while it waits for a change, and
+*pinned* if it reads data without earlier versions, so that commands must wait for it.
 """

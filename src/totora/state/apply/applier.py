@@ -53,7 +53,7 @@ __totora_calls_user__ = True
 
 SLICE_STEPS_MAX: Final = 1_024
 SLICE_NS: Final = 5_000_000
-"""A slice of the applier ends after `SLICE_STEPS_MAX` entries or this time, so that other callbacks can run."""
+"""The applier gives the event loop back after `SLICE_STEPS_MAX` entries or this time, so that other callbacks run."""
 
 PORTION: Final = 2_048
 PORTION_NS: Final = 20_000_000
@@ -63,7 +63,7 @@ That costs less for each entry.
 """
 
 CHUNK_BYTES: Final = 256 << 10
-"""Batches are taken from memory in pieces of this size."""
+"""The applier takes about this many bytes of batches from the log in memory at once."""
 
 WARN_EVERY_NS: Final = 60_000_000_000
 
@@ -133,7 +133,7 @@ class Applier:
         """A rate limit for each kind of logged event, so that one with many causes suppresses no other."""
         self._observer: ApplyObserver | None = None
         self._is_replaying = True
-        """Whether all batches of commands so far were older than this start."""
+        """Whether all batches of commands so far were written before this start of the node."""
 
         # These attributes schedule the slices. A slice is the applier's work in one callback of the event loop.
         self._turn = partial(around.guard, self._slice)
@@ -209,7 +209,8 @@ class Applier:
     ) -> None:
         """Call `begin` between two batches, as soon as the entries up to `index` are executed.
 
-        on_later: gets each later batch that must be applied first, because `index` is between effects and their last call.
+        on_later: gets each later batch that must be applied first, because `index` lies between the changes that the
+            leader has logged and the last of the calls that made them.
         """
         self._due.append(_Due(index, begin, on_later))
         self.wake()
@@ -233,7 +234,10 @@ class Applier:
         self.progress.stage = Lent(on_replaced)
 
     def take_back(self) -> None:
-        """Continue after `lend`. The state must be as it was, or have the migrations of `Migrator.tried`."""
+        """Resume work on the state that `lend` has given to another thread.
+
+        The state must be as it was, or differ only by the migrations of the batch `Migrator.tried`.
+        """
         assert isinstance(self.progress.stage, Lent), "only a lent state is taken back"
         self.progress.stage = BETWEEN_BATCHES
         self._around.on_changed()
@@ -294,7 +298,7 @@ class Applier:
             self._portion = self._clock.call_at(self._clock.now_ns() + PORTION_NS, self.wake)
 
     def wake(self) -> None:
-        """Run a slice soon."""
+        """Schedule a callback of the event loop that applies committed entries and answers queries."""
         if self._portion is not None:
             self._portion.cancel()
             self._portion = None
@@ -316,7 +320,8 @@ class Applier:
         if isinstance(progress.stage, SUSPENDED):
             self._scheduled = False
             return
-        # Drop an unfinished query that is no longer ready: it has timed out, or calls are held.
+        # Drop an unfinished query that is no longer ready: it has timed out, or all calls must wait while the node
+        # verifies its state.
         if queries.runner.unfinished is not None and not queries.has_ready:
             queries.runner.drop()
         self.long_calls.turns += 1
@@ -346,7 +351,7 @@ class Applier:
         return self.queries.has_ready and not self.progress.is_restoring and not awaits_task
 
     def _execute_entries(self) -> bool:
-        """Execute entries for one slice. Returns whether there is nothing more to do."""
+        """Execute entries until this callback has used its time or steps. Returns whether nothing more is to do."""
         progress = self.progress
         if self._threaded is not None and self._threaded.slow:
             has_work = self._due or progress.first_index <= self.source.commit_index
@@ -389,7 +394,7 @@ class Applier:
         return self._begin_batch(steps) if self.source.upcoming else 0
 
     def _first_due(self) -> _Due | None:
-        """The first call of `at` whose entry is reached."""
+        """Return the first callback that `at` has scheduled for an entry which is now applied, or None."""
         return next((due for due in self._due if due.last_index <= self.progress.applied_index), None)
 
     def _advance(self, stage: InSteps) -> None:
@@ -416,7 +421,7 @@ class Applier:
         return 1
 
     def _is_upgrade(self, batch: Batch) -> bool:
-        """Whether another version or other rules come into force with this batch."""
+        """Whether a newer version of the state machine, or another feature level, comes into force with this batch."""
         return batch.machine_version > self._time.version or batch.rules != self.local.rules
 
     def _is_awaited_before(self, batch: Batch) -> bool:
@@ -433,7 +438,7 @@ class Applier:
                 due.on_later(batch)
 
     def _pass_piece(self, batch: Batch) -> None:
-        """Count a chunk of effects as applied.
+        """Advance the applied index past a batch that only has a chunk of the changes of later calls.
 
         It needs no `_enter`, because the leader has given it the version and the feature level of the previous batch.
         """
@@ -442,7 +447,7 @@ class Applier:
             self.calls.reached(batch.last_index)
 
     def _enter(self, batch: Batch) -> Steps[None]:
-        """Give the state machine the rules, the version and the time of a batch."""
+        """Give the state machine the feature level, the version and the time of a batch."""
         has_other_rules = batch.rules != self._run.rules
         self._run.rules = batch.rules
         if batch.first_index == 1:
@@ -555,7 +560,7 @@ class Applier:
     # -- logging and stopping
 
     def _report_replay(self, batch: Batch) -> None:
-        """Tell the observer of a replay, if this batch, for which code of the user runs, is older than this start."""
+        """Tell the observer that code of the user runs for a batch, if that batch is from before the node's start."""
         if self._is_replaying and self._observer is not None:
             self._is_replaying = self._observer.is_old(batch)
             if self._is_replaying:

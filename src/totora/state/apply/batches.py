@@ -50,7 +50,7 @@ class Target(NamedTuple):
 
 
 class ExecutedBatches:
-    """Applies batches whose commands every node executes, because the log has no effects for them.
+    """Applies batches of commands that every node executes itself, instead of storing the leader's changes.
 
     on_end: gets the name of a command that has taken several steps, and when it began.
     """
@@ -86,7 +86,7 @@ class ExecutedBatches:
         self._on_begin(batch)
 
     def apply(self, payloads: Iterable[Payload]) -> Steps[None] | None:
-        """Execute entries until the slice is over. Returns the remaining steps of an unfinished command, or None.
+        """Execute entries until `Progress.until_ns`. Returns the remaining steps of an unfinished command, or None.
 
         This loop runs for each entry, so everything that can be done once for a batch is done elsewhere.
         """

@@ -20,9 +20,9 @@ PENDING_CALLS_MAX: Final = 65_536
 
 
 class CallGate:
-    """The side of a state machine that callers see.
+    """Admits the commands and queries of callers to a state machine, lets them wait, or refuses them.
 
-    wake: runs a slice soon.
+    wake: makes the applier run soon.
     expedite: gets an entry that a caller waits for.
     refusal: why calls are refused, or None if they are not.
     refused_calls: counts the calls for which `admit` has raised Overloaded.
@@ -53,7 +53,7 @@ class CallGate:
 
     @property
     def is_open(self) -> bool:
-        """Whether calls are neither refused nor held."""
+        """Whether calls are served now: they are not refused, and need not wait for the state to be verified."""
         return self.refusal is None and not self._is_held
 
     @property

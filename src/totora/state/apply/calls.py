@@ -137,7 +137,7 @@ class Calls:
     """The pending commands and queries of one state machine.
 
     wake_missed: called with the name of an object that did not wake a query which has an answer.
-    wake: runs a slice soon.
+    wake: makes the applier run soon.
     count: the number of pending calls.
     parked: queries that later commands may answer.
     ready: queries for `ask_next`.
@@ -156,7 +156,7 @@ class Calls:
         self._unreported: dict[Caller, Query] = {}
         self._number = 0
         self._earliest_ns = FAR_NS
-        """The time at which `expire` must next look at the calls that are not parked."""
+        """The time at which `expire` must next look at the calls, apart from the queries in `parked`."""
         self.is_held = False
 
     @property
@@ -180,7 +180,7 @@ class Calls:
         self.count += count or 1
 
     def applied(self, first_index: LogIndex, outcomes: Sequence[object]) -> None:
-        """Return the results of an executed batch to their callers, or keep them while calls are held."""
+        """Return the results of an executed batch to their callers, or keep them until `release` if `is_held`."""
         ranges = self._ranges
         end = first_index + len(outcomes)
         if self.is_held:
@@ -196,7 +196,7 @@ class Calls:
     # -- queries
 
     def ask(self, query: Query) -> None:
-        """Ask the state machine now. If it has no answer yet, park the query."""
+        """Run a query now, and respond with its outcome. If it raises `NotYet`, keep it until the state changes."""
         if query.caller is not None:
             if self.awaits_report(query, in_group=False):
                 self.count += 1
@@ -219,9 +219,9 @@ class Calls:
         query.respond(answer)
 
     def awaits_report(self, query: Query, *, in_group: bool) -> bool:
-        """Return whether a query must wait until the report of its start has been sent to its client.
+        """Return whether a query must wait until a message has told its client that it starts.
 
-        If so, the query is set aside, and becomes ready again after the report.
+        If so, the query is set aside, and becomes ready again when that message is sent.
         """
         if query.caller is None or not query.caller.awaits_report(self._reported, in_group=in_group):
             return False
@@ -236,7 +236,7 @@ class Calls:
             self._wake()
 
     def ask_first(self, query: Query, after: int = 0) -> None:
-        """Put a query back at the front of `ready`, or after so many others."""
+        """Put a query back at the front of `ready`, behind the first `after` queries there."""
         self._next(query.deadline_ns)
         self.count += 1
         self.ready.insert(after, query)
@@ -293,7 +293,10 @@ class Calls:
     # -- timeouts and stopping
 
     def expire(self, now: int, applied_index: LogIndex) -> None:
-        """End all calls whose deadline has passed. Parked queries become ready for a last attempt instead."""
+        """End all calls whose deadline has passed.
+
+        Queries that wait for a change become ready for a last attempt instead.
+        """
         if not self.count:
             return
         for query in self.parked.take_due(now):
@@ -349,7 +352,8 @@ class Calls:
         self.is_held = True
 
     def state_replaced(self, former_index: LogIndex) -> None:
-        """Discard the held results and prepare all queries for another attempt, because the state is being replaced.
+        """Discard the undelivered results and prepare all queries for another attempt, because the state is being
+        replaced.
 
         The new state may be older. So all queries wait until it has reached `former_index`, the index of the old one.
         """

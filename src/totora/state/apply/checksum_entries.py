@@ -25,7 +25,7 @@ UNWRITTEN_MAX: Final = 16_384
 """The leader writes the digests of the results after this many entries, at the latest."""
 
 KEPT_MAX: Final = 8 * UNWRITTEN_MAX
-"""The maximum number of digests that are kept until the leader sends its own."""
+"""The most digests of results that a node keeps while it waits for the leader's digests to compare them with."""
 
 _PAIR: Final = struct.Struct("<II")
 
@@ -139,7 +139,7 @@ class Digests:
         return bytes(self._digests)
 
     def watch(self, full_count: int, on_full: Callable[[], None]) -> None:
-        """Call `on_full` after each batch with which there are at least this many digests."""
+        """Call `on_full` after each batch that leaves at least `full_count` digests waiting for a comparison."""
         self._full_count = full_count
         self._on_full = on_full
 

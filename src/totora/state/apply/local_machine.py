@@ -1,4 +1,4 @@
-"""The state machine of a node and what is known about it. It needs no log and no event loop.
+"""`LocalMachine`: the state machine of a node, with its types, time and snapshots. It needs no log or event loop.
 
 `state.node.plugin.node_side` chooses between the implementations.
 """
@@ -33,12 +33,13 @@ from .timekeeping import MachineTime
 Fail: TypeAlias = Callable[[ConfigurationError], None]
 
 RecordedMigrations: TypeAlias = Callable[[], Steps[None]]
-"""Stores the effects of migrations that the leader alone has run."""
+"""A function that applies the changes of migrations which the leader alone has run and has put in the log."""
 
 
 class LocalMachine:
-    """A custom state machine with its types, its time and its snapshots. A start restores it before an `Applier`
-    exists.
+    """A custom state machine with its types, its time and its snapshots.
+
+    A starting node restores it before an `Applier` exists.
 
     is_dry_run: it only tests a program on a copy of the data. It checks all stored values, and it leaves timers
         pending, because its state would otherwise depend on the time and the duration of the test.
@@ -61,7 +62,7 @@ class LocalMachine:
     Otherwise they are scripts, which `declarations` covers.
     """
     halt_reason: str | None = None
-    """A sentence about the record of a leader at which this node has stopped applying, or None if it goes on."""
+    """Why this node has stopped applying at a transaction that a leader has recorded, or None if it goes on."""
 
     def __init__(
         self, machine: Any, codec: EntryCodec[Any], signature: Signature, *, is_dry_run: bool = False
@@ -146,7 +147,7 @@ class LocalMachine:
             return "unknown command"
 
     def runs_once(self, settings: Settings) -> bool:
-        """Whether the leader alone is to execute its commands. Raises ConfigurationError."""
+        """Whether the leader alone is to execute the machine's commands. Raises ConfigurationError."""
         return False
 
     def is_transactional(self, query: object) -> bool:
@@ -175,7 +176,10 @@ class LocalMachine:
         return False
 
     def note_of_trial(self) -> bytes:
-        """What every node needs to repeat the migrations that this one has just tried. The entry of the version gets it."""
+        """Return the data that every node needs to repeat the migrations that this node has just tried.
+
+        The leader puts it in the entry that raises the version.
+        """
         return b""
 
     def current_migration(self) -> str | None:
@@ -206,7 +210,7 @@ class LocalMachine:
 
     @property
     def is_known_usable(self) -> bool:
-        """Whether `review_usability` has found no conflict, and nothing has changed that it depends on."""
+        """Whether this release is known to be able to use the state, so that `review_usability` need not run."""
         return True
 
     def review_usability(self) -> str | None:
@@ -217,7 +221,10 @@ class LocalMachine:
         return None
 
     def watch_completeness(self) -> Callable[[], bool]:
-        """Returns a test of whether a snapshot is known to restore all data. Call this before any command runs."""
+        """Return a function that tells whether a snapshot is known to restore all data.
+
+        Call this before any command runs.
+        """
         return lambda: False
 
     def may_be_refused(self, settings: Settings) -> bool:

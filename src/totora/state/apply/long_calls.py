@@ -23,15 +23,18 @@ class Named(Protocol):
 
 
 class LongCalls:
-    """Watches the event loop from another thread. The loop only assigns these attributes, which costs next to nothing.
+    """Logs a call of the state machine that blocks the event loop, by watching from another thread.
 
-    turns: counts each time that it turns to the state machine.
+    The event loop only assigns these attributes, which costs next to nothing:
+
+    turns: counts how often it has begun to use the state machine.
     is_applying: it executes entries.
-    command: the current one, or None if it prepares a batch.
-    query: the current one, or None.
+    command: the current command, or None while a batch is being prepared.
+    query: the current query, or None.
     job: the short commands that the leader executes, or None.
 
-    A module that sets `is_applying`, `query` or `job` needs the mark `__totora_calls_user__`, for `place_in`.
+    A module that sets `is_applying`, `query` or `job` must define `__totora_calls_user__`, so that `place_in` can find
+    the user's line.
     """
 
     def __init__(self, local: LocalMachine, clock: Clock, applied_index: Callable[[], LogIndex]) -> None:

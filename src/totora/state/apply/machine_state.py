@@ -84,13 +84,14 @@ class MachineState:
 
     @property
     def unmarked_conversions(self) -> tuple[str, ...]:
-        """A sentence for each class that was plain in the restored state, and is transactional without a new version."""
+        """A warning for each class that has become `Transactional` since the snapshot, without a new version."""
         return ()
 
     def capture(self, results_after: LogIndex = 0, *, is_temporary: bool = False) -> StateParts:
         """Begin a snapshot of the current state. Raises the errors of the state machine.
 
-        is_temporary: no other program reads it, so a removal that is not in force does not prevent it.
+        is_temporary: only this program reads the snapshot, so it may lack attributes and fields that are removed by a
+            version which is not in force yet.
         """
         is_early = is_temporary and program_of(self._time.version) < self._signature.saves_since
         capture = self.capture_machine(is_temporary=is_early)
@@ -110,7 +111,7 @@ class MachineState:
         self.restore_to_read(pieces)
 
     def install(self, pieces: Iterator[bytes]) -> None:
-        """Restore a saved state on a node that has no other to use.
+        """Restore a saved state on a node that has no usable state to fall back on.
 
         This may set `restore_failure` instead of raising.
         """
@@ -172,7 +173,7 @@ class MachineState:
         self._time.restore(time)
 
     def parts_in(self, pieces: Iterator[bytes]) -> Iterator[bytes]:
-        """The parts that `restore_head` would return. This changes nothing."""
+        """Return the state machine's own parts of a snapshot, without restoring anything."""
         deque(takewhile(BETWEEN.__ne__, parts_of(pieces)), maxlen=0)
         return self._parts_after_head(pieces)
 
@@ -187,7 +188,7 @@ class MachineState:
         return iter(list(map(_digest, self._machine.snapshot())))
 
     def are_same(self, present: Iterator[bytes], saved: Iterator[bytes]) -> bool:
-        """Compare `present_parts` with saved ones, so that neither is in memory as a whole."""
+        """Whether the result of `present_parts` matches the parts of a snapshot. They are compared one at a time."""
         return all(starmap(eq, zip_longest(present, map(_digest, saved))))
 
     def _measured(self, parts: Iterator[bytes]) -> Iterator[bytes]:

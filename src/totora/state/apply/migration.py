@@ -1,4 +1,4 @@
-"""`Migrator`: takes a state machine to the version and the rules of a batch. The applier decides when."""
+"""`Migrator`: takes a state machine to the version and the feature level of a batch. The applier decides when."""
 
 from __future__ import annotations
 
@@ -21,7 +21,9 @@ It is so high that they get other numbers than the commands of that batch.
 
 
 class Migrator:
-    """The version in force of one state machine. It changes only at a batch, so it changes at the same entry on all nodes.
+    """Switches a state machine to new versions, and runs their migrations.
+
+    The version changes only at a batch, so it changes at the same entry on all nodes.
 
     on_migrated: called with a batch at which a migration of the user has run.
     tried: the next batch, if the state has the effect of its migrations already (`TentativeMigration`).
@@ -46,7 +48,7 @@ class Migrator:
         self._know_version()
 
     def upgrade(self, batch: Batch, *, may_migrate: bool) -> Steps[bool]:
-        """Use the version and the rules of this batch from now on. Returns whether the state may have changed.
+        """Use the version and the feature level of this batch from now on. Returns whether the state may have changed.
 
         Raises ConfigurationError if the version needs deleted code, or if a migration fails.
         """

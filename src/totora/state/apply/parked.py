@@ -41,7 +41,10 @@ class Caller(Protocol):
         ...
 
     def awaits_report(self, resume: Callable[[Caller], None], *, in_group: bool) -> bool:
-        """Whether the query must wait, because the report of its start has not left this process. Then `resume` follows."""
+        """Whether the query must wait, because the message that tells the client of its start is not sent yet.
+
+        If so, `resume` is called once it is sent.
+        """
         ...
 
     def flush(self) -> None: ...
@@ -77,9 +80,7 @@ class Query:
     waits_until_ns: int | None = field(default=None, compare=False)
 
     def begin_attempt(self) -> None:
-        """Extend the deadline to the whole timeout of the caller, because another node would need as long for the
-        query.
-        """
+        """Extend the deadline to the whole timeout of the caller, because another node would be no faster."""
         if self.waits_until_ns is None and self.caller is not None:
             self.waits_until_ns = self.deadline_ns
             self.deadline_ns = max(self.deadline_ns, self.caller.ends_ns)
@@ -97,8 +98,9 @@ class Query:
             self.refusal = with_reason(error, Reason.STATEMENT_TIMEOUT)
 
     def end_attempt(self) -> None:
-        """Undo `begin_attempt`. If the query now waits for a change, its client expects an answer at the former
-        deadline.
+        """Restore the deadline that `begin_attempt` has extended.
+
+        If the query now waits for a change, its client expects an answer by that earlier deadline.
         """
         if self.waits_until_ns is not None:
             self.deadline_ns, self.waits_until_ns = self.waits_until_ns, None
@@ -128,7 +130,10 @@ class Parked:
         return iter(self.queries.values())
 
     def add(self, query: Query, topic: Topic | None) -> None:
-        """Keep a query, whose number must be unique. Without a topic, every change wakes it."""
+        """Keep a query until what its `topic` names changes, or until any change if that is None.
+
+        The number of the query must be unique.
+        """
         self.queries[query.number] = query
         self._deadlines.put(query.number, query.deadline_ns)
         if topic is None:
@@ -139,7 +144,7 @@ class Parked:
             topic.waiters.add(topic, callback)
 
     def changed(self) -> None:
-        """Wake the queries without a topic, because commands were executed or time has passed."""
+        """Wake the queries that wait for any change, because commands were executed or time has passed."""
         numbers, self._without_topic = self._without_topic, {}
         for number in numbers:
             self._wake(number)
@@ -168,7 +173,10 @@ class Parked:
             yield self.queries.pop(number)
 
     def unsubscribe(self, number: int) -> Topic | None:
-        """Remove and return the topic of a query, or None if it has none, or was woken."""
+        """Stop watching the key or prefix that a query waits for.
+
+        Returns that `Topic`, or None if the query has none, or was woken already.
+        """
         if number not in self._subscriptions:
             return None
         topic, callback = self._subscriptions.pop(number)

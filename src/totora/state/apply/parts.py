@@ -1,4 +1,4 @@
-"""A snapshot consists of parts, which the state machine returns. They are written in small pieces."""
+"""Splits the parts of a snapshot, which the state machine returns, into small chunks, and joins them again."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ WHOLE_SNAPSHOT: Final = "its snapshot"
 
 AHEAD_NS: Final = 50_000_000
 AHEAD_BYTES: Final = 16 << 20
-"""The limits for reading the parts of a custom state machine while commands wait."""
+"""The most time and bytes for which commands wait while the lazy `snapshot` of a custom state machine is read."""
 
 _LISTS: Final = (list, tuple, type(iter([b""])), type(iter(())))
 """The types of those results of `snapshot` whose parts exist already, and are not computed lazily."""
@@ -77,7 +77,7 @@ class Captured(Protocol):
 
 
 class PlainCapture:
-    """Parts whose content totora does not know, as a `Captured` state."""
+    """A `Captured` state that consists of opaque byte strings, whose content totora cannot check."""
 
     losses: Sequence[str] = ()
     changes: Sequence[str] = ()
@@ -153,9 +153,9 @@ def _drained(parts: deque[bytes]) -> Iterator[bytes]:
 
 
 class StateParts:
-    """The state after one entry: the parts of the applier in `head`, then those of the state machine.
+    """The content of a snapshot: `head` with the time and the latest results, then the state machine's parts.
 
-    size_bytes: the size of the latter so far.
+    size_bytes: the size of the state machine's parts so far.
     """
 
     def __init__(self, head: Iterable[bytes], capture: Captured, program: int) -> None:
@@ -177,7 +177,9 @@ class StateParts:
 
 
 def with_stored_index(time: bytes, stored_index: LogIndex, replayed_index: LogIndex) -> bytes:
-    """The first part of the snapshot of a stored machine. It is longer, so earlier releases refuse it.
+    """Build the first part of a stored machine's snapshot, by adding its applied index to the encoded time.
+
+    Releases without stored machines refuse this longer part.
 
     replayed_index: see `HistoryRecord`. It is left out for original data, and release 0.7.0 ignores it.
     """
@@ -186,14 +188,15 @@ def with_stored_index(time: bytes, stored_index: LogIndex, replayed_index: LogIn
 
 
 def replayed_index_in(part: bytes) -> LogIndex:
-    """Return the replay flag that `with_stored_index` has put into the first part of a snapshot, or 0."""
+    """Return the `replayed_index` that `with_stored_index` has put into the first part of a snapshot, or 0."""
     mark = msgspec.msgpack.decode(part, type=list[int])[_TIME_NUMBERS + 1 :]
     return mark[0] if mark else 0
 
 
 def split_time(part: bytes) -> tuple[bytes, LogIndex | None]:
-    """Split the first part of a snapshot into the time and the machine's stored index, which is None for
-    one in memory.
+    """Split the first part of a snapshot into the time and the applied index of a stored machine.
+
+    The index is None for a machine that keeps its state in memory.
     """
     numbers = msgspec.msgpack.decode(part, type=list[int])
     stored_index = numbers[_TIME_NUMBERS] if len(numbers) > _TIME_NUMBERS else None
@@ -201,7 +204,7 @@ def split_time(part: bytes) -> tuple[bytes, LogIndex | None]:
 
 
 def pieces_of(parts: Iterable[bytes]) -> Iterator[Piece]:
-    """Split parts into pieces. The first byte of each tells whether the part continues."""
+    """Split the parts of a snapshot into chunks. The first byte of each chunk tells whether its part continues."""
     return _pieces(Fragment(part, ends_part=True) for part in parts)
 
 
@@ -217,7 +220,7 @@ def _pieces(fragments: Iterable[Fragment]) -> Iterator[Piece]:
 
 
 def is_continued(piece: bytes) -> bool:
-    """Whether the part continues in the next piece."""
+    """Whether this chunk of a snapshot file is followed by another chunk of the same part."""
     return piece[:1] != _ENDS
 
 
@@ -226,7 +229,7 @@ def fragments_of(pieces: Iterable[bytes]) -> Iterator[Fragment]:
 
 
 def parts_of(pieces: Iterable[bytes]) -> Iterator[bytes]:
-    """Join pieces into parts."""
+    """Join the chunks of a snapshot file into the parts that were saved."""
     begun: list[memoryview] = []
     for piece in pieces:
         begun.append(memoryview(piece)[1:])

@@ -21,7 +21,7 @@ class Host:
     """What the queries need from their applier.
 
     readable_index: returns the last applied entry, or 0 while another thread uses the state machine.
-    wake: runs a slice soon.
+    wake: makes the applier run soon.
     on_end: gets the name of each slow query, and when it began.
     read_time: see `Surroundings`.
     command_timeout_ns: the time limit of a command, or 0 without a node.

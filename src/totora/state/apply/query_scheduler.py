@@ -18,7 +18,7 @@ from .threaded_queries import EncodedQuery, ThreadedQueries, ThreadedQuery
 
 
 class QueryScheduler:
-    """Gives queries as much time between two slices of commands as one such slice has.
+    """Shares the event loop equally between queries and commands, which alternate in short periods called slices.
 
     slice_steps, slice_ns: the limits of a slice.
     threaded: runs the queries that may be slow. It is None if there are no threads, or the state has no `QuerySource`.
@@ -43,7 +43,7 @@ class QueryScheduler:
         self._query_type = local.signature.query
         self._codec: EntryCodec[Any] | None = None
         self.asked_ns = 0
-        """The time that queries have taken outside a slice. The applier resets it after each slice."""
+        """The time taken by queries that ran at once on arrival. The applier resets it each time that it runs."""
 
     def decode(self, query: bytes) -> Any:
         """Decode a query of a client, or leave that to its thread. Raises InvalidRequest."""
@@ -92,9 +92,10 @@ class QueryScheduler:
         caller: Caller | None,
         is_busy: bool,
     ) -> None:
-        """Ask at once, unless a command is unfinished (`is_busy`), or queries have used the time of a slice.
+        """Run a query at once if possible, and otherwise queue it for the next run of the applier.
 
-        Queries that need a thread wait for the next slice too, where they share one handover. Others need not wait for them.
+        It is queued if a command is unfinished (`is_busy`), or if queries have used their share of time. Queries that
+        need a thread are always queued, so that several are handed over together. Others need not wait for them.
         """
         calls = self._calls
         ask = self.prepare(query, caller)
@@ -111,7 +112,7 @@ class QueryScheduler:
             self.asked_ns += self._clock.now_ns() - began_ns
 
     def answer(self) -> None:
-        """Answer ready queries for one slice."""
+        """Answer ready queries until none is left, or they have used their time or steps and commands may run again."""
         until_ns = self._clock.now_ns() + self._slice_ns
         continues_query = self.runner.unfinished is not None
         for _ in range(self._slice_steps):

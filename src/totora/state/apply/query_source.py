@@ -18,7 +18,7 @@ class Method:
     is_own: it is code of totora.
     is_short: it is proven to be short.
     may_get_thread: it gets a thread unless it is short.
-    is_pinned: see `View`.
+    is_pinned: it reads data that has no earlier versions, so commands wait for it.
     running: its slow calls.
     """
 
@@ -76,7 +76,7 @@ class QuerySource(Protocol):
         ...
 
     def ask_for_client(self, ask: Callable[[object], object], query: object) -> object:
-        """Call `ask` with a short query, whose answer is only sent."""
+        """Call `ask` with a short query of a client. The answer is only sent, so it may stay encoded."""
         ...
 
     def begin_reading(self, read_time: Callable[[], int] | None) -> Reading:
@@ -91,7 +91,10 @@ class QuerySource(Protocol):
         ...
 
     def waiters(self) -> Iterable[Waiters]:
-        """Where commands wake waiting queries. A query that waits elsewhere runs again after any change."""
+        """Return the `Waiters` through which commands wake queries.
+
+        A query that waits in none of them runs again after any change.
+        """
         ...
 
     def interrupt_abandoned(self) -> None:

@@ -54,7 +54,7 @@ An abandoned query that does not end counts only for its method.
 """
 
 KEPT_SHARE: Final = 4
-"""The divisor for the share of threads that is reserved for SQL which resembles no running slow statement."""
+"""One in this many query threads is reserved for SQL statements that resemble none of the running slow ones."""
 
 GROUP_MAX: Final = 256
 """The most queries that a thread gets at once. It begins none after half of the time that the event loop waits."""
@@ -102,7 +102,10 @@ def _is_unwanted(query: Query) -> bool:
 
 
 class _Group:
-    """The job of a thread. It takes queries from the left of `rest`, and the event loop takes them back from the right."""
+    """Several queries that one thread executes in a row.
+
+    The thread takes them from the left of `rest`, and the event loop takes them back from the right.
+    """
 
     def __init__(self, source: QuerySource, queries: list[Query], host: Host) -> None:
         self._source, self._clock = source, host.clock
@@ -161,7 +164,8 @@ class _Slow:
     """A slow query, which goes on in its thread after the event loop has stopped waiting for it.
 
     index: the last entry that it sees.
-    wakes, generation: what has been woken since it began, and `Parked.generation` at that time.
+    wakes: the keys that commands have woken since it began.
+    generation: how often all waiting queries had been woken when it began.
     """
 
     query: Query
@@ -235,8 +239,8 @@ class ThreadedQueries:
         with suppress(IndexError):
             while group.rest:
                 self._calls.ask_first(group.rest.pop(), after=passed)
-                # Returned queries are reported as queued only behind a slow one. Otherwise they begin within a slice,
-                # and two more reports would only delay them.
+                # The client of a query that is put back is told so only if a slow query has taken the thread. Otherwise
+                # the query begins very soon, and two more messages would only delay it.
                 if (unserved := queries.pop().caller) is not None and not has_ended:
                     unserved.queued()
         if not has_ended:
@@ -318,7 +322,7 @@ class ThreadedQueries:
         )
 
     def _answer(self, query: Query) -> None:
-        """Pass the outcome on, as if the query had just run on the event loop."""
+        """Pass on the outcome that a thread has left for a query, as if the query had just run on the event loop."""
         query.end_attempt()
         if (damage := _threaded(query).view.damage) is None:
             self._calls.ask(query)
@@ -412,9 +416,9 @@ class ThreadedQueries:
             raise self._damage
 
     def _wait_for_change(self, slow: _Slow, refusal: NotYet) -> None:
-        """Park a slow query that has raised `NotYet`, or repeat it if a command has woken its key while it ran.
+        """Let a slow query that has raised `NotYet` wait for a change.
 
-        If it were parked then, it would miss that change.
+        If a command has woken its key while it ran, it is repeated instead, because it would miss that change.
         """
         query = slow.query
         # The thread of a stored machine may have been applying commands when the query began.
@@ -433,8 +437,9 @@ class ThreadedQueries:
         self._repeat(query)
 
     def _repeat(self, query: Query) -> None:
-        """Queue a query for another attempt, as a new `ThreadedQuery`, because the former thread may write to the old
-        one.
+        """Queue a query for another attempt.
+
+        It gets a new `ThreadedQuery`, because its former thread may still write to the old object.
         """
         old = _threaded(query)
         new = ThreadedQuery(old.message, old.method)
@@ -458,7 +463,7 @@ class ThreadedQueries:
     def state_replaced(self, former_index: LogIndex) -> None:
         """Repeat the slow queries that cannot go on while another thread restores the state.
 
-        A query on a version of rows may continue, unless that state was in doubt.
+        A query that reads its own unchanging version of the state may continue, unless that state was in doubt.
         """
         self._former_index = former_index
         ends_all = self._calls.is_held or not self.source.survives_restore

@@ -1,4 +1,4 @@
-"""The time of a state machine is the age of the log. It passes with each batch, and is the same on every node.
+"""Keeps the time of a state machine: the age of the log, which advances with each batch, equally on all nodes.
 
     batch -> `MachineTime` -> machine.pass_time
     machine.next_deadline -> `Timekeeper` of the leader -> an empty entry, if nobody appends
@@ -84,9 +84,10 @@ class MachineTime:
         self._log: Callable[..., None]
 
     def start(self, clock: Clock, log: Callable[..., None], run: Run | None = None) -> None:
-        """Use this clock and log.
+        """Begin to keep the time, and tell the state machine its version and the age of the log.
 
-        run: marks the calls of replicated objects in this state machine.
+        log: logs an event.
+        run: the context in which replicated objects execute `pass_time`.
         """
         self._clock, self._log = clock, log
         self.begin()
@@ -115,7 +116,7 @@ class MachineTime:
         return self._log_clock.age_ns
 
     def age_at(self, batch: Batch) -> int:
-        """The age of the log at the next batch, before `follow`."""
+        """Return the age that the log will have at this next batch, without advancing the time."""
         return self._log_clock.copy().advance(batch.term, batch.leader_time_ns)
 
     @property
@@ -124,7 +125,10 @@ class MachineTime:
         return self._log_clock.term
 
     def is_at(self, batch: Batch) -> bool:
-        """Whether this batch has the term, the time and the rules of the last one. Then `follow` would do nothing."""
+        """Whether this batch has the term, the time and the feature level of the last batch.
+
+        Then `follow` would do nothing.
+        """
         clock = self._log_clock
         return (
             batch.leader_time_ns == clock.time_ns and batch.term == clock.term and batch.rules == self._rules
@@ -171,7 +175,7 @@ class MachineTime:
         """Call this function, in any thread, when `may_have_deadlines` may have become true."""
 
     def next_deadline(self) -> int | None:
-        """The age at which something expires next."""
+        """Return the age of the log at which something in the state expires next, or None if nothing will."""
         return None if self._machine is None else self._call("next_deadline", self._machine.next_deadline)
 
     def step_ns(self, deadline_ns: int) -> int:
@@ -262,7 +266,7 @@ class Timekeeper(Observer):
         self._arm(due_ns)
 
     def _arm(self, when_ns: int) -> None:
-        """Keep one timer, which is never late. If it is early, it is set again."""
+        """Set the timer to fire by `when_ns`. An earlier timer is kept, because it checks the deadline again."""
         if self._timer is None or when_ns < self._timer_ns:
             self._cancel_timer()
             self._timer_ns = when_ns

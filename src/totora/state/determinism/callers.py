@@ -1,4 +1,4 @@
-"""Finds the frame of the user's code for which a library does something."""
+"""Finds the stack frame of the user's code that receives a time or a random number, even through a library."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from types import FrameType
 from typing import Final
 
 TRANSPARENT: Final = frozenset(("random", "secrets", "uuid", "datetime", "_strptime", "tempfile"))
-"""Modules that return times or random numbers to their callers.
+"""Modules that pass times or random numbers on to their callers, so `caller_of` skips their frames.
 
 Such a module of totora sets `__totora_transparent__`.
 """
@@ -26,7 +26,7 @@ TOOLS: Final = frozenset(
         "ipykernel",
     )
 )
-"""Test tools. They may interrupt other code to read the time."""
+"""Test tools and interactive shells, which may interrupt other code to read the time."""
 
 EXEMPT: Final = frozenset(sys.stdlib_module_names - {"__main__"}) | TOOLS
 """Packages that may read clocks and draw random numbers for their own purposes."""
@@ -37,7 +37,10 @@ def package_of(frame: FrameType) -> str:
 
 
 def caller_of(frame: FrameType | None) -> FrameType | None:
-    """The frame that gets the result of a call in `frame`, or None if it is an import, or code that is exempt."""
+    """Return the frame that gets the result of a call in `frame`, skipping frames that only pass it on.
+
+    Returns None if there is no such frame, if it is the top level of a module, or if its package is in `EXEMPT`.
+    """
     while frame is not None and _passes_on(frame):
         frame = frame.f_back
     if frame is None or frame.f_code.co_name == "<module>" or package_of(frame) in EXEMPT:

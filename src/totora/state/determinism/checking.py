@@ -22,17 +22,20 @@ class InspectedObjects(Protocol):
         """Check that each call of a method would run its body, or raise ConfigurationError."""
 
     def first_loss(self) -> str | None:
-        """The first value of the user's objects that a snapshot does not restore."""
+        """Describe the first value of the user's objects that a snapshot would not restore.
+
+        Returns None if no such value is found. A snapshot that fails does not count as a loss.
+        """
         ...
 
     def verified_parts(self) -> list[bytes]:
-        """A snapshot whose parts can be decoded. Raises SnapshotFailed."""
+        """Take a snapshot, check that each part can be decoded, and return the parts. Raises SnapshotFailed."""
         ...
 
 
 class CheckingSide(Protocol):
     def inspected(self, machine: object) -> InspectedObjects | None:
-        """Return the objects of a state machine, or None if it only wraps one that consists of objects."""
+        """Return the replicated objects of a state machine, or None if it is only a wrapper around their machine."""
         ...
 
     def compared_state(self, replica: object) -> dict[str, object]:
@@ -44,7 +47,7 @@ class CheckingSide(Protocol):
         ...
 
     def with_checks(self, node: NodeId, objects: Iterable[Listed], execute_on: str | None) -> Described:
-        """The state machine for a node without peers that logs the mistakes of commands."""
+        """Create a state machine of these objects that logs the mistakes of commands, for a node without peers."""
         ...
 
 
@@ -54,13 +57,13 @@ def checking_side(plugin: Plugin) -> CheckingSide:
 
 
 def side_of(machine: object) -> CheckingSide | None:
-    """Return the `CheckingSide` of a state machine, or None if it has no replicated objects."""
+    """Return the checks that the plug-in of a state machine provides, or None if it has no replicated objects."""
     signature = getattr(machine, "signature", None)
     plugin = signature.plugin if isinstance(signature, Signature) else None
     return None if plugin is None else checking_side(plugin)
 
 
 def inspected(machine: object) -> InspectedObjects | None:
-    """Return the replicated objects of a state machine, or None if it is a custom one, or no state machine at all."""
+    """Return the replicated objects of a state machine, or None for a custom machine, a wrapper or any other value."""
     side = side_of(machine)
     return None if side is None else side.inspected(machine)

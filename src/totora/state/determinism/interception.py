@@ -37,14 +37,14 @@ CLOCKS: Final = (
     "thread_time", "thread_time_ns", "clock_gettime", "clock_gettime_ns",
 )  # fmt: skip
 CLOCKS_WITHOUT_ARGUMENT: Final = {"localtime": 0, "gmtime": 0, "ctime": 0, "asctime": 0, "strftime": 1}
-"""These functions read the clock only if they get at most this number of arguments."""
+"""Functions of `time` that read the clock unless they are given a time, each with its number of other arguments."""
 
 
 class Source(NamedTuple):
     """A function whose result is different in each run.
 
     is_clock: whether it reads a clock. Otherwise it draws random numbers.
-    arguments_max: it does so only with at most this number of arguments.
+    arguments_max: a call with more positional arguments supplies its own time, and is not intercepted.
     """
 
     name: str
@@ -56,7 +56,7 @@ Report: TypeAlias = Callable[[], None]
 
 
 class Replacement(NamedTuple):
-    """The answer of a listener that allows a call, but has another function called instead.
+    """The answer by which a `Listener` allows an intercepted call, but has another function called instead.
 
     of: gets the real function, and returns the one to call.
     """
@@ -65,9 +65,11 @@ class Replacement(NamedTuple):
 
 
 Listener: TypeAlias = Callable[[Source, FrameType], Report | Replacement | None]
-"""Gets a function that is called, and the frame of the call. Returns what reports the call, or None if it is allowed.
+"""A function that judges each call of a clock or a random function, given its `Source` and the current frame.
 
-The report runs at once. For a generator without a seed it runs at the first use, unless the generator is seeded before.
+It returns None to allow the call, a `Replacement` to redirect it, or a callback that reports it as a mistake.
+
+The callback runs at once. For a `Random` without a seed it runs at the first use, unless that is seeded before.
 """
 
 
@@ -101,7 +103,10 @@ _DATE_SOURCES: Final = {
 
 
 def _ask(source: Source, frame: FrameType, real: Any) -> tuple[list[Report], Any]:
-    """Ask the listeners about a call. Returns their reports, and the function to call."""
+    """Ask the listeners about an intercepted call.
+
+    Returns their callbacks that report it as a mistake, and the function to call: `real` or a replacement.
+    """
     reports: list[Report] = []
     function = real
     for listener in dict.fromkeys(_listeners.copy()):
@@ -113,7 +118,7 @@ def _ask(source: Source, frame: FrameType, real: Any) -> tuple[list[Report], Any
 
 
 def _notify(source: Source, real: Any = None) -> Any:
-    """Run the reports, and return the function to call."""
+    """Let the listeners report an intercepted call as a mistake. Returns `real`, or their replacement for it."""
     # pytest hides this frame, so that a traceback ends with the user's line.
     __tracebackhide__ = True
     reports, function = _ask(source, sys._getframe(1), real)
@@ -123,7 +128,10 @@ def _notify(source: Source, real: Any = None) -> Any:
 
 
 class _Watched:
-    """The replacement of a function. Like a built-in function, it does not become a method in a class."""
+    """Wraps a clock or a random function, and tells the listeners of its calls.
+
+    Like a built-in function, it does not become a method in a class.
+    """
 
     __slots__ = ("real", "source")
 
@@ -184,7 +192,7 @@ class _Place(NamedTuple):
     watched: Any
 
     def replace(self) -> bool:
-        # Other code may have saved the replacement, and restored it after the last block had ended.
+        # The wrapper may be here already, if other code has saved it and put it back after `intercepted` ended.
         value = self.read()
         if is_known := value is self.real or value is self.watched:
             self.write(self.watched)
@@ -199,7 +207,7 @@ class _Place(NamedTuple):
 def _place(read: Callable[[], Any], write: Callable[[Any], None]) -> Iterator[_Place]:
     """Yield a `_Place` for this reference if it holds a clock or a random function.
 
-    It may already hold a replacement, which an import during an earlier block has stored.
+    It may already hold a `_Watched` wrapper, which an import in an earlier `intercepted` block has stored.
     """
     value = read()
     if type(value) is _Watched:
@@ -298,7 +306,7 @@ def _in_model(kind: Any) -> Iterator[_Place]:
 
 
 def _in_dates() -> Iterator[_Place]:
-    """Yield the places of `now`, `utcnow` and `today` in `datetime` and `date`.
+    """Yield a replaceable reference (`_Place`) to each of `datetime.now`, `datetime.utcnow` and `date.today`.
 
     The attributes of types that are written in C cannot be set, so this changes their dictionaries.
 
@@ -328,7 +336,7 @@ def _in_dates() -> Iterator[_Place]:
 
 
 def _dictionary_of(kind: type) -> dict[str, object]:
-    """The dictionary behind `vars(kind)`, which is read-only. Raises RuntimeError."""
+    """Return the writable dictionary behind the read-only `vars(kind)`. Raises RuntimeError if it is not found."""
     for found in gc.get_referents(vars(kind)):
         if type(found) is dict and found == vars(kind):
             return found
@@ -373,7 +381,7 @@ class _Unseeded:
 
     @classmethod
     def forget(cls, generator: random.Random) -> list[Report]:
-        """Stop watching a generator. Returns its reports; none if it was not watched."""
+        """Stop watching a random generator. Returns the callbacks that would report its use, if it was watched."""
         reports: list[Report] = []
         for name in cls.NAMES:
             method = vars(generator).get(name)
@@ -423,11 +431,11 @@ The first block replaces the functions, and the last one restores them.
 
 @contextmanager
 def intercepted(listener: Listener, owners: Iterable[object] = ()) -> Generator[ExitStack]:
-    """Pass the calls in this process to the listener until the block ends. Blocks can be nested.
+    """Tell the listener of each call of a clock or a random function in this process, until the block ends.
 
-    owners: objects with a `__dict__`, and classes, that modules may not refer to. They are searched too.
+    owners: further classes, and objects with a `__dict__`, to search for references to such functions.
 
-    Yields a stack of callbacks that run when the outermost block ends.
+    Blocks can be nested. Yields a stack of callbacks that run when the last open block of any thread ends.
     """
     with _lock:
         places = [] if _listeners else _in_all_modules()

@@ -18,5 +18,6 @@ Words:
 * A *turn* is the time for which the leader executes the calls of one client, before it serves the next.
 * A *group* has the proposals that are chosen to be executed next. A *job* executes calls of a group.
 * A *part* has the finished calls of a proposal, which are appended as one batch. Its *rest* has the other calls.
+* A *record* has the statements of one SQLite transaction, which are its *steps*.
 * A *piece* is an entry with a chunk of the data that the leader appends before its calls.
 """

@@ -12,10 +12,10 @@ from msgspec import Struct
 from ...raft.core.events import Proposed
 
 ANSWER_NS: Final = 250_000_000
-"""The time that is kept for the commit and the answer, but at most half of the time that the call has waited."""
+"""The part of a call's timeout that is reserved for its commit and answer, up to half of the time it has waited."""
 
 VALID_NS: Final = 2_000_000_000
-"""A measured duration counts for this time. So a command that is refused because of it is soon measured again."""
+"""How long the measured duration of a command is used, so that one refused as too slow is soon measured again."""
 
 
 class _Durations(Struct):

@@ -1,4 +1,7 @@
-"""A record that exceeds a batch has its steps in pieces before its entry (docs/design/sqlite-connections.md#large-records)."""
+"""Logs a SQLite transaction that exceeds a batch, by putting its statements in chunks before its entry.
+
+See docs/design/sqlite-connections.md#large-records.
+"""
 
 from __future__ import annotations
 
@@ -25,7 +28,7 @@ _DECODE: Final = msgspec.msgpack.Decoder(StepWithResults).decode
 
 
 class EncodedSteps:
-    """The steps of a record in one buffer, `data`, where each encoded step follows its length.
+    """The statements (steps) of a SQLite transaction in one buffer, `data`, where each follows its length.
 
     As objects, small steps would need ten times the memory, and decoding all at once would stop the event loop for seconds.
     """
@@ -47,12 +50,12 @@ class EncodedSteps:
             yield _DECODE(self.data[start:end])
 
     def entry_for(self, outcome: Recorded) -> LargeRecorded:
-        """The entry that follows the pieces of these steps."""
+        """Create the entry that follows the chunks of these statements in the log, and has their checksum."""
         return LargeRecorded(**msgspec.structs.asdict(outcome), steps_checksum=zlib.crc32(self.data))
 
 
 class AfterPieces(bytes):
-    """An encoded entry, with the steps in the pieces before it."""
+    """The encoded entry of a large transaction, with the statements that were collected from the chunks before it."""
 
     steps: EncodedSteps
 
@@ -63,10 +66,10 @@ class AfterPieces(bytes):
 
 
 def decode_with_steps(payload: bytes) -> tuple[Recorded, Iterable[Step]]:
-    """Decode an entry and its steps, which are in the entry itself or in the pieces before it. Raises ValueError."""
+    """Decode the entry of a transaction and its statements, which may be in chunks before it. Raises ValueError."""
     entry = decode_recorded(payload)
     if entry.steps_checksum is None:
-        # The entry contains its steps. Any pieces before it were left by an interrupted leader, and are ignored.
+        # The entry contains its statements. Any chunks before it were left by an interrupted leader, and are ignored.
         return entry, entry.steps
     if not isinstance(payload, AfterPieces) or zlib.crc32(payload.steps.data) != entry.steps_checksum:
         raise ValueError(INCOMPLETE)
@@ -74,7 +77,7 @@ def decode_with_steps(payload: bytes) -> tuple[Recorded, Iterable[Step]]:
 
 
 def is_piece_of_record(batch: Batch) -> bool:
-    """Whether a batch is a piece of a SQLite record. An empty piece, which cancels the earlier ones, counts too."""
+    """Whether a batch is a chunk of a large SQLite transaction, or an empty chunk, which cancels the earlier ones."""
     if batch.kind != Kind.EFFECTS:
         return False
     piece = next(batch.each_payload())
@@ -82,9 +85,9 @@ def is_piece_of_record(batch: Batch) -> bool:
 
 
 class RecordPieces:
-    """Collects the pieces of a record for a reader of the log. Any other batch ends them.
+    """Collects the chunks of a large SQLite transaction for a reader of the log. Any other batch ends them.
 
-    first_index: the index of the first piece that it holds, or 0 if it holds none.
+    first_index: the index of the first chunk that it holds, or 0 if it holds none.
     """
 
     def __init__(self) -> None:
@@ -96,13 +99,13 @@ class RecordPieces:
         self._is_complete = False
 
     def add(self, batch: Batch, whole: EncodedSteps | None = None) -> None:
-        """Add the piece in this batch to the current record.
+        """Add the chunk in this batch to the transaction that is being collected.
 
-        whole: all steps of the record, if the caller has them. They then need no second copy.
+        whole: all statements of the transaction, if the caller has them. They then need no second copy.
         """
         piece = batch.only_payload()
         if is_first_piece(piece):
-            # Drop any earlier pieces, because the leader has restarted or abandoned their record.
+            # Drop any earlier chunks, because the leader has begun to append their transaction again, or given it up.
             self.clear()
         if not piece:
             return
@@ -113,5 +116,5 @@ class RecordPieces:
             self._steps.data.extend(memoryview(piece)[1:])
 
     def join(self, payload: bytes) -> bytes:
-        """Attach the collected steps to the entry that follows their pieces, for `decode_with_steps`."""
+        """Attach the collected statements to the entry that follows their chunks, for `decode_with_steps`."""
         return AfterPieces(payload, self._steps) if self.first_index else payload

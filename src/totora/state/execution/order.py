@@ -34,34 +34,40 @@ from ...raft.core.state import State
 from .work import Work
 
 TURN_NS: Final = 10_000_000
-"""A client begins no further call after it has used this much time, if another one waits."""
+"""The leader begins no further call of a client after serving it for this time, if another client waits."""
 
 SHORT_TURN_NS: Final = 50_000_000
-"""The length of a client's turn if its commands are short.
+"""How long the leader serves one client before the next, if the client's commands are short.
 
-It exceeds `TURN_NS`, because their proposals are large, and each turn costs their sender another message.
+It exceeds `TURN_NS`, because such proposals are large, and each interruption costs their sender another message.
 """
 
 RESEND_CALL_NS: Final = 2_000
-"""A turn is this much longer for each call that its end would make the sender propose again."""
+"""The leader serves a client this much longer for each call that it would have to send again if interrupted."""
 
 QUICK_TIMER_NS: Final = 100_000
-"""A turn is this much longer for each timer that it has run. So quick timers keep up with the many clients that set them."""
+"""The leader runs timers this much longer for each that it has run, before it serves the next client.
+
+This lets quick timers keep up with the many clients that set them.
+"""
 
 SILENT_NS: Final = 1_000_000_000
-"""A client that has used this much time since its last proposal may be gone."""
+"""A client may be gone if the leader has spent this much time on its calls since its last proposal arrived."""
 
 UNCONFIRMED_PARTS_MAX: Final = 2
-"""A client is paused after this many unconfirmed parts of a proposal.
+"""The leader pauses a client after appending this many parts of its proposal without being sent the rest again.
 
-It leaves room in the session table for only so many batches.
+A client leaves room in the session table for only so many batches.
 """
 
 CONFIRMATION_NS: Final = 250_000_000
-"""A live client confirms a part within this time, which covers the commit and a round trip to it."""
+"""After some calls of its proposal are appended, a live client sends the rest again within this time.
+
+The time covers the commit and a round trip to the client.
+"""
 
 PAUSE_NS: Final = 1_000_000_000
-"""A client that stays paused for this time may be gone."""
+"""A client may be gone if the leader has waited this long for it to send the rest of a proposal again."""
 
 
 class _Client:
@@ -93,14 +99,15 @@ class _Client:
         if self.works[-1].rest.session != first.rest.session:
             return False  # The client has given up that session, and will ask for nothing in it.
         if self.silent_ns >= SILENT_NS:
-            # The response to the last part makes a live client propose the rest again.
+            # When a live client gets the results of its first calls, it proposes the remaining calls again.
             return first.unconfirmed_parts > 0
         return first.unconfirmed_parts >= UNCONFIRMED_PARTS_MAX
 
     def awaits_confirmation(self, work: Work) -> bool:
-        """Whether ending the client's turn would pause it, while the confirmation of its last part may be on its way.
+        """Whether the leader should stay with this client, which may be about to send the rest of `work` again.
 
-        The leader would then be idle for two round trips as soon as it has served the others.
+        Moving on would pause the client (`must_pause`). The leader would then be idle for two round trips as soon as it
+        has served the others.
         """
         would_pause = work.can_divide(len(work.items)) and work.unconfirmed_parts + 1 == UNCONFIRMED_PARTS_MAX
         return would_pause and self.served_ns - work.divided_ns < CONFIRMATION_NS
@@ -140,7 +147,7 @@ class CallOrder:
 
     @property
     def has_line(self) -> bool:
-        """Whether a client waits for a turn."""
+        """Whether a client waits for the leader to execute its proposals."""
         return bool(self._overdue or self.line)
 
     def queued(self) -> Iterator[Work]:
@@ -246,7 +253,7 @@ class CallOrder:
         self.size += len(works)
 
     def end_group(self) -> list[Work]:
-        """End the turns of the group's clients, once all its proposals are finished or put back.
+        """Queue the clients that `take_group` has chosen again, once all their proposals are finished or put back.
 
         Returns the proposals of clients that may be gone. They must be refused, so that a live client proposes them
         again.
@@ -301,7 +308,7 @@ class CallOrder:
         self._share_ns += duration_ns
 
     def is_turn_over(self, group: Sequence[Work], *, is_short: bool) -> bool:
-        """Whether the client of the first proposal should begin no further call in this group."""
+        """Whether the leader should move on from the client of `group[0]`, which has had its time or may be gone."""
         work = group[0]
         client = self._clients[work.client]
         if client.silent_ns >= SILENT_NS:
@@ -318,7 +325,7 @@ class CallOrder:
     def _do_others_wait(self, client: _Client, group: Sequence[Work]) -> bool:
         if self.has_line or group[-1].client != client.id:
             return True
-        # Clients whose turn in this group is over get in line only at its end.
+        # Clients that were served earlier in this group may wait too, but only `end_group` queues them again.
         return any(other.works for other in self._chosen if other is not client)
 
     # -- clients that may be gone

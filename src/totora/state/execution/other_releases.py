@@ -92,8 +92,9 @@ class CallConverter:
 
 
 class QueryAdmission:
-    """The `Admitting` of a machine that converts only queries, because each edit of its commands needs a
-    new version.
+    """Admits the calls of other releases to a machine with methods, and converts their queries.
+
+    Commands need no conversion, because each edit of them needs a new version.
     """
 
     def __init__(self, raft: State, releases: Releases) -> None:
@@ -125,12 +126,12 @@ class QueryAdmission:
 
 
 def leave_to_client(peers: list[NodeId]) -> bool:
-    """The `Route` of a call that this node computes: after Unavailable, the client tries the other nodes by itself."""
+    """Return whether a peer understands a call. As a `Route`, this leaves it to the client to try other nodes."""
     return bool(peers)
 
 
 def answer_with(name: str, convert: Matching, respond: Callable[[object], None], answer: object) -> None:
-    """Respond with the answer of a query in the form of its caller."""
+    """Respond with the answer of a query, converted to the types of the caller's release."""
     if not isinstance(answer, RaftError) and not (results := encode_answer(answer)).raised:
         try:
             answer = EncodedAnswer(replace(results, values=listed([convert(results.values[1:])])))

@@ -16,10 +16,10 @@ from .pieces import is_last_piece
 
 PIECE_BYTES: Final = 256 << 10
 STEP_BYTES: Final = 1 << 20
-"""The size of the pieces that are appended in one iteration of the event loop."""
+"""The total size of the chunks that a leader appends in one iteration of the event loop."""
 
 UNCOMMITTED_BYTES: Final = 8 << 20
-"""Further pieces wait while this much is not committed, so that heartbeats and other writes wait for little."""
+"""Further chunks wait while this much is not committed, so that heartbeats and other writes wait for little."""
 
 
 def piece_bytes_for(settings: Settings) -> int:
@@ -27,10 +27,10 @@ def piece_bytes_for(settings: Settings) -> int:
 
 
 class Pieces:
-    """The pieces of one set of effects, on their way into the log.
+    """Hands out the chunks of one large change, a few at a time, for the leader to append.
 
-    all_pieces: returns an iterator that begins with the first piece.
-    after: the index of the last piece in the log, or 0 if there is none. The caller sets it.
+    all_pieces: returns an iterator that begins with the first chunk.
+    after: the index of the last chunk in the log, or 0 if there is none. The caller sets it.
     """
 
     def __init__(self, engine: Engine, settings: Settings, all_pieces: Callable[[], Iterator[bytes]]) -> None:
@@ -42,14 +42,14 @@ class Pieces:
 
     @property
     def must_wait(self) -> bool:
-        """Whether further pieces wait for a commit. The first ones never do."""
+        """Whether further chunks must wait, because too much of the log is uncommitted. The first chunks never wait."""
         leader = self._state.role
         if not self.after or not isinstance(leader, Leader):
             return False
         return leader.uncommitted_bytes > self._settings.threshold(UNCOMMITTED_BYTES)
 
     def take(self) -> list[bytes]:
-        """Return the pieces to append in this iteration of the event loop.
+        """Return the chunks to append in this iteration of the event loop.
 
         They begin again with the first if another entry has come in between, such as a change of the members.
         """

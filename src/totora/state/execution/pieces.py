@@ -1,4 +1,4 @@
-"""The entries of `EFFECTS` batches: a byte of flags, and a part of what a leader appends before its calls."""
+"""The format of the chunks in which a leader appends changes before their calls: a byte of flags, then data."""
 
 from __future__ import annotations
 
@@ -9,14 +9,14 @@ FIRST_PIECE: Final = 1
 LAST_PIECE: Final = 2
 
 OF_RANGES: Final = 4
-"""The flag of pieces that hold row ranges of replicated objects, and not the effects of calls."""
+"""The flag of chunks that hold row ranges of replicated objects, and not the effects of calls."""
 
 OF_RECORD: Final = 8
-"""The flag of pieces that hold the steps of a SQLite record (`large_records`)."""
+"""The flag of chunks that hold the statements of a large SQLite transaction (`large_records`)."""
 
 
 def split(data: bytes | bytearray, piece_bytes: int, flags: int = 0) -> Iterator[bytes]:
-    """Split data into pieces of at most `piece_bytes`. The first byte of each marks its position, and has `flags`."""
+    """Split data into chunks of at most `piece_bytes`. Each begins with `flags`, plus those for first and last."""
     whole = memoryview(data)
     step = piece_bytes - 1
     for start in range(0, len(whole), step):
@@ -25,7 +25,7 @@ def split(data: bytes | bytearray, piece_bytes: int, flags: int = 0) -> Iterator
 
 
 def is_first_piece(piece: bytes) -> bool:
-    """Whether a piece begins new data. An empty piece does too, because nothing before it matters."""
+    """Whether a chunk begins new data. An empty chunk does too, because it cancels those before it."""
     return not piece or bool(piece[0] & FIRST_PIECE)
 
 

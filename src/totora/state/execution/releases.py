@@ -1,7 +1,7 @@
 """`Releases`: which calls the other members understand, and when one of them should lead (docs/design/schemas.md).
 
-Transfers delay writes, so a member that has gained or lost the leadership three times waits 10 seconds for its next
-turn. That pause doubles, up to 5 minutes.
+Transfers delay writes, so a member that has gained or lost the leadership three times waits 10 seconds before it may
+lead again. That pause doubles, up to 5 minutes.
 """
 
 from __future__ import annotations
@@ -37,7 +37,9 @@ The time doubles up to this, because each failed transfer stops all writes for a
 
 
 class Releases:
-    """The interfaces of the connected peers. Only those that differ from this one are ever sent.
+    """Tracks the interfaces of the connected peers, which list the calls that their releases understand.
+
+    An interface is sent only if it differs from that of the receiver.
 
     digests: the digests of their interfaces, from the handshakes. It is 0 for release 0.5.0 or earlier, which cannot
         check a call.
@@ -95,7 +97,8 @@ class Releases:
     def awaits_member(self, remaining_ns: int) -> bool:
         """Whether a call with this much time left should wait, because a member that understands it may be starting.
 
-        It also waits for a version that is due, because a removal no longer needs the previous release after that.
+        It also waits for an upgrade that is due, after which a release that has removed something no longer needs the
+        previous release.
         """
         raft, now = self._raft, self._clock.now_ns()
         knows_all = all(each.id == raft.id or self._knows(each.id) for each in raft.configuration.members)

@@ -18,7 +18,7 @@ The present period and the previous one count, so the figures cover between half
 """
 
 CLIENTS_MAX: Final = 4_096
-"""When a period has more clients, it forgets the half with the least time."""
+"""The most clients whose time is counted in one period. Beyond that, the half with the least time is dropped."""
 
 SHOWN_MAX: Final = 5
 

@@ -67,7 +67,7 @@ class Waiting:
         self._retries: Final[dict[tuple[int, int], tuple[Proposed, ...]]] = {}
         """The retries of each waiting proposal, by its session and its first sequence number."""
         self._unasked: Final[dict[tuple[int, int], Work]] = {}
-        """The divided proposals whose sender has not proposed the rest again, by the numbers of that rest."""
+        """The partly appended proposals whose rest was not sent again yet, by the session and number of that rest."""
 
     def has_client(self, work: Work) -> bool:
         """Whether a proposal of the same client waits, perhaps in an earlier session."""
@@ -83,7 +83,10 @@ class Waiting:
         return finished + [work.rest for work in (*group, *self._order.queued())]
 
     def last_attempts(self, group: Iterable[Work]) -> list[Proposed]:
-        """Return the latest attempt of each client's last waiting proposal, if the client understands reports."""
+        """Return the latest attempt of each client's last waiting proposal.
+
+        Clients that are too old to understand the leader's progress messages are left out.
+        """
         attempts = map(self.last_attempt, self.unappended(group))
         by_client = {each.session & HOLDER_MASK: each for each in attempts if each.is_divisible}
         return list(by_client.values())
@@ -133,16 +136,17 @@ class Waiting:
         return retries
 
     def collect_parts(self, group: deque[Work]) -> None:
-        """Move the proposals whose calls all have their effects from the start of the group to `parts`."""
+        """Move the proposals whose calls are all executed from the start of the group to `parts`."""
         while group and len(group[0].items) == len(group[0].calls):
             work = group.popleft()
             self.parts.append(Part(work.rest, work.items[work.appended :]))
 
     def divide(self, work: Work, running_ns: int, *, at_once: bool) -> None:
-        """Move the finished calls of a proposal to `parts`, if they have waited long enough. A job may finish more
-        meanwhile.
+        """Move the finished calls of a proposal to `parts`, if they have waited long enough.
 
-        running_ns: the age of that job, or 0 if none runs.
+        The job that executes the proposal may finish more calls meanwhile.
+
+        running_ns: how long that job has run, or 0 if none runs.
         """
         executed = len(work.items)
         if not work.can_divide(executed):

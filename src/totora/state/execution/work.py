@@ -34,7 +34,7 @@ class Part(Struct):
 
 
 class Spent(Struct):
-    """The time that a job has spent on successive calls of one proposal.
+    """The time that the leader has spent on successive calls of one proposal.
 
     command: empty if no code of the user has run.
     """
@@ -130,11 +130,11 @@ class Work:
             start = max(start, stop)
 
     def can_divide(self, stop: int) -> bool:
-        """Whether the calls before this position could leave in a `Part`, while others remain."""
+        """Whether the calls before this position could be appended on their own, while later calls remain."""
         return self.proposal.is_divisible and self.appended < stop < len(self.calls)
 
     def end_turn(self) -> None:
-        """Discard the effects of the calls that are not appended, so that they are executed again in another turn."""
+        """Discard the effects of the calls that are not appended, so that they are executed again later."""
         # The slice creates a new list, so that an abandoned job, which still has the old list, cannot add effects.
         self.items = self.items[: self.appended]
         self.turn_start = self.appended

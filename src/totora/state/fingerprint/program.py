@@ -203,7 +203,7 @@ def _model_members(model: Any) -> dict[str, object]:
 
 
 def is_reserved(name: str) -> bool:
-    """Whether this is a name of Python, such as `__init__` or the `_use_args_` of an enum."""
+    """Whether a name begins and ends with an underscore, like Python's `__init__` or the `_use_args_` of an enum."""
     return name.startswith("_") and name.endswith("_")
 
 

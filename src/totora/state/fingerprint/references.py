@@ -65,7 +65,10 @@ def codes_in(code: CodeType) -> list[CodeType]:
 
 @lru_cache(maxsize=1_024)
 def loaded_by(code: CodeType, opnames: Container[str] = ("LOAD_GLOBAL", "LOAD_NAME")) -> tuple[str, ...]:
-    """The names that these instructions load, by default from the module. An attribute with such a name is something else."""
+    """Return the names that `code` loads with the instructions `opnames`, which by default are its globals.
+
+    Unlike `co_names`, this leaves out the names of attributes.
+    """
     steps = (step for each in codes_in(code) for step in instructions(each))
     return tuple(step.argval for step in steps if step.opname in opnames)
 

@@ -14,4 +14,10 @@
 - `steps`: long work of a state machine, in steps between which the event loop can run.
 - `view`: tells whether a query in a thread has read one state, while commands continue.
 - `waiters`: who waits for which key or prefix of a replicated object.
+
+Words:
+
+* A *side* is what the plug-in implements for one layer of the library.
+* A *run* is the context in which a thread executes calls.
+* A *topic* is the key, prefix or object for whose change a query waits.
 """

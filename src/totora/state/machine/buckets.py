@@ -83,7 +83,7 @@ class Buckets(MutableMapping[str, V]):
         return chain.from_iterable(filter(None, self._buckets))
 
     def __deepcopy__(self, memo: dict[int, Any]) -> Buckets[V]:
-        """Copy the items only. Most mappings that are copied are empty: they are initial values."""
+        """Copy only the items, and not each bucket, because most copied mappings are empty initial values."""
         return Buckets((key, deepcopy(value, memo)) for key, value in self.items())
 
     def __repr__(self) -> str:

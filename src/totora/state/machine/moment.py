@@ -49,5 +49,5 @@ class Run:
         self.query_ns: int | None = None
 
     def marking(self, steps: Steps[T]) -> Steps[T]:
-        """Make the steps execute as a part of this run. The base class returns them unchanged."""
+        """Wrap a generator so that this object is the current context in each step. The base class wraps nothing."""
         return steps

@@ -12,7 +12,10 @@ from typing import Final
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Plugin:
-    """Where each protocol is implemented, as `module:name`. A side is imported when it is used, so a client loads no node."""
+    """The import paths (`module:name`) of what replicated objects implement for each layer of the library.
+
+    Each is imported only when it is used, so a client loads no code of a node.
+    """
 
     service: str
     """The import path of a `facade.service.plugin.ServiceSide`."""
@@ -32,5 +35,5 @@ RESTORE_MARKS: Final[list[str]] = []
 """The context managers within which `restore` of every state machine in memory runs, as `module:name`.
 
 A custom machine has no plug-in, but it may use replicated objects. They must know that a node calls them, because a request
-would otherwise be sent by each replica. So their package adds its mark when it is imported.
+would otherwise be sent by each replica. So their package adds a context manager when it is imported.
 """

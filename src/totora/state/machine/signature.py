@@ -30,7 +30,7 @@ class Signature(msgspec.Struct, frozen=True):
     plugin: the plug-in of the replicated objects of which it consists, or None for a custom state machine.
     version: the latest version that it knows.
     since: the version that added a command, by type, if it is later than 1.
-    sent_since: the version from which callers send a command, by type, if its promises depend on rules of totora.
+    sent_since: the version from which callers send a command, by type, if its promises depend on a feature level.
     problems: reasons why a snapshot may not restore some of the state, as far as they are known before the start.
     values: the encoded form of the values, by object, for objects that store values as bytes.
     classes: the classes whose code executes the commands.

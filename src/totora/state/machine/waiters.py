@@ -53,9 +53,9 @@ class Waiters:
         self._keys: dict[Hashable, _Callbacks] = {}
         self._prefixes: dict[str, _Callbacks] = {}
         self._watches: dict[Callable[[], None], Topic] = {}
-        """The callbacks whose topics report progress."""
+        """The callbacks of watches, which can answer with their position even if their keys have not changed."""
         self.recordings: Final[dict[Wakes, set[Hashable]]] = {}
-        """The keys that were woken since each recording began. None stands for all."""
+        """The keys that were woken while each slow query ran, by its `Wakes`. The key None stands for all keys."""
         self._length_counts = Counter[int]()
         self._lengths: list[int] = []
         """The distinct lengths of the prefixes, in order. A change needs one lookup for each."""
@@ -101,7 +101,7 @@ class Waiters:
                 callback()
 
     def wake_watches(self) -> None:
-        """Call and remove the callbacks whose topics report progress."""
+        """Call and remove the callbacks of watches, which can answer with their position even without a change."""
         for callback, topic in list(self._watches.items()):
             self.remove(topic, callback)
             callback()
@@ -128,7 +128,7 @@ class Waiters:
 
 
 class Wakes:
-    """Records what is woken while a query runs beside commands, because its topic is known only at its end."""
+    """Records the keys that commands wake while a query runs, because only its end shows which key it waits for."""
 
     def __init__(self, objects: Iterable[Waiters]) -> None:
         self._keys: Final = {waiters: set[Hashable]() for waiters in objects}
@@ -140,7 +140,7 @@ class Wakes:
             waiters.recordings.pop(self, None)
 
     def include(self, topic: Topic | None) -> bool:
-        """Whether a query with this topic might have been woken by the changes, if it had been parked."""
+        """Whether the recorded changes might have woken a query that was already waiting for this key or prefix."""
         keys = None if topic is None else self._keys.get(topic.waiters)
         if topic is None or keys is None or topic.reports_progress or None in keys:
             return True

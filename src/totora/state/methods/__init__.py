@@ -10,4 +10,10 @@
 - `parameters`: checks the parameters of commands and queries, and the arguments of their calls.
 - `results`: the types of results, and the limits of those that are kept for idempotency keys.
 - `wrapper`: what all methods that send requests have, in users' objects, ready-made objects and `Etcd`.
+
+Words:
+
+* The *owner* of a method is its object. The *caller* of an object is the node or client that sends its calls.
+* A *mark* notes that a method was decorated with `@command`, `@query` or `@migration`.
+* A *relay*, or *portal*, passes calls from other threads to the event loop of the caller.
 """

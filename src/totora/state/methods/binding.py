@@ -140,5 +140,5 @@ class Binding:
         return self.caller is not None and self.in_use()
 
     def relay(self) -> Relay | None:
-        """Return the relay to the event loop of `caller`, or None if requests can be sent from this thread."""
+        """Return what passes calls to the event loop of `caller`, or None if requests can be sent from this thread."""
         return None if self.portal is None or (portal := self.portal()).is_here else portal

@@ -52,7 +52,7 @@ class Calling(Protocol):
     def ignore(
         self, call: Call[..., R], args: Sequence[object], kwargs: Mapping[str, object]
     ) -> Awaitable[R]:
-        """The result of a nested call that was not refused."""
+        """Return a stand-in for the result of a call that a command or query has made, and that is not sent."""
         ...
 
     def caller_of(self, owner: MethodOwner) -> Caller:

@@ -14,7 +14,7 @@ EXECUTING: Final[ContextVar[Any]] = ContextVar("totora_executing", default=None)
 
 
 class MachineCalls:
-    """Binds a state machine with methods to its node or client. It is its `__totora__` and its `CallerObjects`.
+    """Binds a state machine with methods to its node or client. The machine keeps this object as `__totora__`.
 
     kinds: returns the message types of its calls, by method.
     """

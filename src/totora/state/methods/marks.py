@@ -1,7 +1,8 @@
 """Finds the commands, queries and migrations that another decorator hides.
 
-A wrapper can keep its function anywhere. So each mark leaves a note in the body of its class, which is checked afterwards. If
-nothing refers to a marked method any more, it has no wrapper: the class has deleted or replaced it, which is allowed.
+A wrapper can keep its function anywhere. So each of totora's decorators leaves a note (`Mark`) in the body of its
+class, which is checked afterwards. If nothing refers to a marked method any more, it has no wrapper: the class has
+deleted or replaced it, which is allowed.
 """
 
 from __future__ import annotations
@@ -34,7 +35,7 @@ class Mark:
 
 
 class _Marks(list[Mark]):
-    """The marks in the body of one class.
+    """The notes (`Mark`) that `@command`, `@query` and `@migration` have left in the body of one class.
 
     The list removes itself from the finished class, because a protocol would take it for a member.
     """
@@ -60,7 +61,7 @@ _UNDECIDED: Final[WeakSet[type]] = WeakSet()
 def note_mark(marked: object, decorator: str) -> None:
     """Record the result of one of totora's decorators in the body of the class that is being defined.
 
-    `functools.wraps` copies the mark to a wrapper.
+    `functools.wraps` copies the `Mark`, which also becomes an attribute of that result, to a wrapper.
     """
     frame = inspect.currentframe()
     # Skip the frames of functions, to reach the body of the class.
@@ -73,7 +74,7 @@ def note_mark(marked: object, decorator: str) -> None:
 
 
 def require_visible(kind: type, *, is_complete: bool) -> None:
-    """Check that no decorator hides a marked method that this class has or inherits, or raise ConfigurationError.
+    """Check that no other decorator hides a command, query or migration of this class, or raise ConfigurationError.
 
     is_complete: the class is being instantiated. Before that, a metaclass or a class decorator may still unpack a
         wrapper that is no method.
@@ -112,7 +113,10 @@ def _is_method(member: object) -> bool:
 
 
 def _mark_of(member: object) -> Mark | None:
-    """Return the mark of a class member, or None. This runs no code of the member, which may be a lazy proxy."""
+    """Return the `Mark` that a decorator such as `@command` has put on a class member, or None.
+
+    This runs no code of the member, which may be a lazy proxy.
+    """
     mark = inspect.getattr_static(member, _MARK, None) if callable(member) else None
     return mark if isinstance(mark, Mark) else None
 

@@ -22,9 +22,10 @@ if TYPE_CHECKING:
     from ..replica.replica import Replica
 
 PAUSES_NS: Final = (1_000_000_000, 2_000_000_000, 4_000_000_000, 8_000_000_000)
-"""How long a backup waits for the members after each of its comparison points.
+"""How long a backup waits for the members after each attempt to compare their data.
 
-It tries several, because a busy member skips a point. The waits grow, because a slow one loses a point to the next.
+It tries several times, because a busy member skips a comparison. The waits grow, because a new comparison displaces the
+one that a slow member is still computing.
 """
 
 
@@ -51,12 +52,16 @@ class BackupCheck:
 
     @property
     def index(self) -> LogIndex:
-        """The last entry that the backup needs. A restored node would halt at the same entry as this one."""
+        """The last entry that the backup needs.
+
+        If this node has stopped at an entry that it cannot apply, the backup ends before that entry, because a restored
+        node would stop there too.
+        """
         return self._context.progress.applied_index if self.is_halted else self._first_index
 
     @property
     def is_outdated(self) -> bool:
-        """Whether the data was replaced or outvoted since its comparison."""
+        """Whether the data was replaced, or found to differ from a majority, since it was compared for this backup."""
         is_outvoted = self.agreement != Agreement.OUTVOTED and not self._auditor.may("send")
         return is_outvoted or self._context.progress.restored_index != self._restored_index
 
@@ -123,7 +128,7 @@ class BackupCheck:
         return Agreement.HALTED if self.is_halted else Agreement.UNCOMPARED
 
     def _compare(self, own: StateReport, peer: NodeId) -> Agreement | None:
-        """Return how the data of `peer` compares with this node's, or None if no new report shows that yet."""
+        """Return how the data of `peer` compares with this node's, or None if it has sent no new checksums yet."""
         reports = self._auditor.reports
         report = reports.latest.get(peer)
         if report is None or report is self._old_reports.get(peer):
@@ -134,8 +139,8 @@ class BackupCheck:
         if self.is_halted:
             return Agreement.HALTED if halt_of(report) == halt_of(own) is not None else Agreement.DIFFERENT
         if halt_of(report) is not None:
-            # If the peer's SQLite or program has changed, that may explain its halt, which then proves no difference in
-            # the data.
+            # The peer has stopped at an entry that it cannot apply. If its SQLite or program has changed, that may be
+            # the cause, so it proves no difference in the data.
             return Agreement.UNCOMPARED if is_changed(report) else Agreement.DIFFERENT
         for view in reversed(own.views):
             if view.point_index > self._first_index and (theirs := reports.view_of(peer, view.index)):

@@ -160,7 +160,7 @@ class Comparisons:
         return self._failure(request)
 
     def _failure(self, request: _Request) -> RaftError | None:
-        """Return an error if this node could not read its state at a comparison point of this request.
+        """Return an error if this node could not compute the checksums of its state since this request arrived.
 
         `FullComparison` accepts equal results if no member can read its state. That suffices for an upgrade, but the
         operator has asked to compare the states.

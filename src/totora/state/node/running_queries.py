@@ -34,19 +34,19 @@ Such a client sends its real timeout only if that is less than `EARLIER_ATTEMPT_
 """
 
 LOST_TURNS_MAX: Final = 2
-"""How often in a row a query may lose the free thread to another one while its start is being reported.
+"""How often in a row a query may lose a free thread while its client is being told that it starts.
 
-After that it stays reported as running, so that it needs no new report and cannot starve. That is not done at the first
-time, which is usual, because clients do not repeat a reported query after the loss of a node.
+After that the client is not told that it is queued again, so it needs no new message and cannot starve. The limit is
+above 1, because one loss is usual, and clients do not repeat a query that has started on a node which then fails.
 """
 
 _State: TypeAlias = Literal["waiting", "queued", "running"]
 
 
 class RunningQueries:
-    """The queries of all clients of a node.
+    """Tracks which queries of clients are running on this node, so that the clients can be told.
 
-    running: those that have begun, and are neither parked nor answered.
+    running: the queries that have begun, and are neither answered nor waiting for a change.
     """
 
     def __init__(self, clock: Clock) -> None:
@@ -70,7 +70,7 @@ class RunningQueries:
 
 
 class EarlierQuery(NamedTuple):
-    """The `parked.Caller` for a client of an earlier release, which understands no reports."""
+    """The caller of a query, if it is a client too old to understand messages about the query's progress."""
 
     client: Client
     ends_ns: int
@@ -138,11 +138,12 @@ class ClientQuery:
         self._scheduler = scheduler
         self._is_safe, is_short = scheduler.judge(query)
         self._is_quiet = self.awaits_statement and not message.is_repeated
-        # A repeated query is reported even if its code is short, because it may ask for more memory than there is.
+        # The client is told of the start of a repeated query even if its code is short, because it may exhaust the
+        # memory.
         self._needs_report = not (self._is_safe or self._is_quiet) and (message.is_repeated or not is_short)
         self._reported: _State = "waiting"
         self._report_sent: asyncio.Future[None] | None = None
-        """Completes when the report of the query's start has left this process. None unless the query waits for one."""
+        """Completes when the client has been sent word of the query's start. None unless the query waits for that."""
         self._lost_turns = 0
         self._in_group = False
 

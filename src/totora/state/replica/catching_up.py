@@ -40,7 +40,7 @@ class CatchUpLog:
         It is 0 for a voter that has not reported since this start, because that one may lack everything.
         """
         self._usual_bytes = self._raft.log.summary.log_bytes
-        """The size of the log, with its compacted part, when it last had no entries that are kept only for others."""
+        """The total bytes ever appended to the log, at the last time that it kept no entries only for other voters."""
         self._is_measuring = False
 
     def reported(self, peer: NodeId, applied_index: LogIndex) -> None:
@@ -65,7 +65,7 @@ class CatchUpLog:
 
     @property
     def _is_keeping(self) -> bool:
-        """Whether the limit prevents a compaction to the older one of the two newest snapshots."""
+        """Whether entries kept for other voters prevent compacting the log up to the second newest snapshot."""
         state = self._raft.state
         older_index = state.snapshots[-2].last_included_index if len(state.snapshots) > 1 else 0
         return older_index > max(state.compaction_limit, state.log.base_index)

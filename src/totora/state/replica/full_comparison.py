@@ -25,7 +25,7 @@ After this time they get the previous version.
 """
 
 STEP_NS: Final = BUSY_TICK_NS
-"""The time between two questions to the members."""
+"""How often a leader asks the members for the outcome of a comparison of their states."""
 
 
 def _derived_difference(reports: Mapping[NodeId, StateReport | None]) -> str | None:
@@ -39,17 +39,17 @@ def _derived_difference(reports: Mapping[NodeId, StateReport | None]) -> str | N
 
 
 ATTEMPT_INTERVALS: Final = 2
-"""The longest wait before another comparison point is requested, in intervals of checkpoints.
+"""The longest wait before the members are asked again to compute checksums, in intervals of checkpoints.
 
-One point may not suffice, because a member that is saving its state skips it.
+One request may not suffice, because a member that is saving its state skips it.
 """
 
 
 class FullComparison:
     """A leader's comparison of the results and states of all members, within one term.
 
-    Only comparison points after the present end of the log count, because the states may have diverged since an earlier
-    one.
+    Only checksums from after the present end of the log count, because the states may have diverged since earlier
+    comparisons.
 
     wants_snapshots: it also needs `snapshots`, the checksums of the snapshots of all members at one comparison point.
     difference: a sentence about a difference that a member has reported. The comparison then begins again.
@@ -74,11 +74,9 @@ class FullComparison:
         self._index: LogIndex = self._context.raft.log.last_index
         self.began_ns = self._context.clock.now_ns()
         self._results_index: LogIndex | None = None
-        """The entry up to which the log has the digests of all results before the beginning. It is None while the log
-        lacks some.
-        """
+        """The entry by which the log has the digests of all results from before this comparison, or None until then."""
         self._entries: list[LogIndex] = []
-        """The entries with the checksums of this node at comparison points after the beginning."""
+        """The indexes of the entries with the checksums that this node has computed since this comparison began."""
         self._point_ns = self._wait_ns = 0
 
     @property
@@ -124,9 +122,9 @@ class FullComparison:
         self.due_ns = now + (STEP_NS if self.difference is None else TICK_NS)
 
     def _collect_snapshots(self, reports: Mapping[NodeId, StateReport | None]) -> None:
-        """Set `snapshots` to the views of all members at one comparison point.
+        """Set `snapshots` to the checksums of all members' snapshots at one and the same entry.
 
-        Members may have confirmed at different points. Those that lack the last one then count as missing.
+        Members may have compared at different entries. If they share none, those that lack the last count as missing.
         """
         for index in self._entries:
             views = {
@@ -154,7 +152,7 @@ class FullComparison:
         if point_index > self._index and checksums_index not in self._entries:
             self._entries = [*self._entries[1 - VIEWS_MAX :], checksums_index]
         if self._has_points and now >= self._point_ns:
-            # A member that is saving its state skips a comparison point, so further points are requested. The wait
+            # A member that is saving its state skips a comparison, so further ones are requested. The wait
             # between them doubles, so that even a slow member can finish in time.
             longest_ns = ATTEMPT_INTERVALS * self._checkpoints.interval_ns
             self._wait_ns = max(context.settings.election_min_ns, min(2 * self._wait_ns, longest_ns))

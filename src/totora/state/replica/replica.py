@@ -59,9 +59,9 @@ class Replica(Observer):
     # -- the start
 
     async def start(self) -> None:
-        """Start the periodic work, and wait until a replay is compared with what another program has left.
+        """Start the periodic work. After a change of the program, wait until the re-executed commands are verified.
 
-        That evidence is the checksum entries in the log, and a checkpoint that the start has skipped.
+        They are compared with the checksum entries in the log, and a checkpoint that the start has skipped.
 
         The node has failed afterwards if this program must not run.
         """
@@ -91,7 +91,10 @@ class Replica(Observer):
             await self._await_replay(entries)
 
     async def _await_replay(self, entries: dict[LogIndex, ChecksumEntry]) -> None:
-        """Wait until the replay is compared with these entries, and a difference is repaired or has stopped the node."""
+        """Wait until the re-executed commands are compared with these logged checksums.
+
+        If they differ, also wait until the state is repaired or the node has stopped.
+        """
         auditor = self.auditor
 
         def compare_rest() -> None:
@@ -110,7 +113,8 @@ class Replica(Observer):
             if auditor.awaits_members:
                 return
             if self._local.halt_reason is not None:
-                # A halted node cannot finish its replay. It must start anyway, because the other members need its vote.
+                # The node has stopped at an entry that it cannot apply. It must start anyway, because the other members
+                # need its vote.
                 return
             await self.context.wait(lambda _: None, BUSY_TICK_NS)
 
@@ -128,7 +132,7 @@ class Replica(Observer):
         self.expedite()
 
     def cannot_execute(self, batch: Batch, error: ConfigurationError) -> None:
-        # This is no replay, so the entry fails on all members, and none could supply a state.
+        # The entry is new, so it fails on all members, and none could supply a state.
         if not (self.is_old(batch) or self.auditor.is_verifying):
             raise error
         self.auditor.cannot_execute(batch.first_index, error)
@@ -185,7 +189,7 @@ class Replica(Observer):
             self.writer.write()
 
     def expedite(self) -> None:
-        """Tick more often if the auditor has begun to wait for something."""
+        """Run the periodic checks more often if calls or a repair have begun to wait for the `Auditor`."""
         if self.auditor.is_busy and not self._is_expedited:
             self._arm()
 
@@ -202,7 +206,7 @@ class Replica(Observer):
 
     @property
     def _has_skipped_point(self) -> bool:
-        """Whether the log ends with a comparison point at which this node was busy, for example as the source of a repair."""
+        """Whether the log's last entry asks for a comparison of the states, which this node was too busy to make."""
         comparer, context = self.auditor.comparer, self.context
         is_last = comparer.failed_point_index < comparer.point_index == context.raft.log.last_index
         return is_last and not (comparer.checksums or context.saver.is_busy)

@@ -28,4 +28,7 @@
 A *job* is a function that is passed to the machine's thread. A *run* has the committed batches that one job executes.
 
 A stored machine gets only entries that are on the disk of its node. Only its own thread calls it, except for parallel queries.
+
+The *engine* is the machine's database library. Its *scripts* are the SQL migrations of a `SqliteMachine`.
+`state.replica` defines *replay*, *replay flag*, *original* and the other words for comparisons.
 """

@@ -2,7 +2,8 @@
 
     committed, and on this disk -> decoded -> one transaction in the thread -> `progress` -> the callers
 
-Only one run of batches is in the thread, and later ones stay in the log. So a slow machine costs no memory.
+Only the batches of one transaction are in the thread, and later ones stay in the log. So a slow machine costs no
+memory.
 """
 
 from __future__ import annotations
@@ -35,13 +36,13 @@ from .queries import StoredQueries
 from .results import StoredGate
 
 RUN_BYTES: Final = 1 << 20
-"""The size of the batches in one transaction, unless it has only one."""
+"""The maximum total size of the batches that are applied in one transaction. A single batch may exceed it."""
 
 
 class StoredApplier(Applier):
-    """The `Applier` of a stored machine, whose thread executes a run of batches in one transaction.
+    """The `Applier` of a stored machine, whose thread executes several batches in one transaction.
 
-    on_passed: gets each entry of a leader.
+    on_passed: gets each internal entry of a leader.
     admit: gets each batch of commands before the machine does, and returns whether that may happen now.
     """
 
@@ -186,8 +187,9 @@ class StoredApplier(Applier):
         )
 
     def _may_join(self, batch: Batch) -> bool:
-        """Whether a batch may join the run, which has only commands of one version, and ends where a
-        snapshot is due.
+        """Whether a batch may be applied in the same transaction as the batches before it.
+
+        A transaction has only commands of one version, and ends where a snapshot is due.
         """
         return (
             batch.kind == Kind.ENTRIES and not self._is_upgrade(batch) and not self._is_awaited_before(batch)
@@ -196,7 +198,7 @@ class StoredApplier(Applier):
     def _decode(self, batch: Batch) -> Commands:
         """Decode the commands of a batch that the data does not include yet.
 
-        Without a transaction for each run, the data may have some commands of a batch and lack the others.
+        If the machine has no transactions, the data may have some commands of a batch and lack the others.
         """
         first_index = max(batch.first_index, self._data.passed_index + 1)
         payloads = islice(payloads_of(batch), first_index - batch.first_index, None)
@@ -214,7 +216,7 @@ class StoredApplier(Applier):
         return CommandFailed(index, RuntimeError(SKIPPED))
 
     def _halt(self, stage: InThread, index: LogIndex, error: UnrepeatableRecord) -> None:
-        """Stop applying the log at a record that this node cannot repeat.
+        """Stop applying the log at a leader's transaction whose outcome this node cannot reproduce.
 
         The node keeps running, because it may belong to a majority that has the same engine.
 
@@ -261,9 +263,7 @@ class StoredApplier(Applier):
         self.calls.reached(batch.last_index)
 
     def _end_old_batch(self) -> None:
-        """Pass a batch of which the data had commands before this start, so there are no results to
-        compare or return.
-        """
+        """Finish a batch that the data had in part or in full before this start. No results are compared."""
         self._pass_commands()
         self.progress.digests.restart()
         self.gate.release()

@@ -1,4 +1,6 @@
-"""`StoredAuditor`: applies the rules for replays to data on disk (docs/design/stored-machines.md#replays).
+"""`StoredAuditor`: keeps a node from trusting data on disk after it has re-executed old commands (a replay).
+
+See docs/design/stored-machines.md#replays.
 
 `history` has the invariant and the flags. This module makes them durable, enforces them, and gets the evidence that removes them.
 A node takes only the state of a member whose original data reaches further, so no two nodes wait for each other.
@@ -54,7 +56,7 @@ class _Open:
 
 @dataclass(frozen=True, slots=True)
 class _Blocked:
-    """An empty node waits for the reports of the members before the command at `index`."""
+    """The stage in which a node without data asks for the members' data, before it executes the old command `index`."""
 
     index: LogIndex
 
@@ -65,7 +67,7 @@ class _MustReplay:
 
 @dataclass(frozen=True, slots=True)
 class _Requested:
-    """The leader may log its results of the replayed commands until this time."""
+    """The stage in which the node waits until `until_ns` for the leader to log its results of replayed commands."""
 
     until_ns: int
 
@@ -103,7 +105,7 @@ class StoredAuditor(Auditor):
         self._history.inherit(state.saved_replayed_index, index_of(saved))
         state.replayed_index = lambda: self._history.record.replayed_index
         self._unconfirmed_warning: str | None = None
-        """A sentence about a replay since the start that nothing could be compared with."""
+        """A warning about commands that were re-executed since the start, and whose effect no member could confirm."""
         self._new_index: LogIndex = NUMBER_MAX
         """The entries from here on are known to be younger than this start."""
         self._admission: _Open | _Blocked | _MustReplay = _Open()
@@ -154,7 +156,7 @@ class StoredAuditor(Auditor):
 
     @property
     def warning(self) -> Explanation | None:
-        """A sentence about a replay of code that may have changed."""
+        """A warning that old commands were executed again by code that may have changed, or None."""
         history = self._history
         if not (history.unconfirmed_index and (self._comparer.is_changed or history.is_inherited)):
             return Explanation(text) if (text := self._unconfirmed_warning) else None
@@ -189,7 +191,7 @@ class StoredAuditor(Auditor):
         return self._knows_members and not self._better_members()
 
     def _update(self) -> None:
-        """Write the history to the audit file if it has changed, and hold or release calls accordingly."""
+        """Record on disk how far the data is trusted, if that has changed, and let calls wait or continue."""
         if self.audit.history != (record := self._history.record):
             self.audit.history = record
             self.audit.write()
@@ -212,7 +214,7 @@ class StoredAuditor(Auditor):
         self._update()
 
     def is_new(self, batch: Batch) -> bool:
-        """Whether this batch is known to be no part of a replay."""
+        """Whether this batch is known to have been written after this start of the node."""
         return self._new_index <= batch.first_index
 
     @property
@@ -235,7 +237,8 @@ class StoredAuditor(Auditor):
             return False
         if batch.last_index > self._progress.replayed_index:
             self._begin_replay(range(first_index, batch.last_index + 1))
-        # The replay flag must be on disk before the data changes, or a crash would leave a replay that looks original.
+        # The audit file must record the replay before the data changes, or after a crash the data would look as if
+        # nothing had been executed again.
         return is_own or self.audit.has_history
 
     def _begin_replay(self, commands: range) -> None:
@@ -293,19 +296,18 @@ class StoredAuditor(Auditor):
     def is_changed(self) -> bool:
         """Whether a change of the program may explain a difference of this data.
 
-        A copy has the replay flag of its source, and the change that caused it.
+        Data with an unconfirmed replay of another node or of an earlier start may come from another program too.
         """
         return (self._history.is_inherited and not self.audit.is_unexplained) or super().is_changed
 
     @property
     def _first_index(self) -> LogIndex:
-        """The first command whose original effect this node lacks."""
+        """The first command that is not known to have had its acknowledged effect on this node, or 0."""
         return self._or_blocked(self._history.replayed_index)
 
     @property
     def _last_foreign_index(self) -> LogIndex:
-        """The last command that may be from before this program, which `--accept-replay` must reach to confirm the
-        data.
+        """The last command that may be from before this program. `--accept-replay` must reach it to confirm the data.
 
         A setting that is left from an earlier edit is lower.
         """
@@ -313,9 +315,7 @@ class StoredAuditor(Auditor):
         return max(self._first_index, last_index if own_index is None else min(own_index, last_index))
 
     def _better_members(self) -> dict[NodeId, StateReport]:
-        """The connected members that have the original effect of `_first_index`, and whose replay is not
-        contradicted.
-        """
+        """The connected members whose data is trusted at the first command for which this node's data is not."""
         return better_members(self.reports.in_service, self._first_index)
 
     @property
@@ -343,7 +343,10 @@ class StoredAuditor(Auditor):
 
     @property
     def _has_best_data(self) -> bool:
-        """Whether no member has more original data. A report from before the first flagged command does not show that."""
+        """Whether no member's data is trusted further than this node's.
+
+        That is only known once all are connected, and have applied the first command that is in doubt here.
+        """
         reports = self.reports.in_service.values()
         have_passed = all(report.applied_index >= self._first_index for report in reports)
         return have_passed and not (self._lacks_member or self._better_members())
@@ -352,7 +355,7 @@ class StoredAuditor(Auditor):
 
     @property
     def _may_skip_state(self) -> bool:
-        """Whether `--accept-replay` lets the node serve without the state of a member. Its replay flag stays."""
+        """Whether `--accept-replay` lets the node serve without the state of a member. Its data stays unconfirmed."""
         return self._first_index <= self._accepted_index
 
     @property
@@ -364,7 +367,7 @@ class StoredAuditor(Auditor):
     def need(self) -> Need | None:
         history = self._history
         if self._is_judged:
-            # After a fatal mismatch, a repair waits until the history is on disk, because a restart must refuse this
+            # After a fatal mismatch, a repair waits until the audit file records it, because a restart must refuse this
             # data too.
             return super().need() if self.audit.has_history or not self.replay.is_fatal else None
         if not (self._first_index and self._knows_members) or history.unchecked_index:
@@ -509,15 +512,15 @@ class StoredAuditor(Auditor):
         comparer, better = self._comparer, self._better_members()
         if not comparer.can_compare or comparer.can_confirm(comparer.failed_point_index):
             return False
-        # This node checks the leader's checksums itself, so it needs no view of the leader.
+        # This node checks the leader's checksums itself, so it does not depend on what the leader reports.
         leader_id = self._context.raft.leader_id
         usable = (each for id, each in better.items() if id == leader_id or self._has_valid_views(each))
         return not better or any(not comparer.can_confirm(each.failed_mark_index) for each in usable)
 
     def _has_valid_views(self, report: StateReport) -> bool:
-        """Whether the views in a member's report come from a real comparison of the data.
+        """Whether the outcomes in a member's `StateReport` come from a real comparison of the data.
 
-        Release 0.7.0 also reports a view if its `content` is another one, or missing.
+        Release 0.7.0 also reports an outcome if its method `content` differs or is missing.
         """
         return report.data is not None or self._comparer.has_same_method(report.program, None)
 
@@ -530,8 +533,9 @@ class StoredAuditor(Auditor):
             self._ask_for_comparison()
 
     def _ask_for_comparison(self) -> None:
-        """Request a comparison point, unless one was requested lately. It may take several, because a busy member skips
-        one.
+        """Request a comparison of the states, unless one was requested lately.
+
+        It may take several, because a busy member skips a comparison.
         """
         context, now = self._context, self._context.clock.now_ns()
         pause_ns = max(INTERVAL_NS, PAUSE_FACTOR * self._comparer.duration_ns)
@@ -556,7 +560,8 @@ class StoredAuditor(Auditor):
 
     def _found(self, finding: Finding) -> None:
         if finding.entry.is_replayed and finding.view.is_replayed:
-            # A replay cannot contradict another one. The view is kept, so that a member with original data can decide.
+            # Both this node and the leader have re-executed the commands, so neither proves the other wrong. The
+            # checksum is kept, so that a member with original data can decide.
             finding = finding._replace(difference=None)
         super()._found(finding)
         self._update()

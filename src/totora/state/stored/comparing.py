@@ -25,7 +25,7 @@ PAUSE_FACTOR: Final = 50
 
 
 class StoredComparer(Comparer):
-    """The `Comparer` for data on disk, which also updates the replay flags in its `History`.
+    """The `Comparer` for data on disk, which also notes in its `History` which re-executed commands are confirmed.
 
     derived_difference: names derived values that differed from the leader's at the last comparison, or is empty.
     """
@@ -134,7 +134,7 @@ class StoredComparer(Comparer):
     # -- states
 
     def can_confirm(self, point_index: LogIndex) -> bool:
-        """Whether the checksums at this point cover all replayed or copied data. Without `content` they cover none."""
+        """Whether a comparison at this entry covers all replayed or copied data. That needs a method `content`."""
         progress = self._progress
         return self._has_content and point_index > max(progress.replayed_index, progress.restored_index)
 

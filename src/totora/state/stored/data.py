@@ -160,7 +160,10 @@ class StoredData:
         self.problem = self._hooks.problem()
 
     def claim(self, owner: str) -> str:
-        """Read what the node needs to know about the open data. Returns its owner."""
+        """Read what the node needs to know about the open data, and claim it for `owner`.
+
+        Returns the owner that the data names, which differs if the data belongs to another node.
+        """
         self.thread_id = this_thread()
         machine = self._machine
         found = self._call("claim", owner) if isinstance(machine, stored.Claimable) else owner
@@ -203,9 +206,7 @@ class StoredData:
             self.running = None
 
     def require_usable_scripts(self, logged_version: int) -> None:
-        """Check the migration scripts at a start. Raises ConfigurationError for a wrong one that `open` has not
-        refused.
-        """
+        """Check the migration scripts at a start. Raises ConfigurationError for a mistake that `open` has missed."""
 
     def has_version(self, version: int) -> bool:
         """Whether `use_version` has finished for this version. Any thread may ask."""
@@ -221,12 +222,16 @@ class StoredData:
     # -- commands and queries
 
     def execute(self, run: Run) -> list[Executed]:
-        """Execute the first batches of a run, at least one. After an error, the node must stop."""
+        """Execute as many of these batches as fit into one transaction, at least one.
+
+        After an error, the node must stop.
+        """
         executed: list[Executed] = []
         is_complete = False
         until_ns = run.now_ns() + RUN_NS
         self.current_index = run.batches[0].first_index
-        # `open` records nothing, because a start with a wrong release may still be refused for its snapshot.
+        # The migration scripts that have run are recorded here and not in `open`, because a start with a wrong release
+        # may still be refused for its snapshot.
         if self.scripts_file is not None:
             self.scripts_file.record(self.applied_version())
         large_bytes = 0
@@ -319,7 +324,8 @@ class StoredData:
     def stops_query(self, error: Exception) -> bool:
         """Whether an error of a query stops the node, which only damage does.
 
-        A shortage does not, because a client would repeat a query that needs too much at one node after another.
+        A lack of resources, such as memory, does not, because a client would repeat a query that needs too much at one
+        node after another.
         """
         if self._hooks.reports_damage:
             return any(isinstance(each, LocalFailure) for each in _causes(error))

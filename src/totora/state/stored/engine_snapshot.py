@@ -31,7 +31,7 @@ class EngineSnapshot:
         if data.was_restored or not data.opened_index:
             # The present SQLite builds the whole file, so no extra snapshot is needed.
             self._audit.snapshot_engine = self._engine
-        # Clear the record, because a return to the former SQLite needs a snapshot too.
+        # Forget which SQLite has taken the last snapshot, because a return to the former SQLite needs a snapshot too.
         elif self._audit.snapshot_engine != self._engine:
             self._audit.snapshot_engine = ""
 

@@ -16,7 +16,7 @@ from ...types import NodeId, Term
 
 
 class _Announcement(msgspec.Struct, frozen=True):
-    """The leader's engine and the checksums of its scripts, as it announces them in an internal entry.
+    """The leader's database engine and the checksums of its migration scripts, as it announces them in the log.
 
     It is not encoded as an array, so it cannot be mistaken for a checksum entry.
     """
@@ -30,7 +30,7 @@ _DECODE: Final = msgspec.msgpack.Decoder(_Announcement).decode
 
 
 class EngineCheck:
-    """Announces this node's engine while it leads, and compares it with the leader's while it follows.
+    """Announces this node's database engine while it leads, and compares it with the leader's while it follows.
 
     engine: the machine's description of its engine, which is empty if it has none.
     scripts: the checksums of its migration scripts, by version.
@@ -44,18 +44,18 @@ class EngineCheck:
         self._difference: str | None = None
         self._difference_term: Term = 0
         self.foreign_term: Term = 0
-        """The last term whose leader has announced another engine."""
+        """The last term whose leader has announced another database engine than this node has."""
 
     @property
     def difference(self) -> str | None:
-        """A sentence about how the engine or the scripts differ from the leader's, or None.
+        """A sentence about how the database engine or the migration scripts differ from the leader's, or None.
 
         A difference ends with its term, because a snapshot may skip the next announcement.
         """
         return self._difference if self._difference_term == self._raft.current_term else None
 
     def tick(self) -> None:
-        """Announce the engine in each term, and whenever a member connects, because it may have another one now."""
+        """Log this leader's database engine in each term, and when a member connects, whose own may have changed."""
         raft, linked = self._raft, frozenset(self._node.engine.linked)
         if not self._engine or raft.role_name != "leader":
             return
@@ -71,9 +71,9 @@ class EngineCheck:
         self._announced = raft.current_term, linked
 
     def passed(self, batch: Batch) -> None:
-        """Compare this node with the announcement in an internal entry, if it has one.
+        """Compare this node's database engine with the leader's, if this internal entry announces that.
 
-        One of an earlier term causes no warning, because it may be outdated.
+        An announcement of an earlier term causes no warning, because it may be outdated.
         """
         if batch.kind != Kind.NOOP or batch.count != 1:
             return

@@ -8,9 +8,11 @@ flag.
 - The flag decides what a node may do (`may_serve`, `has_vote`). The optional methods of its machine only decide how it
   gets evidence, so a missing method or a failure never counts as evidence.
 
-a replayed command is unchecked -> this program has logged the same result: it is original -> another program has logged
-the same result: it is unconfirmed -> the result is missing, or differs for any reason: it is unconfirmed, and calls are
-held
+A replayed command is first unchecked. What it becomes depends on the result that the log has for it:
+
+- This program has logged the same result: the command is original.
+- Another program has logged the same result: it is unconfirmed.
+- The result is missing, or differs for any reason: it is unconfirmed, and calls must wait.
 
 Each index is that of the first command of its kind, because all later data depends on that command. It is 0 if there is
 none.
@@ -25,7 +27,7 @@ from ...raft.storage.audit import Contradiction, HistoryRecord
 from ...types import LogIndex
 
 RANGES_MAX: Final = 1_024
-"""The most ranges of unchecked commands that are tracked separately.
+"""The most ranges of re-executed commands that are tracked separately until their results are compared.
 
 Further ones are joined. At worst, calls are then held for the entries between them.
 """
@@ -36,7 +38,9 @@ def _earliest(*indexes: LogIndex) -> LogIndex:
 
 
 class History:
-    """Tracks which commands in the data of one node are unchecked or unconfirmed, and for which calls are held.
+    """Tracks which commands in a node's data were executed again, and may lack their acknowledged effect.
+
+    Such a command is unchecked until its result is compared, and unconfirmed if that has left doubt.
 
     record: what the previous start has recorded.
     passed_index: the last command in the data.
@@ -75,9 +79,9 @@ class History:
 
     @property
     def has_vote(self) -> bool:
-        """Whether the data has no replay flag, and so counts in comparisons.
+        """Whether the data counts in comparisons, because no re-executed command in it is marked as unconfirmed.
 
-        Unchecked commands do not count, because the comparison of their results flags them before it becomes a vote.
+        Commands whose results are not compared yet are ignored, because that comparison marks them before it is a vote.
         """
         return not self._flagged_index
 
@@ -91,12 +95,12 @@ class History:
 
     @property
     def _flagged_index(self) -> LogIndex:
-        """The first command that is unconfirmed, whether calls are held or not."""
+        """The first re-executed command whose effect is unconfirmed, whether or not calls wait because of it, or 0."""
         return _earliest(self.unconfirmed_index, self.held_index)
 
     @property
     def replayed_index(self) -> LogIndex:
-        """The first command that is not known to be original."""
+        """The first re-executed command that is not known to have its acknowledged effect, or 0."""
         return _earliest(self._flagged_index, self.unchecked_index)
 
     @property
@@ -122,7 +126,10 @@ class History:
         ranges.append(commands)
 
     def end_unchecked(self, last_index: LogIndex) -> LogIndex:
-        """Remove the unchecked commands up to this one, and return the first. They are original unless they are flagged."""
+        """Stop awaiting a comparison for the re-executed commands up to `last_index`. Returns the first of them, or 0.
+
+        They are trusted from now on, unless the caller marks them as unconfirmed.
+        """
         ranges = self._unchecked
         first_index = self.unchecked_index
         while ranges and ranges[0].start <= last_index:
@@ -131,9 +138,7 @@ class History:
         return first_index if first_index <= last_index else 0
 
     def hold_unchecked(self, last_index: LogIndex) -> None:
-        """Hold calls for the unchecked commands up to `last_index`, because the log has no results to compare them
-        with.
-        """
+        """Make calls wait, because the log has no results to verify the re-executed commands up to `last_index`."""
         if first_index := self.end_unchecked(last_index):
             self.hold(first_index)
 
@@ -141,7 +146,7 @@ class History:
         self.unconfirmed_index = _earliest(self.unconfirmed_index, index)
 
     def hold(self, index: LogIndex) -> None:
-        """Hold calls because of the replayed command at `index`.
+        """Make calls wait because of the replayed command at `index`.
 
         This does not apply to an unchanged program, which must always be able to restart.
         """
@@ -149,19 +154,20 @@ class History:
             self.held_index = _earliest(self.held_index, index)
 
     def inherit(self, replayed_index: LogIndex, last_index: LogIndex) -> None:
-        """Take over the replay flag of a saved state that ends at `last_index`, unless that data was
-        confirmed since.
+        """Mark restored data as unconfirmed from `replayed_index` on, as its saved state says.
+
+        This does nothing if the data was confirmed up to `last_index`, the end of that state.
         """
         if replayed_index and last_index > self._confirmed_index:
             self.mark_unconfirmed(replayed_index)
             self.is_inherited = True
 
     def forget(self) -> None:
-        """Drop the flags and their confirmation, because the data was replaced. `inherit` must follow."""
+        """Forget which commands were in doubt or confirmed, because the data was replaced. `inherit` must follow."""
         self.confirm(0)
 
     def confirm(self, last_index: LogIndex) -> None:
-        """Remove all flags, because there is evidence that all data is original.
+        """Trust all the data, because there is evidence that each command has had its acknowledged effect.
 
         last_index: the entry that the node has reached.
         """

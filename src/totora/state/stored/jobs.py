@@ -36,7 +36,7 @@ class Jobs:
         void: T | None = None,
         uses_version: bool = True,
     ) -> None:
-        """Run a job after all earlier ones, with the version and the rules that are in force now.
+        """Run a job after all earlier ones, with the version and the feature level that are in force now.
 
         failed: gets an error of the job. An error of `use_version` is not the fault of the job.
         void: the result for `done` if the file has changed. The state is being replaced then, so no result counts.

@@ -33,8 +33,7 @@ class LocalStored(LocalMachine):
         require_usable(self.machine)
         self.data = self._new_data()
         scripts = self.data.scripts
-        # Declare the scripts, so that a version does not come into force while the members have different scripts for
-        # it.
+        # Declare the migration scripts, so that no version comes into force while the members have different ones.
         if scripts:
             self.declarations = Declarations.of(Fact(version, (each,)) for version, each in scripts.items())
         # `MachineTime` runs on the event loop, so it must not call the machine. Each job for the thread carries the

@@ -31,7 +31,8 @@ from .readers import QueryThreads, Readers
 class ParallelQueries(QueryScheduler):
     """Schedules the queries of a `SqliteMachine` in threads beside its commands.
 
-    Queries wait while the machine lacks the version in force. After a start or a restore, only a job tells it that.
+    Queries wait while the machine lacks the version in force. After a start or a restore, it learns that version with
+    the next job of its thread.
     """
 
     def __init__(

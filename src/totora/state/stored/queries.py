@@ -24,7 +24,7 @@ GROUP_NS: Final = 20_000_000
 
 
 class _Question:
-    """A `Query.ask` that gives the answer which the thread has found."""
+    """A query for the thread of a stored machine. Calling it gives the outcome that the thread has stored in it."""
 
     __slots__ = ("answer", "caller", "query")
 

@@ -71,7 +71,7 @@ class Rebuilder:
     def _restore(self, snapshot: Snapshot | None) -> LogIndex:
         """Start a new file from the newest checkpoint or snapshot, and return its last entry.
 
-        This runs on the keeper.
+        This runs in the snapshot thread.
         """
         state, checkpoints = self._local.stored_state, self._opened.checkpoints
         state.clear()

@@ -68,7 +68,7 @@ class StoredGate(CallGate):
         return self._data.recalls_results and is_applied and is_serving and len(self._recalls) < RECALLS_MAX
 
     def _begin(self, recall: _Recall) -> None:
-        """Begin a recall by loading its batch, because only the log knows where that begins and ends."""
+        """Begin to fetch stored results for a caller, by loading their batch, whose bounds only the log knows."""
         self._recalls[recall] = None
         self._reader.load((recall.first_index, recall.first_index), partial(self._loaded, recall))
 
@@ -107,7 +107,7 @@ class StoredGate(CallGate):
             recall.deliver(outcomes)
 
     def stop(self) -> None:
-        """End all waiting recalls with OutcomeUnknown, because the node stops."""
+        """Give OutcomeUnknown to all callers that wait for stored results, because the node stops."""
         self._is_stopped = True
         for recall in list(self._recalls):
             self._end(recall, recall.unknown)

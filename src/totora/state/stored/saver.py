@@ -18,11 +18,12 @@ from .local import LocalStored
 GROUP_BYTES: Final = 1 << 20
 GROUP_NS_MIN: Final = 2_000_000
 GROUP_NS_MAX: Final = 20_000_000
-"""The limits for one group of pieces that the machine's thread reads.
+"""The limits for one group of snapshot chunks, which the machine's thread reads without a break.
 
 It reads up to `GROUP_BYTES`, and within these bounds for as long as it has spent on other things since the last group.
 
-A command needs several turns of the thread, and each waits for a group. So groups are long only beside much other work.
+A command needs the thread several times, and each time waits for a group. So groups are long only beside much other
+work.
 """
 
 
@@ -34,7 +35,7 @@ class _Group(NamedTuple):
 class StoredSaver(StateSaver):
     """The `StateSaver` of a stored machine, which reads the data in the machine's thread.
 
-    That thread runs its work in order, so the first group has the state of the moment at which the save starts.
+    That thread runs its work in order, so the first chunks have the state of the moment at which the save starts.
     """
 
     def __init__(self, node: NodeContext, applier: Applier, local: LocalStored) -> None:
@@ -45,7 +46,7 @@ class StoredSaver(StateSaver):
         self._group_bytes = node.settings.threshold(GROUP_BYTES)
         self._group_ended_ns = 0
         self._reading: SaveJob | None = None
-        """The job of which the thread reads a group."""
+        """The save for which the machine's thread is reading chunks now, or None."""
 
     def _turn(self, job: SaveJob) -> None:
         job.is_scheduled = False
@@ -72,7 +73,7 @@ class StoredSaver(StateSaver):
             self._resume(job)
 
     def _read(self, pieces: Iterator[Piece]) -> _Group:
-        """Read the next group of pieces in the machine's thread. Raises LocalFailure if the storage has failed."""
+        """Read the next group of chunks in the machine's thread. Raises LocalFailure if the storage has failed."""
         try:
             return self._next_group(pieces)
         except (SnapshotFailed, LocalFailure):
@@ -106,7 +107,8 @@ class StoredSaver(StateSaver):
         self._reading = None
         self.step_count += 1
         if group is None:
-            # Log a failed comparison here. Failed snapshots and checkpoints are logged by their owners.
+            # Log a failed comparison here. Failed snapshots and checkpoints are logged by the code that has requested
+            # them.
             if job.is_temporary:
                 self._log("error", "machine_failed", method="content", cause=f"{error!r:.200}")
             self._end(job, error)

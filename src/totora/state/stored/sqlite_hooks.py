@@ -19,8 +19,8 @@ class SqliteHooks(NamedTuple):
         data then.
     watch_stop: interrupt and undo commands and migrations once the given function returns true. Called before `open`.
     watch_query: interrupt the SQL of the next query once the given function returns true.
-    use_rules: the next commands and migrations have these rules. After `open` and `restore`, the latest ones apply.
-    try_version: run the migrations up to a version with some rules, and undo them. Returns their error, or None.
+    use_rules: the next commands and migrations have this feature level. After `open` and `restore`, the latest applies.
+    try_version: run the migrations up to a version at a feature level, and undo them. Returns their error, or None.
         Its last argument tells whether the trial is abandoned.
     problem: what the check of the open file has found, or None.
     check_file: raises FileChanged if another program has changed the file. So does each write and each reading of all

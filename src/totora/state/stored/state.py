@@ -1,7 +1,8 @@
 """`StoredState`: compares the data of a stored machine with the log and the snapshots, and saves and restores it.
 
 The first part of a snapshot has the index that the machine had stored. That of the snapshot itself is often higher, because
-entries of the cluster and failed commands leave the index of the machine behind. It also has the flag of a replay (`history`).
+entries of the cluster and failed commands leave the index of the machine behind. It also names the first re-executed
+command that is unconfirmed (`history`).
 """
 
 from __future__ import annotations
@@ -70,9 +71,9 @@ class StoredState(MachineState):
         self._saved_index: LogIndex = 0
         """The index that the machine had stored in the last snapshot that was read."""
         self.saved_replayed_index: LogIndex = 0
-        """The first command in the last snapshot read that was not known to be original, or 0 if there was none."""
+        """The first re-executed, unconfirmed command in the last snapshot that was read, or 0 if there was none."""
         self.replayed_index: Callable[[], LogIndex] = lambda: self.saved_replayed_index
-        """Returns the first command in the present data that is not known to be original. The auditor replaces it."""
+        """Returns the first re-executed, unconfirmed command in the present data, or 0. `StoredAuditor` sets this."""
 
     # -- the start
 
@@ -191,7 +192,7 @@ class StoredState(MachineState):
     def capture_snapshot(self, index: LogIndex, results_after: LogIndex) -> StateParts:
         """Begin a snapshot of the state after the entry `index`.
 
-        The machine is called when its thread reads the first piece.
+        The machine is called when its thread reads the first chunk.
         """
         data, time, version = self._data, self._time.part(), program_of(self._time.version)
         replayed_index = self.replayed_index()
@@ -223,7 +224,8 @@ class StoredState(MachineState):
             for name, part in data.content() if data.is_comparable else ():
                 checksums[name] = crc32(part, checksums.get(name, 0))
                 yield part
-            # Derived checksums are left out, because nodes of 0.7.0 do not compute them.
+            # The checksums of values that the database computes from others are left out, because nodes of 0.7.0 do not
+            # compute them.
             names = sorted(name for name in checksums if not name.startswith(DERIVED))
             checksums[NAMES] = crc32("\0".join(names).encode())
             checksums[CONTENT_CODE] = data.content_code

@@ -43,7 +43,7 @@ _CURRENT: Final = struct.Struct("<QQ112s")
 _ENDED: Final = struct.Struct("<QQQ")
 _NO_CALL: Final = bytes(16)
 _UNNAMED: Final = struct.pack("<QQ", 1, 0)
-"""The file's note that a short command may be running without being named. It replaces `_NO_CALL` then."""
+"""The content of the file that says that an unnamed short command may be running, in place of `_NO_CALL`."""
 
 
 def why_blocking(name: str) -> str:
@@ -79,7 +79,7 @@ class Attempts:
         self.largest: bytes | None = None
         self._largest_bytes = 0
         self._until_index: LogIndex = 0
-        """The largest call stays uncommitted at least until this entry is committed."""
+        """The file names the call with the largest changes (`largest`) at least until this entry is committed."""
         self._idle = _NO_CALL
         """What the file should contain while `running` and `largest` are None."""
         self._noted = _NO_CALL
@@ -180,7 +180,7 @@ class Attempts:
         self._write()
 
     def committed(self, index: LogIndex) -> None:
-        """Drop the note of the largest call, because all executed commands are committed, up to the entry `index`."""
+        """Stop naming the call with the largest changes in the file, now that the log is committed up to `index`."""
         if self.largest is not None and index >= self._until_index:
             self.largest = None
             self._largest_bytes = 0

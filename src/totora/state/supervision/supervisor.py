@@ -24,22 +24,24 @@ from .scope import CallScope
 WAIT_NS: Final = 5_000_000
 """How long the event loop blocks for a job in a thread, before it goes on without it.
 
-Waiting costs less than a report of the thread, and the job's effects can join the next write.
+Waiting costs less than being woken by the thread, and the job's effects can join the next write.
 """
 
 TICK_NS_MAX: Final = 250_000_000
 IDLE_THREADS_MAX: Final = 3
 
 ABANDONED_MAX: Final = 16
-"""The node stops if more abandoned commands than this do not end."""
+"""The node stops if more commands than this keep running in their threads after they were given up."""
 
 LINGERING_NS: Final = 3_000_000_000
-"""An abandoned call is a problem of its node if it has not ended after this time."""
+"""A call that was given up counts as a problem of its node if its thread still runs it after this time."""
 
 
 @dataclass(frozen=True, slots=True)
 class Terms:
-    """What the owner of a slow call expects. All functions but `activity` are called on the event loop.
+    """The time limit and the callbacks for supervising a slow call.
+
+    All functions but `activity` are called on the event loop.
 
     limit_ns: the age at which the call is abandoned.
     timed_out: then gets the line that it executes.
@@ -100,14 +102,12 @@ class Supervisor:
 
     @cached_property
     def attempts(self) -> Attempts:
-        """The record of calls that have ended the process. It is lazy, so that only a node that needs it creates its
-        file.
-        """
+        """The record of calls that have ended the process. Its file is only created at the first use."""
         return Attempts(self.ports.crash_note, self.log)
 
     @property
     def lingering(self) -> int:
-        """The number of abandoned calls that do not end."""
+        """The number of calls whose threads still run `LINGERING_NS` after they were given up."""
         return sum(call.abandoned_ns >= LINGERING_NS for call in list(self.calls))
 
     @property
@@ -158,8 +158,8 @@ class Supervisor:
 class SupervisedCall:
     """A job that runs in a thread under a time limit. Call `run`, and then `watch` if it has not ended.
 
-    A watched call is looked at regularly (`_tick`), and abandoned at its time limit. Its owner can also abandon it earlier.
-    Either way it stays watched until its thread has left it (`end`).
+    A watched call is looked at regularly (`_tick`), and abandoned at its time limit. The code that has started it can
+    also abandon it earlier. Either way it stays watched until its thread has left it (`end`).
 
     on_block: the event loop could not run for about an election timeout during the job, although the process ran.
     """
@@ -209,8 +209,9 @@ class SupervisedCall:
         return has_ended
 
     def call(self, part: Callable[[], None]) -> None:
-        """Execute a part of the job and wait for it. Workers use this in place of `run`, and call `end` after the last
-        part.
+        """Execute a part of the job and wait for it.
+
+        Worker threads use this in place of `run`, and call `end` after the last part.
         """
         if self._thread is None:
             self._execute(part)
@@ -243,7 +244,7 @@ class SupervisedCall:
                 self._thread.interrupt()
 
     def end(self) -> None:
-        """Stop watching the call and tell its owner, because its thread has left it."""
+        """Stop watching the call and call `Terms.ended`, because its thread has left it."""
         if (watch := self._watch) is not None:
             self._unwatch()
             self._release()

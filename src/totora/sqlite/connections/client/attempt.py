@@ -1,4 +1,4 @@
-"""`Attempt`: one turn of a transaction at the leader. It never repeats a statement; `transaction` does that."""
+"""`Attempt`: one try to run a transaction at the leader. It never repeats a statement; `Transaction` does that."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ from .errors import Lost, locked, without_effect
 from .fetching import fetched
 
 ANSWER_S: Final = 5.0
-"""How long a step or a commit waits for a cluster that does not answer. A longer `timeout_s` replaces it."""
+"""How long a statement or a commit waits for a cluster that does not answer. A longer `timeout_s` replaces it."""
 
 CHECK_NS: Final = 1_000_000_000
 """At this interval, a commit without an outcome checks that the cluster still answers."""
@@ -48,17 +48,17 @@ The commit of a migration waits until `COMMAND_S`, because the migration itself 
 COMMAND_S: Final = 30 * 86_400.0
 """The timeout of a transaction's command, which is so long that it has no practical effect.
 
-The leader limits the turn, and the connection's timeout limits the wait for it.
+The leader limits how long the write lock is held, and the connection's timeout limits the wait for it.
 """
 
 ALIVE_NS: Final = 400_000_000
-"""At this interval, an open transaction sends a sign of life. The leader can miss three in a row."""
+"""At this interval, an open transaction sends a heartbeat. The leader can miss three in a row."""
 
 WAIT_NS_MIN: Final = 100_000_000
-"""The shortest wait for a turn, even with a timeout of 0, because the previous entry may not be applied yet."""
+"""The shortest wait for the write lock, even with a timeout of 0, because the last entry may not be applied yet."""
 
 _UNEXPLAINED: Final = f"the leader has changed, or it was idle for too long ({REMEDY_OF_PAUSE})"
-"""The explanation for a lost turn of which the client knows only the entry, which contains no reason."""
+"""The message for a transaction that the leader has rolled back, if the client has not been told why."""
 
 _Stamped: TypeAlias = tuple[Sql, Stamp | None]
 """A statement, with the time and the seed of its first execution if it is being repeated."""
@@ -83,7 +83,7 @@ class SqlCalls(MethodOwner, Protocol):
 
 
 def _fitting(statements: Sequence[_Stamped]) -> list[_Stamped]:
-    """Return the first statements that fit into one step together. A large first one travels alone."""
+    """Return the first statements that fit into one message together. A large first statement travels alone."""
     sizes = takewhile(MORE_BYTES_MAX.__ge__, accumulate(len(encode(each)) for each in statements))
     return list(statements[: max(1, len(list(sizes)))])
 
@@ -96,7 +96,7 @@ def backend_of(database: SqlCalls) -> Backend:
 
 
 class Attempt:
-    """A single try to run a transaction: one command `transact_sql`, and the steps of its turn.
+    """A single try to run a transaction: the command `transact_sql`, and the messages with its statements.
 
     The constructor sends the command, which has no effect unless `commit` is called.
 
@@ -127,9 +127,9 @@ class Attempt:
         return asked(partial(self.backend.run_statement, encode(step), timeout_s))
 
     async def execute(self, statements: list[_Stamped], until_ns: int, answer_s: float) -> Reply:
-        """Send the statements that fit into one step, and poll until the leader has answered at least the first.
+        """Send the statements that fit into one message, and poll until the leader has answered at least the first.
 
-        until_ns: when to give up waiting for the turn.
+        until_ns: when to give up waiting for the write lock.
         answer_s: the timeout for each reply.
 
         Raises Lost and sqlite3.Error.
@@ -186,9 +186,9 @@ class Attempt:
         return decode_reply(outcome if isinstance(outcome, bytes) else await self._send(step, answer_s))
 
     def execute_directly(self, statements: list[_Stamped], answer_s: float) -> Reply | None:
-        """Execute a step of the open turn in the caller's thread, without the event loop.
+        """Send statements from the caller's thread, without the event loop, if the transaction has the write lock.
 
-        If this returns None, call `execute` with the same statements, which continues with this step.
+        If this returns None, call `execute` with the same statements, which continues with any reply that has arrived.
         """
         if self._own_io is None or not self._is_open():
             return None
@@ -249,7 +249,7 @@ class Attempt:
             raise Lost(error or _UNEXPLAINED, has_vanished)
 
     async def _ask_for_ending(self, answer_s: float) -> Reply:
-        """Ask the leader why the turn has ended. Only it knows that, and whether the leadership was handed over."""
+        """Ask the leader why the transaction was rolled back, and whether the leadership was handed over."""
         step = Step(self._id, self._token, self._number + 1, "ask")
         return decode_reply(await self._send(step, answer_s))
 
@@ -274,7 +274,7 @@ class Attempt:
             await self._wait(CHECK_NS)
 
     async def _wait(self, duration_ns: int) -> None:
-        """Wait for the outcome, at most this long."""
+        """Wait for the result of the transaction's command, for at most `duration_ns`."""
         clock, woken = self.backend.clock, asyncio.Event()
 
         def wake(_: object = None) -> None:
@@ -289,9 +289,9 @@ class Attempt:
             self._outcome.remove_done_callback(wake)
 
     def end(self) -> None:
-        """Ask the leader to roll back and free the turn, without waiting. Any thread may call this.
+        """Ask the leader to roll back and release the write lock, without waiting. Any thread may call this.
 
-        If the message is lost, the leader's time limits end the turn.
+        If the message is lost, the leader's time limits release the lock.
         """
 
         def send() -> None:
@@ -310,7 +310,7 @@ def _is_complete(reply: Reply) -> bool:
 
 
 def _was_refused(request: asyncio.Future[bytes]) -> bool:
-    """Whether the turn had ended before this commit request arrived, so that it cannot have crashed a node."""
+    """Whether the transaction had ended before this commit request arrived, which thus cannot have crashed a node."""
     if not request.done() or request.cancelled() or request.exception() is not None:
         return False
     reply = decode_reply(request.result())

@@ -22,7 +22,10 @@ from ...schema.sql_text import CHECKED_CHARACTERS_MAX, quoted, select_of_columns
 from ..statements import Answer
 
 KEPT_MAX: Final = 64
-"""The number of statements whose helper database is cached. Making one takes longer than the rest of a read."""
+"""The number of statements for which the in-memory database that converts their rows is cached.
+
+Creating such a database takes longer than the rest of a read.
+"""
 
 
 class _Local(sqlite3.Connection):
@@ -41,7 +44,10 @@ class _Local(sqlite3.Connection):
 
 @lru_cache(KEPT_MAX)
 def _place_for(*_key: object) -> deque[_Local]:
-    """Return the cache slot for a statement's database. A thread empties it during use, so no two share a database."""
+    """Return the cache slot for the in-memory database that converts a statement's rows.
+
+    A thread empties the slot during use, so no two threads share a database.
+    """
     return deque(maxlen=1)
 
 

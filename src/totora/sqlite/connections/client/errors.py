@@ -1,4 +1,4 @@
-"""Why an attempt has ended, and the errors of `sqlite3` that the program then gets."""
+"""The reasons why a try to run a transaction has failed, and the errors of `sqlite3` that the program gets."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from ..statements import operational_error
 
 @encoded_as("totora.sqlite.connections.transaction:_Lost")
 class Lost(Exception):
-    """An attempt has ended without an effect, so its transaction may be repeated. The text says why.
+    """The transaction has ended without an effect, for a transient reason, so it may be repeated. The text says why.
 
     has_vanished: whether a node was lost while it may have been executing the statement.
     """
@@ -25,7 +25,7 @@ class Lost(Exception):
 
 @encoded_as("totora.sqlite.connections.transaction:_Differs")
 class Differs(Lost):
-    """A repeated statement has got another answer."""
+    """While a transaction was being repeated, a statement got another result than the program has already seen."""
 
 
 def locked(detail: str = "") -> Exception:
@@ -47,5 +47,5 @@ def without_effect(cause: object) -> Exception:
 
 
 def statements_before(error: BaseException) -> int:
-    """How many statements of `execute_some` had succeeded before this error undid them."""
+    """Return how many statements of the same round trip had succeeded before this error undid them."""
     return int(vars(error).get("totora_position", 0))

@@ -90,7 +90,7 @@ class Functions:
         return excluded
 
     def explained(self, text: str, answer: Answer) -> Answer:
-        """Return the answer to `guarded(text)`, with a clearer error if it has failed for a function or a flag."""
+        """Return a statement's result, with a clearer error if it has failed for an unsupported function or PRAGMA."""
         if answer.failure is None:
             return answer
         reason, error = None, answer.failure.text

@@ -21,7 +21,7 @@ from .errors import statements_before
 
 _WRITES: Final = COUNTS_ROWS | CHANGES_SCHEMA
 _STEP_BYTES_MIN: Final = 8
-"""What a record needs for a statement besides its text."""
+"""The minimum number of bytes that the log needs for a statement besides its text."""
 
 
 class ScriptTarget(Protocol):
@@ -90,7 +90,7 @@ def _group_of(texts: Sequence[str], words: list[str], is_open: bool) -> Sequence
 
 
 def _require_room(texts: Sequence[str], words: list[str], start: int) -> None:
-    """Refuse the script's transaction that begins at `start` if its writes cannot fit into one record.
+    """Refuse the script's transaction that begins at `start` if its writes exceed the size limit of a transaction.
 
     Otherwise it would keep other writers waiting, only to fail later.
     """

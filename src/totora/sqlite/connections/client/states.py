@@ -75,7 +75,7 @@ class InTransaction:
             raise
 
     def end_turn(self) -> None:
-        """Roll back what is not committed, without waiting. A forked process must not end the turn of its parent."""
+        """Roll back what is not committed, without waiting. A forked process leaves its parent's transaction alone."""
         if self.transaction is not None and self._process == this_process():
             self.transaction.rollback()
             self.end_snapshot()

@@ -1,7 +1,8 @@
 """`SingleWrites`: executes a small write in autocommit mode as one command, in the machine's thread.
 
-Its client sees the answer only after the commit, so it can share a group with other calls. Whatever is not brief and
-small is undone and *declined*. The client then gives it a turn, which has the limits and the errors of a transaction.
+Its client sees the answer only after the commit, so it can be executed and appended together with other calls. Whatever
+is not brief and small is undone and *declined*. The client then runs it in a transaction, with the usual limits and
+errors.
 """
 
 from __future__ import annotations
@@ -27,7 +28,7 @@ from ..statements import SMALL_BYTES, Sql, Written, answer_of
 from ..steps import encode
 
 BRIEF_NS: Final = 100_000_000
-"""The time limit of a single write.
+"""The time limit of a write that is sent as a single command. A slower one is repeated in a transaction.
 
 The client's timeout is meant for waiting, so the statement must use little of it.
 """

@@ -1,6 +1,7 @@
 """`TimeLimits`: for how long the open transaction may work, and for how long it may pause.
 
-A *pause* lasts from an answer to the next step. These rules assume that the client lives; `turns` checks that.
+A *pause* lasts from the result of a statement to the client's next request. These rules assume that the client lives;
+`turns` checks that.
 """
 
 from __future__ import annotations
@@ -18,20 +19,20 @@ from ..database import TRANSACT
 from ..steps import REMEDY_OF_PAUSE, Mode, affordable_wait_ns
 
 PAUSE_NS: Final = 2_000_000_000
-"""The length from which a pause is long, and may cost a transaction its turn.
+"""The time between two statements from which a transaction counts as idle, and may lose the write lock.
 
 A shorter pause counts as work. The value is well below the usual timeout of the other writers.
 """
 
 MIGRATION_PAUSE_NS: Final = 60_000_000_000
-"""The longest pause through which a migration keeps its turn, whoever waits."""
+"""The longest time between two statements for which a migration keeps the write lock, whoever waits."""
 
 MIGRATION_NS: Final = 3_600_000_000_000
 """The default time limit of a transaction that is marked with `PRAGMA totora_migration`."""
 
 
 class TimeLimits:
-    """Measures the work and the pauses of one turn, and decides when it has taken too long.
+    """Measures how long the transaction with the write lock works and idles, and decides when that is too long.
 
     The machine's thread sets `has_written` and `changes_schema`, and calls `is_exceeded`.
     """
@@ -41,7 +42,7 @@ class TimeLimits:
         self._settings: Final = settings
         self._began_ns = self._now_ns()
         self._paused_ns: int | None = None
-        """When the current pause began, or None while the transaction works."""
+        """Since when the leader has waited for the client's next statement, or None while the transaction works."""
         self._mode: Final = mode
         self.has_written = False
         self.changes_schema = False
@@ -50,8 +51,8 @@ class TimeLimits:
         self._paused_ns = self._now_ns()
 
     def end_pause(self) -> None:
-        # A transaction that loses its turn in a long pause gets the whole time limit again for its repetition. One that
-        # has kept its turn must not fare worse, so its limit restarts too.
+        # A transaction that loses the write lock in a long pause gets the whole time limit again for its repetition.
+        # One that has kept the lock must not fare worse, so its limit restarts too.
         if self.is_in_long_pause:
             self._began_ns = self._now_ns()
         self._paused_ns = None
@@ -85,7 +86,7 @@ class TimeLimits:
         return self._now_ns() - self._pause_ns - self._began_ns >= self._limit()[0]
 
     def loss_in_pause(self, slacks_ns: Iterable[int]) -> str:
-        """Return why the paused transaction must lose its turn now, or an empty text if it may keep it.
+        """Return why the paused transaction must lose the write lock now, or an empty text if it may keep it.
 
         slacks_ns: how much longer each waiting writer can afford to wait.
         """
@@ -103,7 +104,7 @@ class TimeLimits:
 
 
 def slacks_of_calls(works: Iterable[Work], now_ns: int) -> Iterator[int]:
-    """How much longer the single writes and the methods in the leader's queue can wait; 0 if that is unknown."""
+    """Yield how much longer each queued command can wait for the write lock, or 0 where that is unknown."""
     in_flight = Counter[int]()
     for work in works:
         proposal = work.proposal
@@ -113,8 +114,8 @@ def slacks_of_calls(works: Iterable[Work], now_ns: int) -> Iterator[int]:
             if TRANSACT in work.names and name_of_call(call) == TRANSACT:
                 continue  # A transaction's real timeout is in its steps, and not in its command.
             if waited_ns < timeout_ns:
-                # A proposal that is not divisible carries only the longest timeout of its client, so the time left for
-                # this call is unknown.
+                # A proposal without `is_divisible`, such as that of an old client, carries only the longest timeout of
+                # its client, so the time left for this call is unknown.
                 yield affordable_wait_ns(timeout_ns) - waited_ns if proposal.is_divisible else 0
         # A client that has no room for another proposal may be holding calls back; see `Proposals._may_join`.
         in_flight[work.client] += min(proposal.count, 2)

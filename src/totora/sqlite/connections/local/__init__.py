@@ -1,7 +1,9 @@
-"""`read="local"`: a worker reads the file of its host's node itself (docs/design/local-reads.md).
+"""`read="local"`: a client process reads the file of its host's node itself (docs/design/local-reads.md).
 
 A *worker* is any process with such a connection. A *confirmation* is the node's answer that its file has every entry that was
-committed before the question. A read that *falls back* takes the way that it would take without the option.
+committed before the question. A *reader* is a worker's read-only connection, which the pool *lends*. A *block* is a
+place in the program where a transaction begins. A read that *falls back* takes the way that it would take without the
+option.
 
 - `blocks`: which blocks of GET requests have tried to write in their last run.
 - `confirmer`: the node's side, which gives or refuses confirmations. A client never loads it.

@@ -10,7 +10,10 @@ from functools import lru_cache
 from typing import Final
 
 BLOCKS_MAX: Final = 4_096
-"""The number of blocks that a process remembers. It forgets the one that has not run for the longest time."""
+"""The number of places in the program for which a process remembers whether their transactions write.
+
+It forgets the place that has not run for the longest time.
+"""
 
 
 @dataclass(slots=True)
@@ -25,5 +28,5 @@ class Block:
 
 @lru_cache(BLOCKS_MAX)
 def block_at(_place: int) -> Block:
-    """Return the same object for the same hash of a place."""
+    """Return the shared `Block` for the hash of a place in the program where transactions begin."""
     return Block()

@@ -41,7 +41,7 @@ Reads that overlap without a gap would keep SQLite from ever reusing the WAL.
 HELD_WAL_BYTES: Final = 64 << 20
 """A full WAL is reported while a reader keeps this much of it from being copied into the file."""
 _MARK: Final = "reads.used"
-"""The name of an empty file that shows that the node has had a worker.
+"""The name of an empty file that shows that another process (a worker) has used this node for local reads.
 
 Only such a node reports a WAL that a reader holds. The fact is on disk, because a worker may outlive the node's
 process.
@@ -49,7 +49,9 @@ process.
 
 
 class Confirmer(Observer):
-    """Serves the Unix socket on which workers ask whether the node's file is current. It runs on the event loop.
+    """Serves the Unix socket on which client processes of this host ask whether the node's file is current.
+
+    It runs on the event loop.
 
     doubt: returns why the file must not be read, as words that follow "its node", or None if it may.
     """
@@ -71,17 +73,20 @@ class Confirmer(Observer):
         self._has_had_worker = False
         self._listener: socket.socket | None = None
         self._file: Changes | None = None
-        """The open database file that was named in the greeting of all connected workers."""
+        """The open database file that all connected client processes were told to read."""
         self._workers: Final[set[socket.socket]] = set()
         self._asking: Final[dict[socket.socket, LogIndex | None]] = {}
-        """The workers that await a confirmation, each with the index to apply first, once the leader has told it."""
+        """The sockets of the processes that wait until the file is current.
+
+        Each has the index that the node must apply first, or None until the leader has told it.
+        """
         self._wal_bytes = self._held_bytes = self._paused_until_ns = 0
 
     def start(self) -> None:
-        """Listen for workers, if the variable `LOCAL_DATA` names this node's data directory.
+        """Listen for local readers, if the variable `LOCAL_DATA` names this node's data directory.
 
-        If the socket cannot be opened, the node runs without it. Its workers then read through the cluster, and log
-        that.
+        If the socket cannot be opened, the node runs without it. The processes of this host then read through the
+        cluster, and log that.
         """
         disk = self._ports.disk
         with suppress(OSError):
@@ -103,7 +108,7 @@ class Confirmer(Observer):
     # -- stopping local reads while the data may be wrong
 
     def review(self) -> str | None:
-        """Withdraw all confirmations if the file must not be read, or has been replaced.
+        """Disconnect all processes that read the node's file, if it must not be read or has been replaced.
 
         Return why it must not be read, or None if it may.
         """
@@ -190,7 +195,7 @@ class Confirmer(Observer):
 
     def _receive(self, worker: socket.socket) -> None:
         with suppress(OSError, RaftError):
-            # A worker may have only one request pending. Anything else closes its socket.
+            # A client process may have only one request pending. Anything else closes its socket.
             if worker.recv(2) == CONFIRM and worker not in self._asking:
                 self._asking[worker] = None
                 self._requests.confirm_read(CONFIRM_S, partial(self._await_index, worker))

@@ -1,4 +1,6 @@
-"""Which confirmation a read needs. The worker must have asked for it after all of these moments:
+"""Decides whether the node's last confirmation that its file is current is recent enough for a local read.
+
+The process must have asked for that confirmation after all of these moments:
 
 1. the beginning of the first read of its request, so that the request sees all earlier writes;
 2. the last answer of the cluster to this process, so that the process never goes back in time;
@@ -26,7 +28,7 @@ It is no number from `next_moment`, because a slow thread could overwrite a late
 
 
 def note_answer() -> None:
-    """Invalidate all earlier confirmations, because the cluster has answered a connection of this process.
+    """Make the next local read ask whether the file is current, because the cluster has answered this process.
 
     The local file may still lack the state of that answer, so a local read could miss the process's own write.
     Connections without `read="local"` call this too.
@@ -37,9 +39,9 @@ def note_answer() -> None:
 
 @dataclass(slots=True)
 class Request:
-    """A request of Django or a transaction of SQLAlchemy, whose local reads can share a confirmation.
+    """A request of Django or a transaction of SQLAlchemy, whose local reads share one check that the file is current.
 
-    uses_snapshots: whether its deferred transactions begin on a local snapshot, without a turn.
+    uses_snapshots: whether its deferred transactions begin on a local snapshot, without the write lock.
     first_read: the value of `next_moment` at its first read, or 0 before that.
     """
 
@@ -48,7 +50,7 @@ class Request:
 
 
 class Question(NamedTuple):
-    """When a worker has asked for a confirmation."""
+    """The moment at which this process has asked its host's node whether the database file is current."""
 
     moment: int = 0
     last_answer: object = None

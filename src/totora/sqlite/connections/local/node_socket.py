@@ -1,4 +1,7 @@
-"""`NodeSocket`: a worker's end of the socket to its node. All threads of the process share it, and its confirmations."""
+"""`NodeSocket`: the socket on which a process asks its host's node whether the database file is current.
+
+All threads of the process share the socket and its answers.
+"""
 
 from __future__ import annotations
 
@@ -23,11 +26,11 @@ _LATE: Final = "its node is late"
 
 @encoded_as("totora.sqlite.connections.local.node_socket:Unusable")
 class Unusable(Exception):
-    """The process cannot read the file now. The text says why."""
+    """This process cannot read the database file of its host's node now. The text says why."""
 
 
 class NodeSocket:
-    """A worker's connection to the node of its host. The constructor raises Unusable and OSError."""
+    """A client process's connection to the node of its host. The constructor raises Unusable and OSError."""
 
     def __init__(self, directory: str) -> None:
         self.directory: Final = directory
@@ -48,9 +51,12 @@ class NodeSocket:
         return greeting
 
     def confirm(self, first_read: int) -> None:
-        """Return once the file is current enough for a read of the request with this `first_read`."""
+        """Wait until the node's file is current enough for a local read.
+
+        first_read: the value of `next_moment` at the first read of the same request.
+        """
         # The results of `@command` and `@query` methods bypass `note_answer`. So if the class has any, an earlier
-        # confirmation could predate this process's own write, and is never reused.
+        # confirmation that the file is current could predate this process's own write, and is never reused.
         if self._confirmed.covers(first_read) and not self.greeting.has_methods:
             return
         arrival = next_moment()
@@ -58,7 +64,7 @@ class NodeSocket:
         if not self._asking.acquire(timeout=2 * ANSWER_S):
             raise Unusable(_LATE)
         try:
-            # A confirmation that another thread has requested since this one arrived is recent enough, so waiting
+            # If another thread has asked the node since this call began, that answer is recent enough, so waiting
             # threads share it.
             if self._confirmed.moment < arrival:
                 question = Question.now()
@@ -81,7 +87,7 @@ class NodeSocket:
 
     @property
     def is_closed(self) -> bool:
-        """Whether either side has closed it, which withdraws all confirmations."""
+        """Whether either side has closed the socket, after which the node's file no longer counts as current."""
         return self._poll(for_data=False)
 
     def _poll(self, *, for_data: bool) -> bool:

@@ -25,32 +25,37 @@ from .node_socket import NodeSocket, Unusable
 from .reader import Purpose, Reader
 
 PAUSE_NS: Final = 1_000_000_000
-"""After a failure, all reads fall back for this time."""
+"""After a failure of local reads, all reads go through the cluster for this time."""
 FAILURES_MAX: Final = 3
-"""The number of failures in a row above which their reason is logged. An election causes fewer."""
+"""The reason why local reads fail is logged after more than this many failures in a row. An election causes fewer."""
 IDLE_READERS_MAX: Final = 32
 WATCH_S: Final = 0.25
 
 READ_SHARE: Final = 0.1
-"""The share of the node's time limit that a local read gets. A snapshot gets the whole limit.
+"""The share of the node's time limit that a local read gets. A read transaction gets the whole limit.
 
 A longer read starts again at the leader, which decides whether it fails.
 """
 
 
 class Pool:
-    """Lends connections to the node's file, once the node has confirmed that it is current. Any thread may use it."""
+    """Hands out read-only connections to the node's file, once the node has confirmed that the file is current.
+
+    Any thread may use it.
+    """
 
     def __init__(self) -> None:
         self._node: NodeSocket | None = None
         self._idle: Final[list[Reader]] = []
         self._lent: Final[dict[Reader, int]] = {}
-        """The readers that are in use, each with the time at which it is interrupted."""
+        """The connections that are in use, each with the time at which it is interrupted."""
         self._begin_process()
 
     def _begin_process(self) -> None:
         self._lock = threading.RLock()
-        """Protects the pool's fields. It is not held during a read or a confirmation.
+        """Protects the pool's fields.
+
+        It is not held during a read or while the node is asked whether its file is current.
 
         It is reentrant, because the garbage collector may end a snapshot in the thread that holds it.
         """
@@ -69,7 +74,7 @@ class Pool:
         return self._paused_until_ns > 0 and now_ns() < self._paused_until_ns
 
     def take(self, cluster_id: bytes, purpose: Purpose, first_read: int) -> Reader | None:
-        """Lend a reader whose file is current enough, or return None if the read must go through the cluster."""
+        """Return a connection to the node's file once that is current, or None if the read must use the cluster."""
         # Check for a fork at each call, because a server such as uWSGI forks without running Python's fork handlers.
         if self._process != this_process():
             self._begin_process()
@@ -162,7 +167,7 @@ class Pool:
             log_event(logging.WARNING, "reads_not_local", {"why": why})
 
     def disconnect(self) -> None:
-        """Close the socket and the idle readers. Those that are lent follow when they return."""
+        """Close the socket to the node and the idle connections. Those in use are closed when they are given back."""
         with self._lock:
             if self._node is not None and not self._has_inherited:
                 self._node.close()

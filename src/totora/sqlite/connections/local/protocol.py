@@ -1,4 +1,4 @@
-"""What a node and the workers of its host exchange on the Unix socket in its data directory.
+"""What a node and the client processes (workers) of its host exchange on the Unix socket in its data directory.
 
     worker: connects      node: a `Greeting`, or a text that says why it refuses
     worker: `CONFIRM`     node: `CONFIRM`, once its file has every entry that was committed before the question
@@ -34,7 +34,7 @@ _ADDRESS_BYTES_MAX: Final = 103
 
 
 class Greeting(msgspec.Struct, frozen=True):
-    """The node's first message to a worker, from which the worker decides whether it can read the file.
+    """The node's first message to a local client process, which decides from it whether it can read the file.
 
     functions: the names of the Python functions that the node provides for SQL.
     inodes: identify the files of the database; see `Changes`.

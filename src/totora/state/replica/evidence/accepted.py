@@ -15,7 +15,7 @@ from .comparing import Finding
 
 
 class AcceptedReplay:
-    """The differences of a replay that an operator has accepted with `--accept-replay`.
+    """The other outcomes of re-executed commands that an operator has accepted with `--accept-replay`.
 
     start_index: the replay begins after this entry.
     option_index: the setting of this start accepts all differences up to this entry.
@@ -35,7 +35,9 @@ class AcceptedReplay:
         self._seen = Accepted(option, context.program, start_index)
 
     def judge(self, finding: Finding) -> Literal["accepted", "edited", "changed"] | None:
-        """Judge a finding by the acceptance that an earlier start has stored, and record a newly accepted difference.
+        """Check the outcome of a comparison against the differences that were accepted at an earlier start.
+
+        A difference that this start accepts is recorded.
 
         Returns "accepted" if the stored acceptance covers the difference, and None if it says nothing about it. If the
         replay no longer has the accepted outcome, returns "edited" for another program, and "changed" for the same.
@@ -54,7 +56,8 @@ class AcceptedReplay:
             return None
         is_edited = self._program != stored.program
         has_other_results = view.index == stored.results_index and self._seen.results != stored.results
-        # Only the last accepted state is known, and nothing is known about one that only strict checksums cover.
+        # Only the checksum of the last accepted state is stored. It is 0, which confirms nothing, if that state
+        # differed only in checksums that may also differ between correct replicas.
         has_other_state = view.index == stored.state_index and (
             view.checksum != stored.state or not view.checksum
         )

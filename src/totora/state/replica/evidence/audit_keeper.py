@@ -23,7 +23,7 @@ FOUND_MAX: Final = 4
 
 
 class AuditKeeper:
-    """Keeps the audit file of one node equal to what its `Checkpoints` say about the state.
+    """Keeps the audit file up to date, in which a node records that its state is wrong or in doubt.
 
     on_written: called after each write, also after one that has failed.
     rejected: the snapshots that must reach no member and no backup.
@@ -52,7 +52,7 @@ class AuditKeeper:
 
     @property
     def _is_kept(self) -> bool:
-        """Whether a mismatch or a dispute must outlast a restart.
+        """Whether a restart must remember that a replay had another outcome, or that members differ without a majority.
 
         It need not if the state allows no checkpoints, because the restart then executes the log again.
 
@@ -62,7 +62,7 @@ class AuditKeeper:
 
     @property
     def is_durable(self) -> bool:
-        """Whether a restart would know the present quarantine and mismatch."""
+        """Whether a restart would know of the present quarantine, and of a replay that has had another outcome."""
         checkpoints, (quarantine, mismatch) = self._checkpoints, self._durable
         has_mismatch = checkpoints.mismatch in (None, mismatch) or not self._is_kept
         return not checkpoints.is_state_kept or (
@@ -71,7 +71,7 @@ class AuditKeeper:
 
     @property
     def has_history(self) -> bool:
-        """Whether a restart would find the present `history`."""
+        """Whether `history`, which says how far a stored machine's data is trusted, is durable in the audit file."""
         return self.history == self._file.stored.history and not (self._is_writing or self._file.has_failed)
 
     def write(self) -> None:
@@ -131,7 +131,8 @@ class AuditKeeper:
     def remember(self, found: Found) -> None:
         """Record a difference durably, until an operator has seen it."""
         is_own = any(each.difference == found.difference and not each.is_dispute for each in self.found)
-        # The record of a dispute ends with the repair of another member, so it must not replace one that does not.
+        # Do not replace the record of this node's own difference by that of a dispute, which the repair of another
+        # member would remove.
         if found not in self.found and not (found.is_dispute and is_own):
             others = [each for each in self.found if each.difference != found.difference]
             self.found = (*others[: FOUND_MAX - 1], found)
@@ -173,7 +174,7 @@ class AuditKeeper:
     def record_download(self, download: Download, source: NodeId) -> None:
         """Record in the audit file that a repair has downloaded a checkpoint from `source`. Raises StorageError.
 
-        Call this on the keeper before the checkpoint gets its name, because a start would use it from then on.
+        Call this in the snapshot thread before the checkpoint gets its name, because a start would use it from then on.
         """
         # Write the differences too, because a start from that checkpoint has no other evidence of them.
         self._file.update(download=download, found=self.found, copied_from=source)
@@ -181,7 +182,8 @@ class AuditKeeper:
     def record_repair(self, download: Download) -> None:
         """Clear the quarantine, mismatch and dispute in the audit file, and reject the snapshots of the former state.
 
-        Call this on the keeper when the checkpoint is restored, and `repaired` afterwards. Raises StorageError.
+        Call this in the snapshot thread when the checkpoint is restored, and `repaired` afterwards. Raises
+        StorageError.
         """
         found, earlier = self._snapshots.found(), self._file.stored.rejected
         rejected = tuple(each for each in found if each in earlier or download.rejects([each]))
@@ -191,7 +193,7 @@ class AuditKeeper:
 
     @property
     def continued_index(self) -> LogIndex:
-        """The last entry by which the node has kept its own outcomes instead of those that a leader recorded."""
+        """The last entry that let this node keep its own outcomes of statements, in place of those of the leader."""
         return self._file.stored.continued_index
 
     def record_continued(self, index: LogIndex, done: Callable[[BaseException | None], None]) -> None:
@@ -203,14 +205,14 @@ class AuditKeeper:
         self.discard_rejected()
 
     def discard_rejected(self) -> None:
-        """Make the Raft core forget the rejected snapshots, so that it stops offering them and takes a new one."""
+        """Make the Raft core forget the snapshots of a state that a repair has replaced, so that it takes a new one."""
         for snapshot in list(self._context.raft.state.snapshots):
             if snapshot in self.rejected:
                 self._context.engine.snapshot_lost(snapshot)
 
     @property
     def lacks_snapshot(self) -> bool:
-        """Whether the newest snapshot is a rejected one."""
+        """Whether the newest snapshot must not be used, because it has a state that a repair has replaced."""
         return self._context.snapshot_index < max(map(index_of, self.rejected), default=0)
 
     def snapshotted(self, snapshot: Snapshot) -> None:

@@ -42,8 +42,8 @@ class ChecksumWriter:
         self._results_ns = self._point_ns = FAR_NS
         self._results_index: LogIndex = 0
         self._point_index: LogIndex = 0
-        """The requested checksum entries: digests up to `_results_index`, and a comparison point after
-        `_point_index`.
+        """The entry up to which digests of results are requested, and the entry after which the states are to be
+        compared.
         """
         self._written: tuple[Term, LogIndex] = 0, 0
 
@@ -67,7 +67,7 @@ class ChecksumWriter:
         The commands in a restored state count too, because the members may have stopped before they compared it.
         """
         progress, raft = self._progress, self._context.raft
-        # Renewals of leases need no comparison point, and they do not count as changes.
+        # Renewals of leases do not count as changes, so they need no comparison of the states.
         index = max(min(progress.command_index, progress.changed_index), progress.migrated_index)
         if index or not raft.link_peers or self._context.program == LIBRARY_ONLY:
             return index
@@ -88,7 +88,7 @@ class ChecksumWriter:
             self._on_work()
 
     def request_new_point(self) -> None:
-        """Have all replicas compare their states, even if nothing has changed since the last comparison point."""
+        """Have all replicas compare their states, even if nothing has changed since the last comparison."""
         self._point_index = max(self._point_index, self._comparer.point_index + 1)
         self._on_work()
         self._context.clock.call_soon(partial(self._context.guard, self._on_due))

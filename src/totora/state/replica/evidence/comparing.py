@@ -27,7 +27,8 @@ class Finding(NamedTuple):
     may_differ: after the replay of a changed program, checksums differ that may also do so between correct replicas.
     lost_difference: a description of those checksums, if the state allows no checkpoints, here or where the checksum
         entry was written.
-    is_identical: the states were compared, and all checksums agree, also the strict ones.
+    is_identical: the states were compared, and all checksums agree, also those that may differ between correct
+        replicas.
     is_partial: the node has only some of the results of the entry, so the difference is reported without a vote.
     """
 
@@ -46,12 +47,12 @@ class Comparer:
     found: called with the outcome of each comparison.
     is_repairing: whether the state is about to be replaced.
     is_changed: the node has started with a state of another program, or has replayed its commands.
-    point_index: the last comparison point.
+    point_index: the last comparison point, an entry at which all nodes compute checksums of their states.
     checksums: the checksums of the state there, until the leader's have arrived.
     has_loss: that state allows no checkpoints.
     failed_point_index: the last comparison point at which the state could not be encoded, or not in the leader's way.
     confirmed_index: the last entry at which the state was equal to the leader's.
-    duration_ns: the time that the last checksums of the state have taken, without rests.
+    duration_ns: the time that the last checksums of the state have taken, without pauses.
     warning: a sentence about a replay whose results cannot be compared, if no state can be either, or None if there is
         none.
     """
@@ -90,7 +91,7 @@ class Comparer:
         self._is_computing = False
         self.failed_point_index: LogIndex = 0
         self._has_failed = False
-        """Whether the last comparison point got no checksums because of an error. The next one needs no checkpoint then."""
+        """Whether the last attempt to compute the state's checksums has failed. The next then writes no checkpoint."""
         self._recorded: tuple[LogIndex, ChecksumEntry] | None = None
 
     @property
@@ -121,7 +122,7 @@ class Comparer:
         return entry.program not in (0, self._context.program)
 
     def reset(self) -> None:
-        """Forget the current comparison point, because the state was replaced."""
+        """Forget the comparison of the states that is in progress, because the state was replaced."""
         self.point_index, self.checksums, self._recorded = 0, {}, None
         self.on_changed()
 
@@ -131,7 +132,7 @@ class Comparer:
             self.is_changed = self._is_change_assumed = True
 
     def compare(self, index: LogIndex, entry: ChecksumEntry) -> None:
-        """Handle a checksum entry that the applier has reached: compute checksums at a point, or compare them."""
+        """Handle a leader's checksum entry: compute this node's checksums if it asks for that, or else compare."""
         self._has_seen_program = True
         if self.is_replayed and self.is_foreign(entry):
             self.is_changed, self._is_change_assumed = True, False
@@ -168,7 +169,7 @@ class Comparer:
     def _judge_results(self, index: LogIndex, entry: ChecksumEntry, wrong: LogIndex, mine: bytes) -> None:
         is_complete = len(mine) == len(entry.digests)
         # The checksum of only some results equals that of no other node, so a majority would outvote this one even if it is
-        # right. The view of a replay has no vote.
+        # right. That does not matter for re-executed commands, whose checksums have no vote.
         if wrong and (is_complete or self.is_replayed):
             self._differs(
                 index, entry, mine, f"entry {wrong:,}{self._commands(wrong, wrong)} has another result"

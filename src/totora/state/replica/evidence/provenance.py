@@ -35,7 +35,7 @@ class ProvenanceKeeper:
         self._logged_by: Literal["nobody", "this program", "another"] = (
             "another" if is_inherited else "nobody"
         )
-        """Who has logged the results of the commands since the last comparison that agreed."""
+        """Which program has logged the results of the commands since the states were last found equal."""
         self._may_be_edited = may_be_edited
         self.copied_index: LogIndex = 0
 
@@ -69,7 +69,7 @@ class ProvenanceKeeper:
             self._note(None, is_unexplained=False)
 
     def contradicted(self, *, is_changed: bool) -> None:
-        """Note that a replay was contradicted, and whether a change of the program explains that.
+        """Note that re-executed commands had another outcome than the logged one, and whether an edit explains that.
 
         Without this record, a later restart or deploy could be mistaken for the cause.
         """
@@ -87,5 +87,5 @@ class ProvenanceKeeper:
         self._note(None, is_unexplained=False)
 
     def _note(self, copied_from: NodeId | None, *, is_unexplained: bool) -> None:
-        """Update the provenance in memory. The auditor writes it to its file at the next tick, or with a difference."""
+        """Note where the state comes from. The audit file gets this at the next tick, or with a difference."""
         self._audit.copied_from, self._audit.is_unexplained = copied_from, is_unexplained

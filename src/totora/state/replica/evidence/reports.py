@@ -1,4 +1,7 @@
-"""`Reports`: what the members know about their states. They are only sent while one may be wrong, and before a version rises."""
+"""`Reports`: the messages in which members tell each other what comparisons of their states have found.
+
+They are sent while a state may be wrong, and when an upgrade, a backup or an operator needs a comparison.
+"""
 
 from __future__ import annotations
 
@@ -31,7 +34,7 @@ def _has_judged(report: StateReport, index: LogIndex) -> bool:
 
 
 class Reports:
-    """The reports that one node sends and receives.
+    """Sends and keeps the `StateReport` messages, in which members say what comparisons of their states found.
 
     may_send: whether this node may pass its state on.
     views: what it has found at the latest checksum entries. The one at `disputed_index` is kept in any case.
@@ -65,13 +68,13 @@ class Reports:
 
     @property
     def peers(self) -> list[NodeId]:
-        """The other members that are connected, and understand reports."""
+        """The other members that are connected, and whose release understands a `StateReport`."""
         raft = self._context.raft
         return [each.id for each in raft.link_peers if raft.rules_known.get(each.id, 0) >= Rule.MARKS]
 
     @property
     def latest(self) -> dict[NodeId, StateReport]:
-        """The last report of each other member."""
+        """The last `StateReport` that each other member has sent."""
         members = self._context.raft.link_peers
         return {each.id: self._received[each.id] for each in members if each.id in self._received}
 
@@ -80,8 +83,9 @@ class Reports:
         return next((view for view in views if view.index == index), None)
 
     def has_view(self, peer: NodeId, view: StateView) -> bool:
-        """Whether a member reports the same checksum as `view` for its entry, and both or neither come
-        from a replay.
+        """Whether a member had the same outcome as this node at the comparison that `view` describes.
+
+        Their checksums must be equal, and both or neither must have re-executed old commands.
         """
         theirs = self.view_of(peer, view.index)
         return theirs is not None and (theirs.checksum, theirs.is_replayed) == (
@@ -96,7 +100,7 @@ class Reports:
         return {peer: each for peer, each in self.latest.items() if peer in peers and not each.is_quarantined}
 
     def have_judged(self, index: LogIndex) -> bool:
-        """Whether all other members have reported from beyond this entry, or will not get there."""
+        """Whether all other members say that they have compared themselves up to this entry, or cannot get there."""
         latest = self.latest
         has_all = len(latest) == len(self._context.raft.link_peers)
         return has_all and all(_has_judged(report, index) for report in latest.values())
@@ -106,7 +110,7 @@ class Reports:
         return not all(_has_judged(report, index) for report in self.in_service.values())
 
     def can_supply(self, peer: NodeId) -> bool:
-        """Whether the member is connected, can catch up, and has not said that it supplies no state."""
+        """Whether a repair could copy this member's state: it is connected, can catch up, and has not declined."""
         if peer not in self.peers or self._waits_for_this_node(peer):
             return False
         return peer not in self._received or self._received[peer].can_supply

@@ -41,7 +41,7 @@ class SkippedCheckpoint:
 
     @property
     def _is_needed(self) -> bool:
-        """Whether the state is a replay that stands at the checkpoint's entry, and so can be compared with it.
+        """Whether the node has re-executed the log exactly up to the checkpoint, so that the two can be compared.
 
         It is not if no command was executed again, or if the state of a member has replaced the replay.
         """

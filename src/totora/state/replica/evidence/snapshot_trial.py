@@ -1,4 +1,4 @@
-"""`SnapshotTrial`: finds out whether a replay with other snapshot bytes than the leader's has another state too.
+"""`SnapshotTrial`: finds out whether a replayed state differs from the leader's, or only its snapshot's bytes do.
 
 A release may change the format of a custom snapshot, so only bytes of one program can be compared. The node takes the state of a
 member in any case, and saves both states with its own program:

@@ -1,4 +1,4 @@
-"""`Auditor`: turns comparisons and reports into what this node may do, and whether it needs another state.
+"""`Auditor`: decides from the members' checksums what this node may do, and whether it needs another state.
 
 Two questions are judged independently, each by a class with its own stages: whether a replay has the acknowledged outcome
 (`replay_judge`), and how the node stands among the running members (`majority_judge`). The auditor passes each event to the one
@@ -45,13 +45,13 @@ class Auditor:
     audit: makes its judgement durable.
     last_comparison: the last comparison point at which the states were compared, and the entry with the leader's
         checksums.
-    before_catalog_index: the last checksum entry from before this start that was applied to a state without a catalog
-        (see `_precedes_catalog`).
+    before_catalog_index: the last checksum entry from before this start that was applied to a state without a record of
+        its types (see `_precedes_catalog`).
     """
 
     _remedy = ""
     _is_mismatch_expected = False
-    """Whether a mismatch of the replay needs no acknowledgement by an operator, because a copy will end it."""
+    """Whether a replay with another outcome needs no operator, because copying a member's state will resolve it."""
 
     def __init__(
         self,
@@ -111,7 +111,7 @@ class Auditor:
     # -- hooks for data on disk, which outlasts a restart (`stored.auditor`)
 
     def resume_refusal(self) -> bool:
-        """Returns whether the state still has a replay for which the last start was refused."""
+        """Return whether the data still has the wrongly re-executed commands for which the last start was refused."""
         return False
 
     def restored(self) -> None:
@@ -124,12 +124,12 @@ class Auditor:
 
     @property
     def _first_index(self) -> LogIndex:
-        """The first command whose original effect the data lacks, or 0 if there is none."""
+        """The first command whose effect in the data may differ from the acknowledged one, or 0 if there is none."""
         return 0
 
     @property
     def _halt(self) -> Halt | None:
-        """The leader's record at which this node has halted because it cannot repeat it, or None."""
+        """The logged transaction at which this node has stopped applying, because it cannot repeat it, or None."""
         return None
 
     def prepare_backup(self) -> bool:
@@ -230,7 +230,7 @@ class Auditor:
 
     @property
     def unconfirmed_index(self) -> LogIndex:
-        """The entry after which this node needs a comparison point, or 0 if it needs none."""
+        """The entry after which this node needs all members to compare their states, or 0 if it needs no comparison."""
         recheck_index = self.majority.recheck_index
         is_due = self._local.takes_snapshots and recheck_index > self.comparer.point_index
         return self.replay.awaited_index or (recheck_index if is_due else 0)
@@ -350,11 +350,10 @@ class Auditor:
             self.contradicted(view.index, why, is_fatal=judged == "edited")
 
     def _precedes_catalog(self, finding: Finding) -> bool:
-        """Whether a finding concerns a comparison by another program, from before the state recorded its types (its
-        catalog).
+        """Whether a finding concerns another program's checksums from before the state recorded its types.
 
         A difference there proves nothing. This program may have other initial values, which are replaced when the
-        leader copies its state for the first catalog.
+        leader copies its state to record the types for the first time.
         """
         is_before = 0 < finding.entry.point_index <= self.before_catalog_index
         return is_before and self.comparer.is_foreign(finding.entry) and not finding.view.is_replayed
@@ -384,7 +383,7 @@ class Auditor:
         """Act on the outcome of a comparison with a checksum entry.
 
         A replay that differs is contradicted at once, because the log records what was acknowledged. If new commands
-        differ, the leader may be the node that is wrong, so the members are asked for their views.
+        differ, the leader may be the node that is wrong, so the members are asked for their checksums.
         """
         entry, view, difference, local = finding.entry, finding.view, finding.difference, self._local
         is_fatal = self.replay.is_refusable(entry)
@@ -483,9 +482,7 @@ class Auditor:
 
     @property
     def _copy_view_index(self) -> LogIndex:
-        """The entry from which comparisons can confirm that the state, which is a copy, is right, or 0 if there is none
-        yet.
-        """
+        """The entry of the latest comparison that can confirm a state copied from another member, or 0 without one."""
         if self.audit.copied_from is None or self._local.has_catalog:
             return 0
         views = [view for view in self.reports.views.values() if view.index > self._provenance.copied_index]

@@ -27,19 +27,19 @@ from ..saving.checkpoints import Checkpoints
 
 
 class _Settled:
-    """The node is not outvoted, or only a repair ends its quarantine."""
+    """The usual stage: the node is not quarantined, or its quarantine lasts until a repair."""
 
 
 @dataclass(frozen=True, slots=True)
 class _Recording:
-    """The node was outvoted at `index`, and the first attempt to write that to the audit file has not ended."""
+    """A majority had another state at `index`, and the first attempt to record that on disk has not ended."""
 
     index: LogIndex
 
 
 @dataclass(frozen=True, slots=True)
 class _Restarted:
-    """The node has started in quarantine, and is still to be compared at a comparison point from `index` on."""
+    """The node has started in quarantine, and its state is still to be compared at an entry from `index` on."""
 
     index: LogIndex
 
@@ -71,7 +71,7 @@ class MajorityJudge:
         self.pending_difference = ""
         self.dispute = ""
         self._legacy_difference = ""
-        """How this node differs from a leader whose release knows no majorities."""
+        """How this node differs from a leader whose release is too old to decide differences by a majority."""
         self.state_view: StateView | None = None
         self.recheck_index: LogIndex = self._progress.restored_index + 1 if checkpoints.is_disputed else 0
         self._stage: _Settled | _Recording | _Restarted = _Settled()
@@ -124,7 +124,7 @@ class MajorityJudge:
     # -- comparisons
 
     def compare_after(self, index: LogIndex) -> None:
-        """Have the leader write a comparison point after this entry."""
+        """Ask that all members compare their states after this entry."""
         self.recheck_index = max(self.recheck_index, index)
 
     def end_quarantine_after_restart(self, finding: Finding) -> bool:
@@ -153,9 +153,10 @@ class MajorityJudge:
             self._context.log("error", "diverged", index=index, why=self.difference)
 
     def agrees_with_majority(self, index: LogIndex) -> bool:
-        """Whether the reports show that a majority had this node's state at its last comparison point, not before `index`.
+        """Whether a majority is known to have had this node's state at its last comparison, at `index` or later.
 
-        The other members must have compared theirs too, so that each difference is reported before row ranges replace it.
+        The other members must have compared theirs too, so that each difference is reported before a copy of the
+        leader's rows replaces it.
         """
         raft, view = self._context.raft, self.state_view
         if view is None or view.checksum or self._comparer.confirmed_index < index:
@@ -216,7 +217,7 @@ class MajorityJudge:
         return bool(came_at) and 0 < own < JOINED and own >= max(came_at.values())
 
     def cleared(self) -> None:
-        """Handle reports of which none speaks against this node, which may end a dispute or a pending difference."""
+        """Note that no member's checksums contradict this node, which may end a dispute or a pending difference."""
         if self._checkpoints.is_disputed:
             self._review_dispute()
         self.dispute = ""
@@ -226,8 +227,8 @@ class MajorityJudge:
     def _review_dispute(self) -> None:
         """End a recorded dispute once a majority has agreed with this node in a new comparison.
 
-        It is not enough that no views differ, because a member loses its views at a restart. Restarting one side would
-        then end the dispute while the states still differ.
+        It is not enough that no checksums differ, because a member forgets its comparisons at a restart. Restarting one
+        side would then end the dispute while the states still differ.
         """
         raft, view = self._context.raft, self.state_view
         if self.dispute:

@@ -54,7 +54,7 @@ class Start(NamedTuple):
 
 
 class _Trusted:
-    """There was no replay, or nothing speaks against it."""
+    """The stage in which no old command was executed again, or nothing suggests that the outcome was wrong."""
 
 
 @dataclass(slots=True)
@@ -87,7 +87,7 @@ class _Unconfirmed(_Unchecked):
 
 @dataclass(slots=True)
 class Mismatch:
-    """The replay had another outcome, or a restore has changed the state.
+    """The stages in which re-executed commands had another outcome, or a restore has changed the state.
 
     has_witness: the source of its repair has the same state, so the checksum entry was wrong.
     """
@@ -128,14 +128,14 @@ class Stuck(Contradicted):
 
 @dataclass(slots=True)
 class _Reported(Mismatch):
-    """No member has supplied a state, so the node serves and reports the difference."""
+    """The stage after a wrong replay if no member has supplied a state: the node serves and reports the difference."""
 
 
 _Stage: TypeAlias = _Trusted | _Unchecked | Contradicted | _Reported
 
 
 class ReplayJudge:
-    """Tracks whether the replay of one node is trusted, still unchecked, or contradicted.
+    """Tracks whether the old commands that a node has executed again (its replay) had their acknowledged outcome.
 
     on_changed: called when calls may have to wait, or may continue.
     remedy: what a refusal advises in addition.
@@ -167,7 +167,8 @@ class ReplayJudge:
         self.stage: _Stage = _Trusted()
         if checkpoints.mismatch is not None:
             self.stage = _Reported(checkpoints.mismatch, cause=audit.mismatch_cause)
-            # The restart has lost the views of the mismatch, so a new comparison must choose the source of a repair.
+            # The restart has lost the checksums that showed the mismatch, so a new comparison must choose the source of
+            # a repair.
             reports.disputed_index = context.raft.log.last_index
         self.awaits_skipped = start.has_gone_back
         self.awaits_trial = self.wrote_last_checksums = False
@@ -196,7 +197,7 @@ class ReplayJudge:
 
     @property
     def difference(self) -> str | None:
-        """A sentence about the mismatch, or None if there is none, or it raises no alarm yet."""
+        """A sentence about how the replay differs from what was acknowledged, or None if no difference is certain."""
         if not isinstance(self.stage, Mismatch) or isinstance(self.stage, OnTrial):
             return None
         choice = f"; it keeps its state, because {NO_MAJORITY} on another" * self._repair.rounds.is_disputed
@@ -211,7 +212,7 @@ class ReplayJudge:
 
     @property
     def awaited_index(self) -> LogIndex:
-        """The entry after which the replay needs a comparison point, or 0 if it needs none."""
+        """The entry after which the members must compare their states to verify the replay, or 0 if they need not."""
         if isinstance(self.stage, _Unchecked):
             return self.stage.index
         has_returned = self.has_mismatch and self._repair.restore_has_failed
@@ -236,7 +237,9 @@ class ReplayJudge:
 
     @property
     def has_replayed_before(self) -> bool:
-        """Whether this program has run on this log without the checkpoint of another member, so it is unchanged."""
+        """Whether this program has executed this log before without taking a member's state, and so counts as
+        unchanged.
+        """
         context = self._context
         if not self._local.is_in_memory:
             # Data on disk may already have included the older commands, so this program need not have executed them.
@@ -364,7 +367,7 @@ class ReplayJudge:
     # -- trials
 
     def end_trial(self, trial: OnTrial, index: LogIndex, found: Mismatch) -> Contradicted:
-        """Turn a trial into an ordinary mismatch, and raise the alarm.
+        """Stop treating a mismatch as perhaps only another snapshot format (`OnTrial`), and log it as an error.
 
         This happens if more than the bytes of the snapshot differ, or if no member supplies a state to compare with.
         """
@@ -390,7 +393,10 @@ class ReplayJudge:
         self._on_changed()
 
     def may_fetch(self, index: LogIndex) -> bool:
-        """Whether the repair may download a state that ends with this entry. A trial must read the replay first."""
+        """Whether the repair may download a state that ends with this entry.
+
+        If a `SnapshotTrial` is to compare the two states, it must compute the checksums of the present one first.
+        """
         if isinstance(self.stage, OnTrial):
             return self._repair.wanted_index > 0 and self.stage.trial.prepare(index)
         return True
@@ -411,7 +417,7 @@ class ReplayJudge:
         if not isinstance(stage, Mismatch) or repair.restore_has_failed:
             return None
         is_stuck = isinstance(stage, Stuck)
-        # In these cases the node itself knows that its state is wrong, so one holder of another state is enough.
+        # In these cases the node itself knows that its state is wrong, so it may take a state that only one member has.
         is_broken = is_stuck or stage.cause == "restore"
         # After going back, this program may be unable to restore the state of a member. The error of that restore
         # suggests a declaration, but none can help. So the node stops with the mismatch instead.
@@ -431,7 +437,7 @@ class ReplayJudge:
         stage = self.stage
         if isinstance(stage, Mismatch):
             stage.has_witness = has_witness
-        # A trial may yet show equal states, and an entry that cannot be executed is no difference.
+        # A `SnapshotTrial` may yet show equal states, and an entry that cannot be executed is no difference.
         if isinstance(stage, Contradicted) and not isinstance(stage, OnTrial | Stuck):
             self._remember(stage)
 
@@ -451,5 +457,5 @@ class ReplayJudge:
             self.awaits_trial = True
             stage.trial.conclude(partial(self._concluded_trial, stage, self._reports.disputed_index, copy))
         elif isinstance(stage, Contradicted) and stage.is_remembered:
-            # A trial may have ended during the repair.
+            # The difference may have become certain only during the repair, whose copy was then saved as a routine one.
             self._repair.replaced.keep(copy)

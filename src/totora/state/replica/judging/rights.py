@@ -26,14 +26,14 @@ migrate: try a migration for the cluster.
 """
 
 _DENIED: Final[dict[str, tuple[Right, ...]]] = {
-    # A replay is not compared yet.
+    # The node has executed old commands again (a replay), and has not compared the outcome yet.
     "unchecked": ("answer", "vouch"),
     # The replay of an edited program is not compared yet. If it were saved and then refused, the previous program could
     # no longer start from its own state.
     "unchecked edit": ("save",),
     # Replayed results are not compared yet. As a leader, the node would log them as the acknowledged ones.
     "unchecked results": ("log",),
-    # A replay is not compared yet with the checkpoint of a later program.
+    # After a return to an earlier program, the state is not compared yet with the checkpoint of the later one.
     "gone back": ("answer", "save"),
     # The data on disk has not been compared yet, or calls wait for a member's original data.
     "held data": ("answer", "vouch", "supply"),
@@ -43,11 +43,11 @@ _DENIED: Final[dict[str, tuple[Right, ...]]] = {
     "reported": ("count", "vouch"),
     # A majority has another state. `decide` stops counting this node in comparisons.
     "outvoted": ("lead", "log", "send", "supply", "migrate"),
-    # The node is outvoted, and has recorded that on disk.
+    # A majority has another state, and the node has recorded that on disk.
     "quarantined": ("admit",),
     # A difference is not on disk yet, so a restart would forget it.
     "recording": ("answer",),
-    # The node's release cannot use the state, or the node is halted.
+    # The node's release cannot use the state, or the node has stopped at an entry that it cannot apply.
     "unusable": ("admit", "lead", "migrate"),
     # The node gets no further than an entry that it cannot repeat.
     "halted": ("supply",),

@@ -3,7 +3,8 @@
     an operator asks, or the auditor has a `Need` -> the members are asked -> `choose_sources`, unless the operator names one
     -> copying the own state -> fetching a checkpoint of the source -> verifying it -> restoring it, or else the copy
 
-A member of a halted majority is its own source: after the copy, it waits until the log lets it continue with its rows.
+If a majority has stopped at an entry that it cannot apply, each such member is its own source: after the copy, it waits
+until the log lets it continue with its rows.
 
 A repair that fails leaves no file. A start would use its download, and the node still has the state in its copy.
 """
@@ -40,9 +41,7 @@ PAUSE_NS: Final = 60_000_000_000
 """The longest pause between two rounds of automatic repairs."""
 
 COMPARE_NS: Final = 60_000_000_000
-"""The longest time that a repair waits for a comparison or a slow member, before the known reports choose
-its source.
-"""
+"""The longest time that a repair waits for a comparison or a slow member, before it chooses its source anyway."""
 
 STALL_NS: Final = 60_000_000_000
 """A repair fails if it makes no progress for this time.
@@ -99,7 +98,7 @@ class _Plan:
 
     former: the checkpoints of earlier programs that stay.
     copied_from: the member from which the node's own state came, which a failed repair puts back.
-    halt: the record at which the source has halted, if an operator has chosen its rows.
+    halt: the logged transaction at which the source has stopped applying, if an operator has chosen its rows.
     copy: the saved copy of the node's own state, among `copies`, or None.
     position: the last value of `Repair.position`, which was first seen at `moved_ns`.
     """
@@ -125,7 +124,7 @@ class _Idle:
 
 @dataclass(slots=True)
 class _Copying:
-    """The node saves its own state.
+    """The stage of a repair in which the node saves a copy of its own state.
 
     has_begun: it no longer waits for the end of a command.
     """
@@ -136,7 +135,7 @@ class _Copying:
 
 @dataclass(slots=True)
 class _Fetching:
-    """The source saves its state after `wanted_index`, and sends it.
+    """The stage of a repair in which the source saves its state after `wanted_index`, and sends it.
 
     download: the file that it has offered, or None if there is none yet.
     """
@@ -148,7 +147,10 @@ class _Fetching:
 
 @dataclass(slots=True)
 class _Continuing:
-    """The node has kept its rows in the file `path`, and asks the leader for the entry that ends its halt."""
+    """The stage of a repair in which a node that has stopped applying is to go on with its own rows.
+
+    It has saved them in the file `path`, and asks the leader for the entry that allows this.
+    """
 
     plan: _Plan
     path: str
@@ -167,7 +169,7 @@ class _Verifying:
 
 @dataclass(slots=True)
 class _Restoring:
-    """The state machine reads the file."""
+    """The stage of a repair in which the state machine reads the downloaded checkpoint."""
 
     plan: _Plan
 
@@ -255,7 +257,7 @@ class Repair:
 
     @property
     def is_pending(self) -> bool:
-        """Whether a repair is running, or may be about to begin. That ends in a limited time."""
+        """Whether a repair is running, or may be about to begin. Either lasts only for a limited time."""
         is_asking = self._asking is not None and self._context.clock.now_ns() < self._asking.until_ns
         return self.is_running or self._request is not None or is_asking
 
@@ -275,16 +277,19 @@ class Repair:
 
     @property
     def chosen_halt(self) -> Halt | None:
-        """The halt after which an operator lets the source continue with its own rows, or None. Reports carry it."""
+        """The entry at which the repair's source has stopped applying, if an operator lets it keep its rows, or None.
+
+        The node tells the other members of it.
+        """
         if isinstance(self._stage, _Fetching | _Continuing) and self._earlier_release is None:
             return self._stage.plan.halt
         return None
 
     @property
     def _earlier_release(self) -> str | None:
-        """A sentence about a member whose release keeps a halted majority from continuing, or None.
+        """A sentence about a member too old to let nodes that have stopped applying keep their own rows, or None.
 
-        Release 0.9.0 stops with an error if it gets its own halt.
+        Release 0.9.0 stops with an error if it is told to continue after the entry at which it has stopped.
         """
         rules = self._context.raft.rules_known
         earlier = [peer for peer in self._reports.peers if rules[peer] < Rule.OWN_OUTCOMES]
@@ -418,7 +423,7 @@ class Repair:
     # -- the stages
 
     def begin_continuing(self) -> None:
-        """Begin a repair in which this halted node keeps its own rows, because an operator has chosen them."""
+        """Begin a repair that lets this node, which has stopped applying, go on with its rows, as an operator chose."""
         if not self.is_running:
             self._begin(self._context.raft.id, Need(Claim("contradicted")), halt_of(self._judge.report()))
             self.review()  # If the repair must be refused, do so before it leaves a file.
@@ -429,7 +434,7 @@ class Repair:
         recounted: tuple[LogIndex, ...],
         to_check: tuple[LogIndex, LogIndex],
     ) -> None:
-        """Finish the repair of a halted node, which has applied the entry that lets it continue with its rows.
+        """Finish the repair of a node that had stopped applying, now that an entry has let it go on with its rows.
 
         `RepairStatus` describes the arguments.
         """
@@ -442,7 +447,7 @@ class Repair:
 
     def _begin(self, source: NodeId, need: Need, halt: Halt | None = None) -> None:
         if self._checkpoints.quarantine is not None or self._checkpoints.is_disputed:
-            # This repair is not routine, because it replaces a state that an operator has yet to judge.
+            # Keep the copy of the replaced state for good, because an operator has yet to judge that state.
             need = need._replace(is_routine=False)
         former = () if need.was_served else self._checkpoints.former
         self._stage = stage = _Copying(_Plan(source, need, former, self._audit.copied_from, halt))
@@ -514,7 +519,10 @@ class Repair:
             stage.plan.halt, stage.wanted_index = halt, max(stage.wanted_index, halt.index)
 
     def _is_chosen(self, plan: _Plan) -> bool:
-        """Whether an operator lets this halted source continue: by its name, or as a member of a halted majority."""
+        """Whether an operator lets the source, which has stopped applying entries, go on with its own rows.
+
+        The operator has either named it, or it belongs to a majority that has stopped at the same entry.
+        """
         if (request := self._request) is None:
             return False
         return bool(plan.halt or request.source) or plan.source in self.choice(request.claim).sources
@@ -563,7 +571,7 @@ class Repair:
     def arrived(self, checkpoint: Snapshot) -> Callable[[], None]:
         """Note that the download is complete, and return a function that records it in the audit file.
 
-        Call that on the keeper before the file gets its name, because a start would use the file from then on.
+        Call that in the snapshot thread before the file gets its name, because a start would use the file from then on.
         """
         assert isinstance(self._stage, _Fetching), "a download ends with its repair"
         plan = self._stage.plan
@@ -599,7 +607,9 @@ class Repair:
         context.keeper.submit(partial(self._restore, plan, checkpoint, fallback), restored)
 
     def _restore(self, plan: _Plan, checkpoint: Snapshot, fallback: Snapshot | None) -> str | None:
-        """Restore the downloaded checkpoint on the keeper. If that fails, restore `fallback`, the node's own copy.
+        """Restore the downloaded checkpoint, or if that fails `fallback`, the copy of the node's own state.
+
+        This runs in the snapshot thread.
 
         Returns None after a success, and otherwise why the download could not be used. Without a fallback the error is
         raised, unless the node has had no usable state before either.

@@ -71,7 +71,7 @@ class ReplacedStates:
         return self.paths[-1]
 
     def keep(self, path: str) -> None:
-        """Rename the copy of a routine repair so that it is kept, because its state has turned out to differ."""
+        """Rename the file of a replaced state so that no later repair removes it, because it was found to differ."""
         name = path.rpartition("/")[2]
         if name not in self._names or _is_kept(name):
             return
@@ -97,7 +97,10 @@ class ReplacedStates:
         self._context.keeper.submit(remove, ignore)
 
     def make_room(self, done: Callable[[str | None], None], *, is_routine: bool) -> None:
-        """Make room for another copy: remove the oldest routine ones, or check the limits for kept ones.
+        """Make room for the file of another replaced state.
+
+        For a routine repair, such as one in a deploy, this removes the oldest files of such repairs. Only an operator
+        removes other files, so for them it checks the limits.
 
         done: gets None if the copy may be saved, and otherwise the reason why not.
         """
@@ -140,7 +143,10 @@ class ReplacedStates:
         self._context.keeper.submit(partial(self._measure, names), partial(self._context.guard, measured))
 
     def _measure(self, names: Iterable[str]) -> tuple[dict[str, int], int]:
-        """The sizes of those files that exist, and the free space. Call this on the keeper. Raises StorageError."""
+        """Return the sizes of those files that exist, and the free space.
+
+        Call this in the snapshot thread. Raises StorageError.
+        """
         sizes: dict[str, int] = {}
         with named(self._disk, "", ends=False):
             for name in sorted(set(names).intersection(self._disk.list())):

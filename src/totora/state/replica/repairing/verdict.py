@@ -25,7 +25,7 @@ _Reports: TypeAlias = Mapping[NodeId, StateReport]
 
 @dataclass(frozen=True, slots=True)
 class Verdict:
-    """What the views of the checksum entry at `index` mean for a node.
+    """What the members' checksums at the entry `index` mean for one node.
 
     outvoted: a majority agrees on something else.
     outranked: the node has replayed the commands, and differs from all members that have not.
@@ -72,7 +72,7 @@ def decide(id: NodeId, reports: _Reports, configuration: Configuration) -> Verdi
 
 
 def disputed_replays(reports: _Reports) -> LogIndex:
-    """Return an entry at which two members have found different states, if all members have a replay flag.
+    """Return an entry at which two members had different states, if all have data from an unconfirmed replay.
 
     Only the last comparison of each pair counts. Returns 0 if there is no such entry.
     """
@@ -95,7 +95,8 @@ class Claim:
     cause: its state is `contradicted` by an entry or `outvoted` by a majority, or nothing shows whether it is right.
     index: the members are compared at this entry, or at a later comparison point.
     first_index: the first command whose original effect its data on disk may lack.
-    needs_original: it may have acknowledged values that data with a replay flag lacks, however far that reaches.
+    needs_original: it may have acknowledged values that the data of an unconfirmed replay lacks, so it takes no such
+        data.
     """
 
     cause: Literal["contradicted", "outvoted", "unconfirmed"]
@@ -110,7 +111,8 @@ class Claim:
 class Choice(NamedTuple):
     """The sources that `choose_sources` allows for a repair.
 
-    sources: the members whose state may be taken, the best first. The node itself: it continues with its own rows.
+    sources: the members whose state may be taken, the best first. If it names the node itself, that continues with its
+        own rows.
     is_disputed: members offer their states, but only an operator may choose one.
     lacks_comparison: a comparison of the states may change this answer.
     witnesses: the members that show that the state of the node is right, so that no change explains its difference.
@@ -151,8 +153,8 @@ def choose_sources(
         if claim.cause == "unconfirmed":
             return True
         if claim.cause == "outvoted":
-            # Two holders have outvoted this node, so one of them suffices while the others are absent.
-            # But the members may have begun to differ since.
+            # At least two members with the same state have outvoted this node, so one of them suffices while the others
+            # are absent. But the members may have begun to differ since.
             is_undisputed = not any(peer in opponents or each.diverged for peer, each in others.items())
             has_majority = has_quorum(configuration, holders[source].__contains__)
             return is_undisputed or (has_majority and not reports[source].diverged)
@@ -185,17 +187,18 @@ def choose_sources(
 
 
 def _holders(group: Set[NodeId], replays: Set[NodeId], reports: _Reports) -> set[NodeId]:
-    """The members that count as holders of the state that this group has in common."""
+    """Return those members of a group with equal states that count as having reached that state independently."""
     if _has_earlier_release(reports):
         return set(group - replays)
-    # A copy counts as one holder together with its source. Otherwise a wrong state would gain a majority merely by
-    # being copied.
+    # A member that has copied its state shares one vote with its source. Otherwise a wrong state would gain a majority
+    # merely by being copied.
     by_source: dict[NodeId, NodeId] = {}
     for member in sorted(group):
         source = _source_of(member, reports)
         by_source.setdefault(source, source if source in group else member)
     holders = set(by_source.values())
-    # A changed replay counts only beside an original. Members that are all changed may agree because of that change.
+    # A member that has re-executed commands with a changed program counts only beside one that has their original
+    # effect. Members that are all changed may agree because of that change.
     if holders - replays and not all(is_changed(reports[member]) for member in holders):
         return holders
     return {member for member in holders if member not in replays or not is_changed(reports[member])}
@@ -225,7 +228,7 @@ def confirms_copy(id: NodeId, index: LogIndex, reports: _Reports, configuration:
 
 
 class _States:
-    """Which members have equal states, as far as their views of the entry at `index` and of later comparison points show."""
+    """Tells which members have equal states, from their checksums at the entry `index` and at later comparisons."""
 
     def __init__(self, reports: _Reports, index: LogIndex) -> None:
         self._reports, self._index = reports, index
@@ -275,7 +278,7 @@ class _States:
 
 
 def halted_majority(reports: _Reports, configuration: Configuration) -> list[NodeId]:
-    """Return the members of a majority that have halted at the same record with the same outcome, or an empty list."""
+    """Return a majority that has stopped applying at the same entry with the same outcome, or an empty list."""
     for halt in set(map(halt_of, reports.values())):
         group = sorted(
             id for id, each in reports.items() if halt_of(each) == halt and not each.is_quarantined
@@ -286,7 +289,7 @@ def halted_majority(reports: _Reports, configuration: Configuration) -> list[Nod
 
 
 def may_continue(halted: Collection[NodeId], reports: _Reports, configuration: Configuration) -> bool:
-    """Whether a halted majority may keep its rows, although the operator has named no source.
+    """Whether a majority that has stopped applying may go on with its rows, although no operator has named a source.
 
     It may be wrong if a change explains its outcome, or if it has copied one state. But copies count if no member has passed
     the record, because then there is no other state to choose.
@@ -298,7 +301,7 @@ def may_continue(halted: Collection[NodeId], reports: _Reports, configuration: C
 
 
 def passed_halt(halted: Collection[NodeId], reports: _Reports) -> list[NodeId]:
-    """Return the members that have applied the record at which the `halted` members have stopped."""
+    """Return the members that have applied the entry at which the `halted` members have stopped."""
     halt = halt_of(reports[min(halted)])
     return sorted(id for id, each in reports.items() if halt is not None and each.applied_index >= halt.index)
 
@@ -313,7 +316,7 @@ def better_members(reports: _Reports, index: LogIndex) -> dict[NodeId, StateRepo
 
 
 def _most_original(reports: _Reports) -> set[NodeId]:
-    """The members without a replay flag. If all have one, the member whose original data reaches furthest."""
+    """The members whose data has no unconfirmed replay, or else the member whose replay begins latest."""
     originals = {id for id, report in reports.items() if not is_flagged(report)}
     if originals or not reports:
         return originals
@@ -324,7 +327,10 @@ def _most_original(reports: _Reports) -> set[NodeId]:
 
 
 def _has_earlier_release(reports: _Reports) -> bool:
-    """Whether a member reports no `Provenance`. Then no copy and no change is known, and any original is enough."""
+    """Whether a member's release is too old to say whether its state is a copy, or its program has changed.
+
+    A repair may then take the state of any member that has not re-executed commands.
+    """
     return any(report.provenance is None for report in reports.values())
 
 
@@ -339,18 +345,18 @@ def halt_of(report: StateReport) -> Halt | None:
 def _original_index(report: StateReport) -> LogIndex:
     """Return the entry up to which a member's state has the effect of the original execution.
 
-    That is its applied index if it reports no replay flags, as with a state in memory and with release 0.7.0.
+    That is its applied index if it reports no `data`, as with a state in memory and with release 0.7.0.
     """
     return report.applied_index if report.data is None else report.data.original_index
 
 
 def is_flagged(report: StateReport) -> bool:
-    """Whether the data of a member has a replay flag."""
+    """Whether a member's data includes re-executed commands that are not confirmed to have their original effect."""
     return _original_index(report) < report.applied_index
 
 
 def _is_replay(report: StateReport) -> bool:
     if not report.is_trusted or is_flagged(report):
         return True
-    # Only the last view shows that a state in memory is a replay that nothing has confirmed.
+    # For a state in memory, only the outcome of its last comparison shows an unconfirmed replay.
     return report.data is None and bool(report.views) and report.views[-1].is_replayed

@@ -49,7 +49,8 @@ def save_for_backup(
     elif index is not None:
         checkpoints.request(index, taken, on_progress=on_progress)
     elif local.halt_reason is not None:
-        # A new checkpoint would wait for the commit index, which a halted node will not reach.
+        # A new checkpoint would wait for the commit index, which this node will not reach, because it has stopped
+        # applying entries.
         use_last_checkpoint(context, checkpoints, resolve, local.halt_reason)
     else:
         checkpoints.request(context.raft.commit_index, taken, may_reuse=True, on_progress=on_progress)

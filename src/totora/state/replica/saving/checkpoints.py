@@ -36,7 +36,7 @@ Both limits grow with the state, in multiples of this size, so that saving takes
 """
 
 POINT_WAIT_NS: Final = 1_500_000_000
-"""How long a due checkpoint waits for the leader's comparison point, so that one pass over the state serves both."""
+"""How long a due checkpoint waits for the next comparison of the states, so that one pass serves both."""
 
 STOP_NS: Final = 15_000_000_000
 """The checkpoint at a clean stop is given up after this time."""
@@ -101,7 +101,7 @@ class Checkpoints:
         self.former = opened.origin.former_checkpoints
         is_own = local.is_in_memory and not (is_inherited or opened.origin.skipped)
         self._own_label = self._label if is_own else None
-        """The label of `newest`.
+        """The metadata (`Label`) with which the checkpoint `newest` was written.
 
         It is None if this program has not written it, a later one has run since, or the data on disk may have changed
         while the node was stopped.
@@ -132,9 +132,7 @@ class Checkpoints:
 
     @property
     def changed_index(self) -> LogIndex:
-        """The end of the log when this program replaced another one, or `JOINED` for a node that has
-        joined (`Label`).
-        """
+        """The end of the log when this program replaced another one, or `JOINED` if the node has joined later."""
         return JOINED if self._context.engine.has_joined else self._changed_index
 
     @property
@@ -272,8 +270,8 @@ class Checkpoints:
 
         def taken(job: SaveJob) -> None:
             if job.is_incomplete and not job.is_inexact and job.failure is None:
-                # Save again, because the file's label was written before the state, and wrongly says that the file is
-                # complete.
+                # Save again, because the file's metadata was written before the state, and wrongly says that the file
+                # is complete.
                 self.save_again()
             elif not job.is_cancelled:
                 if job.failure is None:
@@ -377,11 +375,12 @@ class Checkpoints:
 
     @property
     def is_requested(self) -> bool:
-        """Whether the oldest request waits only for the saver."""
+        """Whether a requested checkpoint could be taken now, because the entry that it must include is applied."""
         return bool(self._requests) and self._requests[0].last_index <= self._progress.applied_index
 
     def after_request(self, then: Callable[[], None]) -> None:
-        """Call `then` soon after the next answer to a request, or when the state may no longer be saved.
+        """Call `then` soon after the next request for a checkpoint is answered, or when the state may no longer be
+        saved.
 
         It replaces an earlier `then`, because only one snapshot waits at a time.
         """
@@ -397,9 +396,7 @@ class Checkpoints:
             self._context.clock.call_soon(then)
 
     def request_stored(self, resolve: Callable[[Snapshot | None], None]) -> None:
-        """Pass the checkpoint that a restart would use to `resolve`, without writing one. It gets None if none is
-        readable.
-        """
+        """Pass the checkpoint that a restart would use to `resolve`, or None if none is readable. Writes nothing."""
         newest = self.newest
         if newest is None or newest.last_included_index < self._context.snapshot_index:
             resolve(None)
@@ -419,7 +416,7 @@ class Checkpoints:
         self._pinned.pop(checkpoint, None)
 
     def renew(self, offer: Snapshot) -> Snapshot | None:
-        """Pin and return an offered checkpoint again, or the one with the same index that has replaced it.
+        """Keep an offered checkpoint for longer, and return it, or a newer file with its index that has replaced it.
 
         Returns None if the file is lost.
         """

@@ -27,7 +27,10 @@ from ...apply.progress import Surroundings
 
 
 async def replay(plan: Replay, local: LocalMachine, node: NodeContext, kind: type[Applier]) -> None:
-    """Give a state machine that has not started the state of the checkpoint. Raises the errors of `restore()`."""
+    """Bring a state machine that has not started to the state of its checkpoint, by executing the log.
+
+    If that gives another state, the checkpoint is restored. Raises the errors of `restore()`.
+    """
     opened, ports, log = node.opened, node.ports, node.log
     log("info", "replaying", first_index=plan.base_index + 1, last_index=plan.last_index)
     # This wraps the same machine, but has its own time and kept results.
