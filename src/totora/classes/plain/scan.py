@@ -324,7 +324,10 @@ def _has_zone(value: datetime) -> bool:
 
 
 def _dropped_detail(value: time | datetime) -> str | None:
-    """What decoding drops of a time, apart from the zone of a `datetime`, which is a loss."""
+    """Describe the detail of this time that a restore would not keep, with a remedy. Return None if there is none.
+
+    The time zone of a `datetime` is checked separately, with `_has_zone`.
+    """
     zone = value.tzinfo
     if value.fold:
         return "a time with fold=1, which a restore does not keep: store times in UTC"

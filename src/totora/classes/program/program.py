@@ -80,7 +80,10 @@ class Program:
         self.schedules: Final = Schedules()
         self.timer_types: Final = TimerTypes()
         self.refused_timers: Final[dict[int, int]] = {}
-        """The new times of the timers that this release has postponed because it lacks a field. They are set aside then."""
+        """The new due time, by ID, of each timer that was postponed because it could lose a field unknown to the leader.
+
+        When that time comes, the timer does not run again, but is set aside to wait for another release.
+        """
         self.possible_copies: Final = PossibleCopies()
         self.objects: Final = _by_name([*replicas, *self._common_objects()])
         self.listed: Final = _by_name(replicas)

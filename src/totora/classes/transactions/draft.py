@@ -274,7 +274,8 @@ class Draft:
     def _span(self, keys: list[Any], rows: list[bytes]) -> Iterator[tuple[Any, Any]]:
         """Decode these rows, and pair them with their keys.
 
-        A large scan keeps no values, because they would need several times the memory of the table.
+        A scan stops keeping the values at `SCAN_KEPT_MAX` or `SCAN_KEPT_BYTES_MAX`, because all of them would need
+        several times the memory of the table.
         """
         values = self.values
         decoded: Iterator[Any] = map(self.store.codec.decode, rows)

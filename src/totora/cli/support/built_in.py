@@ -69,7 +69,8 @@ def kind_of_objects(source: ClusterOptions | Path) -> Literal["none", "database"
 def is_default_database(source: Path) -> bool:
     """Whether a data directory or a backup belongs to the built-in service for SQL connections.
 
-    The data of Django's service counts too, because a replay uses the recorded results of its SQL functions.
+    This is also true for the data of Django's service. The built-in service lacks Django's SQL functions, but can
+    still replay that log, because their results are recorded in it.
     """
     # These imports are local, because they need the module sqlite3, which some builds of Python lack.
     from ...sqlite.saving.plain_file import saved_rows

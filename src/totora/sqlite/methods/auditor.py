@@ -221,7 +221,7 @@ class RecordedAuditor(StoredAuditor):
         found = f"{format_nodes(halted)} found another outcome for entry {halt.index:,} than"
         self._may_continue = may_continue(halted, reports, raft.configuration)
         if self._may_continue:
-            # Only a node that already refuses calls is called damaged.
+            # The advice to the operator names another node as damaged only if that node is already quarantined.
             id = next((id for id in passed if reports[id].is_quarantined), None)
             if raft.id in passed:
                 self._quarantine(halt, f"{found} it with the same SQLite, so its data is probably damaged")
