@@ -4,7 +4,8 @@
 
 All connections are persistent, and the workers are spread over the three hosts. `page` has 20 reads, and `row` one.
 In `mix`, every tenth request writes, and `atomic` is that with ATOMIC_REQUESTS. In `distant`, one worker on the host of
-a follower or standby serves `page`, and a round trip between hosts takes 1 ms.
+a follower or standby serves `page`, and a round trip between hosts takes 1 ms. With the same delay, all workers
+run transactions of 3 statements in `buy`, and of 30 in `basket`. Only `local` has these two loads.
 
 Each line of the output has the figures of one load and system, with a value for each round.
 If a system lacks an acknowledged write, that is a failure, and those that took turns with it print no figures either.
@@ -132,11 +133,17 @@ def main() -> None:
         print(f"without PostgreSQL: {remedy}", file=sys.stderr)
         names.remove("PostgreSQL")
     forget_deployment()
-    parts = (["page", "mix", "atomic", "row"], options.workers, 0.0), (["distant"], 1, _calibrated_delay_ms())
-    for loads, workers, delay_ms in parts:
+    distant_ms = _calibrated_delay_ms()
+    parts = [
+        (["page", "mix", "atomic", "row"], names, options.workers, 0.0),
+        (["distant"], names, 1, distant_ms),
+        # The delay does not reach a file or the standbys of PostgreSQL, so their writes would not be comparable.
+        (["buy", "basket"], ["local"] if "local" in names else [], options.workers, distant_ms),
+    ]
+    for loads, chosen, workers, delay_ms in parts:
         with reporting_failure("django_pages"), ExitStack() as stack:
             folder = stack.enter_context(scratch(options.folder)).resolve()
-            systems = {name: deploy(name, workers, delay_ms, folder / name, stack) for name in names}
+            systems = {name: deploy(name, workers, delay_ms, folder / name, stack) for name in chosen}
             compare(systems, loads, options.rounds, options.seconds)
 
 

@@ -37,6 +37,7 @@ def figures_of(run: Run) -> dict[str, object]:
         "p999_ms": _percentile_ms(whole, 0.999),
         "stall_ms": run.stall_s * 1e3,
         "collection_ms": max(run.most("collection_ms")),
+        "busy_percent": run.busy_share * 100,
         "elections": run.elections,
         "window_s": WINDOW_S,
         "snapshots": run.windows_with_change("snapshot_index"),

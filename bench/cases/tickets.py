@@ -1,6 +1,6 @@
-"""Measure the same code of SQLAlchemy on totora and on PostgreSQL with a synchronous standby.
+"""Measure the same code of SQLAlchemy on totora, on a plain file, and on PostgreSQL with a synchronous standby.
 
-    python -m bench.tickets [--rounds 5] [--seconds 2] [--workers 12] [--systems connection methods PostgreSQL]
+    python -m bench.tickets [--rounds 5] [--seconds 2] [--workers 12] [--systems connection methods file PostgreSQL]
 
 `read` gets one row. `book` reads a row, updates it, and inserts another. `autocommit` inserts a row outside of a
 transaction, with foreign keys on. The system `methods` has the same SQL without SQLAlchemy, and `immediate` begins
@@ -37,6 +37,7 @@ CALLS: Final[dict[str, Sequence[str]]] = {
     "connection": ("read", "book", "autocommit"),
     "immediate": ("read", "book"),
     "methods": ("read", "book"),
+    "file": ("read", "book", "autocommit"),
     "PostgreSQL": ("read", "book", "autocommit"),
 }
 """The calls of each system."""
@@ -50,13 +51,15 @@ SERVICES: Final = {
 def _servers(system: str, folder: Path) -> AbstractContextManager[Servers]:
     if system == "PostgreSQL":
         return running("PostgreSQL", folder, None)
+    if system == "file":
+        return started(lambda _: None, folder, None)
     return started(partial(start_nodes, SERVICES[system]), folder, None)
 
 
 def deploy(system: str, worker_count: int, folder: Path, stack: ExitStack) -> Deployment:
     servers = stack.enter_context(_servers(system, folder))
     processes = stack.enter_context(worker_processes())
-    setup = {"system": system, "ports": servers.ports}
+    setup = {"system": system, "ports": servers.ports, "folder": str(folder)}
     command = python(setup, "bench.systems.tickets.worker")
     workers = [Worker(processes, id, command) for id in range(worker_count)]
     workers[0].ask("load")

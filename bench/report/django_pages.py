@@ -7,7 +7,7 @@ from typing import Final
 from bench.report.markdown import NOT_MEASURED, paragraph, table
 from bench.report.results import Results, Samples
 
-__all__ = ["django_pages"]
+__all__ = ["django_pages", "django_transactions"]
 
 LOADS: Final = {
     "page": "20 reads",
@@ -15,6 +15,10 @@ LOADS: Final = {
     "atomic": "that with `ATOMIC_REQUESTS`",
     "row": "one read",
     "distant": "20 reads, one worker, distant hosts",
+}
+TRANSACTIONS: Final = {
+    "buy": "small: it reads a row, updates it, and inserts another",
+    "basket": "long: it does that ten times, in 30 statements",
 }
 SYSTEMS: Final = {
     "file": "a plain file",
@@ -48,3 +52,10 @@ def django_pages(results: Results) -> str:
         table(["processor time for 20 reads, ms", *SYSTEMS.values()], used),
     )
     return "\n\n".join(parts)
+
+
+def django_transactions(results: Results) -> str:
+    """Return the table of the guide, by which users can tell whether their site fits."""
+    case = results["django_pages"]
+    rows = [[title, case.samples("per_s", load=load)] for load, title in TRANSACTIONS.items()]
+    return table(["transaction", "per second, in the whole cluster"], rows)

@@ -18,6 +18,7 @@ COLUMNS: Final = {
     "p999_ms": "p99.9, ms",
     "stall_ms": "longest stall, ms",
     "collection_ms": "longest garbage collection, ms",
+    "busy_percent": "use of all cores, %",
 }
 LEFT: Final = 58
 RIGHT: Final = WIDTH - MARGIN

@@ -6,7 +6,7 @@ from collections.abc import Callable
 from statistics import median
 from typing import Final, TypeAlias
 
-from bench.report.django_pages import django_pages
+from bench.report.django_pages import django_pages, django_transactions
 from bench.report.markdown import NOT_MEASURED, paragraph, table, with_trial_warning
 from bench.report.results import Case, Results
 from bench.report.shop import shop, sqlite_shop
@@ -119,6 +119,6 @@ MEASURED_BY: Final[dict[Block, str]] = {
 """The blocks that begin with a command. The others combine several benchmarks."""
 
 BLOCKS: Final[dict[str, Block]] = {
-    **{block.__name__: block for block in (headline, databases, opening, machine)},
+    **{block.__name__: block for block in (headline, databases, opening, machine, django_transactions)},
     **{block.__name__: _after_command(name, block) for block, name in MEASURED_BY.items()},
 }

@@ -15,11 +15,14 @@ CALLS: Final = {"read": "read", "book": "read, update and insert", "autocommit":
 def _rates(case: Case) -> str:
     rows: list[list[object]] = []
     for call, title in CALLS.items():
-        ours, theirs, methods = (
-            case.samples("per_s", system=name, call=call) for name in ("connection", "PostgreSQL", "methods")
+        ours, theirs, file, methods = (
+            case.samples("per_s", system=name, call=call)
+            for name in ("connection", "PostgreSQL", "file", "methods")
         )
-        rows.append([title, ours, theirs, ours.relative_to(theirs), methods or ""])
-    return table(["calls/s", "totora", "PostgreSQL", "ratio", "methods with the same SQL"], rows)
+        rows.append([title, ours, theirs, ours.relative_to(theirs), file, methods or ""])
+    return table(
+        ["calls/s", "totora", "PostgreSQL", "ratio", "a plain file", "methods with the same SQL"], rows
+    )
 
 
 def _long_transactions(case: Case) -> str:

@@ -2,7 +2,7 @@
 
 import pytest
 
-from bench.report.django_pages import LOADS, django_pages
+from bench.report.django_pages import LOADS, django_pages, django_transactions
 from bench.report.recording import run_case
 from bench.report.results import Case, Results
 from bench.report.summary import databases
@@ -26,3 +26,5 @@ def test_small_run_measures_every_load_with_its_servers(tmp_path):
         (cluster,), (file,) = (case.select(system=name, load=load) for name in ("local", "file"))
         assert cluster["total_us"] > cluster["worker_us"]
         assert file["total_us"] == file["worker_us"]
+    results = Results(False, "commit", "date", "hardware", [], {"django_pages": case})
+    assert "not measured" not in django_transactions(results)

@@ -31,7 +31,7 @@ def run_with(**changes):
         return sample(window)._replace(**{field: value(window) for field, value in changes.items()})
 
     latencies_s = [[0.01] * 50 + [1.0 if window == 5 else 0.01] * 2 for window in range(WINDOWS)]
-    return Run(latencies_s, [[sample(at), sample(at), changed(at)] for at in range(WINDOWS + 1)], 0.99)
+    return Run(latencies_s, [[sample(at), sample(at), changed(at)] for at in range(WINDOWS + 1)], 0.99, 0.6)
 
 
 def results_of(case):
@@ -41,7 +41,7 @@ def results_of(case):
 def test_table_and_chart_show_a_stall():
     line = json.loads(json.dumps({"state": "a log", "rate": 26.0, **figures_of(run_with())}))
     results = results_of(Case(lines=[line, {"error": "memory: RuntimeError"}]))
-    assert "| a log, 26.0 writes/s | 10.0 | 10.0 | 1,000 | 990 | 0 | 6 | 0 |" in steady(results)
+    assert "| a log, 26.0 writes/s | 10.0 | 10.0 | 1,000 | 990 | 0 | 60.0 | 6 | 0 |" in steady(results)
     median, tail = (
         [float(point.split(",")[1]) for point in each.attrib["points"].split()]
         for each in ET.fromstring(steady_chart(results)).findall("{*}polyline")
@@ -79,3 +79,4 @@ def test_small_run_measures_every_kind_of_state(tmp_path):
     case = run_case(["-m", "bench.steady", "--seconds=2", "--scale=0.02", f"--folder={tmp_path}"], 8 * HANG_S)
     assert (case.errors, case.distinct("state")) == ([], [kind.title for kind in KINDS.values()])
     assert min(case.samples("p50_ms")) > 0
+    assert all(0 < percent <= 100 for percent in case.samples("busy_percent"))

@@ -28,6 +28,9 @@ def test_table_compares_the_right_runs():
         ("connection", "book", 3, 1, 1),
         ("connection", "autocommit", 4, 1, 1),
         ("methods", "book", 9, 1, 1),
+        ("file", "read", 30, 1, 1),
+        ("file", "book", 7, 1, 1),
+        ("file", "autocommit", 20, 1, 1),
         ("PostgreSQL", "read", 10, 1, 1),
         ("PostgreSQL", "book", 6, 1, 1),
         ("PostgreSQL", "autocommit", 16, 1, 1),
@@ -36,9 +39,9 @@ def test_table_compares_the_right_runs():
     ]
     fields = ("system", "call", "per_s", "p50_ms", "total_us")
     page = page_of(Case(lines=[dict(zip(fields, each, strict=True)) for each in figures]))
-    assert "| read | 12.0 | 10.0 | 1.20 | |" in page
-    assert "| read, update and insert | 3.00 | 6.00 | 0.50 | 9.00 |" in page
-    assert "| insert in autocommit mode | 4.00 | 16.0 | 0.25 | |" in page
+    assert "| read | 12.0 | 10.0 | 1.20 | 30.0 | |" in page
+    assert "| read, update and insert | 3.00 | 6.00 | 0.50 | 7.00 | 9.00 |" in page
+    assert "| insert in autocommit mode | 4.00 | 16.0 | 0.25 | 20.0 | |" in page
     assert "220 ms, and one of 100 takes 20.0 ms" in page
 
 
@@ -68,6 +71,6 @@ def small_run(folder, *systems):
 
 @pytest.mark.ci
 def test_small_run_measures_every_call(tmp_path):
-    case = small_run(tmp_path, "connection", "methods")
-    assert len(case.lines) == 7
-    assert len(re.findall(r"\| [\d.,]+ \| not measured \| not measured \|", page_of(case))) == 3
+    case = small_run(tmp_path, "connection", "methods", "file")
+    assert len(case.lines) == 10
+    assert len(re.findall(r"\| [\d.,]+ \| not measured \| not measured \| [\d.,]+ \|", page_of(case))) == 3

@@ -1,10 +1,10 @@
-"""A page of 20 reads, a page of one read, and a purchase."""
+"""A page of 20 reads, a page of one read, and the purchase of one product or of a basket."""
 
 # pyright: basic, reportAttributeAccessIssue=false, reportGeneralTypeIssues=false
 
 from __future__ import annotations
 
-from typing import Any
+from typing import Any, Final
 
 from django.db import transaction
 from django.db.models import Avg
@@ -13,6 +13,9 @@ from django.shortcuts import render
 from django.urls import path
 
 from bench.systems.pages.models import Category, Order, Product, Review
+
+PRODUCTS: Final = 200
+BASKET_PRODUCTS: Final = 10
 
 
 def page(request: Any, id: int) -> object:
@@ -35,14 +38,20 @@ def row(request: Any, id: int) -> object:
     return HttpResponse(Product.objects.get(id=id).name)
 
 
-def buy(request: Any, id: int) -> object:
+def buy(request: Any, id: int, count: int = 1) -> object:
+    """Buy `count` products in one transaction, which has three statements for each."""
     buyer_id = request.user.id
     with transaction.atomic(savepoint=False):
-        product = Product.objects.select_for_update().get(id=id)
-        product.sold += 1
-        product.save(update_fields=["sold"])
-        Order.objects.create(product=product, buyer_id=buyer_id)
+        for number in range(id, id + count):
+            product = Product.objects.select_for_update().get(id=number % PRODUCTS)
+            product.sold += 1
+            product.save(update_fields=["sold"])
+            Order.objects.create(product=product, buyer_id=buyer_id)
     return HttpResponse(b"bought")
 
 
-urlpatterns = [path(f"{view.__name__}/<int:id>", view) for view in (page, row, buy)]
+def basket(request: Any, id: int) -> object:
+    return buy(request, id, BASKET_PRODUCTS)
+
+
+urlpatterns = [path(f"{view.__name__}/<int:id>", view) for view in (page, row, buy, basket)]

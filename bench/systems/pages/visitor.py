@@ -20,12 +20,14 @@ from django.db import connection
 from django.db.models import Sum
 
 from bench.systems.pages.models import Category, Order, Product, Review
+from bench.systems.pages.views import BASKET_PRODUCTS, PRODUCTS
 
 SESSION_KEY: Final = "s" * 32
 CSRF_TOKEN: Final = "t" * 32
-PRODUCTS: Final = 200
-WRITE_INTERVALS: Final = {"mix": 10, "atomic": 10, "buy": 1}
-"""In these loads, one of so many requests is a purchase."""
+PURCHASES: Final = {"buy": 1, "basket": BASKET_PRODUCTS}
+"""The views that write, with the number of products that each buys."""
+MIXED_LOADS: Final = "mix", "atomic"
+"""The loads in which every tenth request is a purchase."""
 
 
 class Visitor:
@@ -64,9 +66,9 @@ class Visitor:
     def request(self, view: str) -> None:
         # With one mode for all requests, a file would either fail its writers, or serve one page at a time.
         if self._is_file:
-            connection.transaction_mode = "IMMEDIATE" if view == "buy" else None
+            connection.transaction_mode = "IMMEDIATE" if view in PURCHASES else None
         request: dict[str, Any] = {
-            "REQUEST_METHOD": "POST" if view == "buy" else "GET",
+            "REQUEST_METHOD": "POST" if view in PURCHASES else "GET",
             "PATH_INFO": f"/{view}/{random.randrange(PRODUCTS)}",
             "HTTP_COOKIE": f"sessionid={SESSION_KEY}; csrftoken={CSRF_TOKEN}",
             "HTTP_X_CSRFTOKEN": CSRF_TOKEN,
@@ -83,10 +85,12 @@ class Visitor:
         bought, began_s, cpu_s = 0, time.perf_counter(), time.process_time()
         while (sent_s := time.perf_counter()) < began_s + seconds or not times_s:
             self._number += 1
-            writes = load in WRITE_INTERVALS and self._number % WRITE_INTERVALS[load] == 0
-            self.request("buy" if writes else "row" if load == "row" else "page")
+            view = "page" if load in (*MIXED_LOADS, "distant") else load
+            if load in MIXED_LOADS and self._number % 10 == 0:
+                view = "buy"
+            self.request(view)
             times_s.append(time.perf_counter() - sent_s)
-            bought += writes
+            bought += PURCHASES.get(view, 0)
         used = {"began_s": began_s, "ended_s": sent_s, "cpu_s": time.process_time() - cpu_s}
         return {"times_s": times_s, "done": {"orders": bought, "sold": bought}, **used}
 

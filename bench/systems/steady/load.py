@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import gc
+import os
 import time
 from array import array
 from collections.abc import Awaitable, Callable, Sequence
@@ -42,11 +43,13 @@ class Run(NamedTuple):
 
     samples: of all nodes, before the first window and after each.
     stall_s: the longest time without any answer while a write was due.
+    busy_share: the share of the host's processor time that the nodes and the client have used.
     """
 
     latencies_s: Sequence[Sequence[float]]
     samples: Sequence[Sequence[Sample]]
     stall_s: float
+    busy_share: float = 0.0
 
     @property
     def elections(self) -> int:
@@ -114,13 +117,16 @@ async def _offer(
     load, samples = _Load(write, kind, windows), [await asyncio.to_thread(_sample, nodes)]
     gc.collect()
     gc.freeze()  # A pause of the client would look like one of the nodes.
-    began_s = time.monotonic()
+    began_s, client_s = time.monotonic(), time.process_time()
     async with asyncio.TaskGroup() as tasks:
         tasks.create_task(load.run(began_s))
         for window in range(1, windows + 1):
             await asyncio.sleep(began_s + window * WINDOW_S - time.monotonic())
             samples.append(await asyncio.to_thread(_sample, nodes))
-    return Run(load.latencies_s, samples, load.stall_s)
+    first_s, last_s = (sum(each.processor_s for each in samples[at]) for at in (0, -1))
+    used_s = last_s - first_s + time.process_time() - client_s
+    available_s = (time.monotonic() - began_s) * (os.cpu_count() or 1)
+    return Run(load.latencies_s, samples, load.stall_s, used_s / available_s)
 
 
 async def _measure(name: str, kind: Kind, windows: int, nodes: Sequence[Worker], **options: Any) -> Run:

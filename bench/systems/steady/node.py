@@ -20,7 +20,11 @@ from totora.raft.system.loops import new_event_loop
 
 
 class Sample(NamedTuple):
-    """collection_ms: the processor time of the longest garbage collection since the last sample."""
+    """The progress of one node, and what it uses.
+
+    collection_ms: the processor time of the longest garbage collection since the last sample.
+    processor_s: the processor time since the node has started.
+    """
 
     term: int
     first_index: int
@@ -29,6 +33,7 @@ class Sample(NamedTuple):
     memory_mib: float
     descriptors: int
     disk_mib: float
+    processor_s: float = 0.0
 
 
 class _Collections:
@@ -82,9 +87,8 @@ async def serve(setup: dict[str, Any]) -> None:
             resources = await asyncio.to_thread(_resources, folder / str(id))
             status = node.status()
             indexes = status.term, status.first_index, status.snapshot_index
-            print(
-                json.dumps(Sample(*indexes, collections.take_longest_ms(), *resources)._asdict()), flush=True
-            )
+            sample = Sample(*indexes, collections.take_longest_ms(), *resources, time.process_time())
+            print(json.dumps(sample._asdict()), flush=True)
 
 
 if __name__ == "__main__":

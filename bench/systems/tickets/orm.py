@@ -40,6 +40,10 @@ def _check_foreign_keys(connection: Any, _: object) -> None:
     connection.execute("PRAGMA foreign_keys = ON")
 
 
+def _sync_each_commit(connection: Any, _: object) -> None:
+    connection.executescript("PRAGMA journal_mode = WAL; PRAGMA synchronous = FULL")
+
+
 class Orm:
     def __init__(self, url: str, *, begins_at_once: bool) -> None:
         self._engine = create_engine(url)
@@ -48,6 +52,9 @@ class Orm:
         self._autocommit = create_engine(url, isolation_level="AUTOCOMMIT")
         if self._autocommit.name == "sqlite":
             event.listen(self._autocommit, "connect", _check_foreign_keys)
+        if self._engine.url.drivername == "sqlite":  # The database is a plain file.
+            for engine in self._engine, self._autocommit:
+                event.listen(engine, "connect", _sync_each_commit)
 
     def load(self) -> None:
         Base.metadata.create_all(self._engine)

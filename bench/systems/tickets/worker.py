@@ -1,6 +1,6 @@
 """A worker of the ticket office: a process that makes one blocking call at a time.
 
-Its argument is a JSON object with `system` and `ports`. It answers each line of JSON on stdin, like a
+Its argument is a JSON object with `system`, `ports` and `folder`. It answers each line of JSON on stdin, like a
 worker of the shop.
 """
 
@@ -24,19 +24,22 @@ TIMEOUT_S: Final = 20
 URLS: Final = {
     "connection": f"sqlite+totora://?timeout={TIMEOUT_S}",
     "immediate": f"sqlite+totora://?timeout={TIMEOUT_S}",
+    "file": f"sqlite:///{{folder}}/db?timeout={TIMEOUT_S}",
     "PostgreSQL": "postgresql+psycopg://postgres@{host}:{port}/postgres?sslmode=disable",
 }
 LONG_CALLS: Final = {"100 statements": 100, "1,000 statements": 1_000}
 
 
-def _function_finder(system: str, ports: list[int]) -> Callable[[str], Any]:
+def _function_finder(system: str, ports: list[int], folder: str) -> Callable[[str], Any]:
     """It returns the function for a call, for `load` or for `totals`."""
     os.environ["TOTORA_NODES"] = ",".join(f"{id}={HOST}:{port}" for id, port in enumerate(ports, 1))
     if system == "methods":
         return lambda name: getattr(tickets, name).wait
     from bench.systems.tickets.orm import Orm
 
-    orm = Orm(URLS[system].format(host=HOST, port=ports[0]), begins_at_once=system == "immediate")
+    orm = Orm(
+        URLS[system].format(host=HOST, port=ports[0], folder=folder), begins_at_once=system == "immediate"
+    )
     return partial(getattr, orm)
 
 
@@ -61,7 +64,7 @@ def _run(function_of: Callable[[str], Any], call: str, seconds: float) -> dict[s
 
 def main() -> None:
     setup = json.loads(sys.argv[1])
-    function_of = _function_finder(setup["system"], setup["ports"])
+    function_of = _function_finder(setup["system"], setup["ports"], setup["folder"])
     for command in map(json.loads, sys.stdin):
         answer: dict[str, object] = {}
         if command["do"] == "load":
