@@ -30,7 +30,7 @@ KINDS: Final = {
 }
 
 
-# As the guide advises for a large state, the records are hidden from the garbage collector.
+# As the manual advises for a large state, the records are hidden from the garbage collector.
 class Line(msgspec.Struct, frozen=True, gc=False):
     sku: str
     count: int

@@ -76,8 +76,8 @@ class SpaceCheck:
                     if disk.free_bytes < needed_bytes:
                         raise NoSpace(
                             f"needs about {ceil(needed_bytes / (1 << 20)):,} MiB more of the leader's disk, which "
-                            f"has only {disk.free_bytes >> 20:,} MiB free (free disk space, or change at most 250 rows "
-                            "at once)"
+                            f"has only {disk.free_bytes >> 20:,} MiB free (free disk space; deletes of at most 250 "
+                            "rows, including cascades and triggers, still pass)"
                         )
         # The size is not remembered after a large write, because that write may yet be undone, and its retry must count
         # as large too.
