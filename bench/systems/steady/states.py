@@ -25,8 +25,9 @@ class Kind(NamedTuple):
 KINDS: Final = {
     "log": Kind("a log", 4_000, 0, 64),
     "memory": Kind("a machine in memory", 4_000, 50_000, 64),
+    # This rate takes less than two thirds of two cores, so that writes seldom wait for a core.
     # With the default size, its slower log would be compacted only every few minutes.
-    "sqlite": Kind("SQLite methods", 300, 20_000, 16),
+    "sqlite": Kind("SQLite methods", 250, 20_000, 16),
 }
 
 
