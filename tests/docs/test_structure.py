@@ -3,8 +3,8 @@
 import re
 from pathlib import Path
 
+from tests.machinery.headings import anchors
 from tests.machinery.pages import ROOT
-from tests.project.test_project import anchors
 
 DOCS = ROOT / "docs"
 

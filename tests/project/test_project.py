@@ -16,6 +16,7 @@ import pytest
 
 import totora
 import totora.raft.core
+from tests.machinery.headings import FENCE, anchors
 
 ROOT: Final = Path(__file__).parents[2]
 BINARY: Final = {".gif", ".ico", ".png", ".woff2"}
@@ -106,7 +107,6 @@ def test_built_wheel_is_typed_licensed_and_works(tmp_path: Path) -> None:
 LINK: Final = re.compile(r"(?<!`)!?\[[^\]]*\]\(<?([^)>\s]+)>?(?:\s+\"[^\"]*\")?\)")
 NAME: Final = re.compile(r"`([\w.]+)`")
 TEST: Final = re.compile(r"^def (test_\w+)", re.MULTILINE)
-FENCE: Final = re.compile(r"^(```+|~~~+).*?^\1", re.MULTILINE | re.DOTALL)
 
 
 def test_relative_links_resolve() -> None:
@@ -125,11 +125,6 @@ def test_relative_links_resolve() -> None:
             elif anchor and there.suffix == ".md" and anchor not in anchors(there):
                 broken.append(f"{name}: {path or 'this page'} has no heading #{anchor}")
     assert not broken, "\n".join(broken)
-
-
-def anchors(page: Path) -> set[str]:
-    headings = re.findall(r"^#+ +(.+?) *$", FENCE.sub("", page.read_text()), re.MULTILINE)
-    return {re.sub(r"[^\w\- ]", "", heading.lower()).replace(" ", "-") for heading in headings}
 
 
 def test_figure_2_references_exist() -> None:

@@ -659,3 +659,17 @@ def test_compaction_keeps_later_terms(index):
     log = Cluster(logs={1: log_terms}).nodes[1].log
     log.compact(index)
     assert [log.term_at(each) for each in range(index, 6)] == log_terms[index - 1 :]
+
+
+def test_distance_to_the_next_snapshot_falls_as_the_log_grows() -> None:
+    c = cluster()
+    state = c.nodes[1].state
+    (before_bytes, _), log_bytes = state.distances_to_marks(), state.log.summary.log_bytes
+    c.propose(1, b"x")
+    c.deliver()
+    left_bytes, _ = state.distances_to_marks()
+    assert before_bytes - left_bytes == state.log.summary.log_bytes - log_bytes > 0
+    assert not c.found(1, fx.SnapshotDue)
+    c.propose(1, bytes(left_bytes))
+    c.deliver()
+    assert c.found(1, fx.SnapshotDue)

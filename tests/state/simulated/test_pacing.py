@@ -6,7 +6,7 @@ from itertools import count
 import pytest
 
 from tests.machinery import probe
-from tests.state.stored.test_turns import make_backup
+from tests.state.stored.ledgers import make_backup
 from totora import Client, Settings, SqliteMachine
 from totora.raft.node.health.space import Space
 from totora.sim.env.clock import MS

@@ -5,12 +5,16 @@ from __future__ import annotations
 import json
 import sqlite3
 from contextlib import contextmanager
+from functools import partial
 
 from totora import (
     Client,
     Settings,
 )
+from totora.offline.backup import BackupWriter
+from totora.offline.download import back_up
 from totora.sim import World
+from totora.sim.env.disk import MemoryDisk
 
 
 class Ledger:
@@ -110,3 +114,8 @@ def play(machine, size=1, **settings):
         World(1, size=size, machine=machine, settings=own).run(main)
 
     return run
+
+
+async def make_backup(world):
+    ports = world.client_ports(world.fork())
+    await back_up([world.hosts[1].address], ports, partial(BackupWriter, MemoryDisk(), "backup"), 30)

@@ -3,17 +3,13 @@
 from __future__ import annotations
 
 import asyncio
-from functools import partial
 from statistics import mode
 
 import pytest
 
-from tests.state.stored.ledgers import SavedLedger, play
+from tests.state.stored.ledgers import SavedLedger, make_backup, play
 from totora.errors import SnapshotFailed
-from totora.offline.backup import BackupWriter
-from totora.offline.download import back_up
 from totora.sim.env.clock import MS
-from totora.sim.env.disk import MemoryDisk
 from totora.state.replica.replica import Replica
 from totora.state.stored.saver import StoredSaver
 
@@ -54,11 +50,6 @@ class LargeLedger(SavedLedger):
 
     def snapshot(self):
         return (spend(20) or b"" for _ in range(50))
-
-
-async def make_backup(world):
-    ports = world.client_ports(world.fork())
-    await back_up([world.hosts[1].address], ports, partial(BackupWriter, MemoryDisk(), "backup"), 30)
 
 
 @pytest.mark.parametrize("backup_count", [1, 3])
