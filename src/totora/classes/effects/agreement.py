@@ -99,9 +99,7 @@ class Agreement:
         return dict(schemas_of(program, has_catalog=True))
 
     def _text_decoders(self, program: Program) -> dict[Name, Callable[[bytes], Any]]:
-        """The decoders of the streams of text or bytes, whose events `check` converts to MessagePack for the
-        database.
-        """
+        """Return a decoder for each stream of text or bytes, whose events `check` converts to MessagePack."""
         return {
             name: each.log.codec.decode
             for name, each in program.release.places.items()
@@ -116,10 +114,10 @@ class Agreement:
     # -- for `LeaderState`
 
     def note_due_types(self) -> None:
-        """Record the defaults of added fields that all members have, because each reader has seen them in the older
-        rows.
+        """Record the defaults of added fields in the log, once all members have those fields.
 
-        A release whose version is not in force records none, so that a correction can change them.
+        Readers have then seen these defaults in the older rows, so they must stay. A release whose version is not in
+        force records none, so that a corrected release can still change them.
         """
         if self._version >= self._latest and self.do_members_agree():
             for name, agreed in list(with_common_types(self._declared, self._agreed)):
@@ -154,7 +152,10 @@ class Agreement:
         return self._parts[name, lacked]
 
     def rows(self, name: Name, draft: Draft, encoded: Encoded) -> Encoded:
-        """Convert the rows that a transaction writes to the type that the log has recorded. Raises VersionTooNew."""
+        """Convert the rows that a transaction writes to the type that the log has recorded.
+
+        Raises VersionTooNew if a row needs a wider type that cannot be recorded yet, or a stored value would be lost.
+        """
         # Usually this release declares the type that the log has recorded, so the rows need no check.
         if name in self._checks and self._checks[name] is None:
             return encoded
@@ -168,7 +169,10 @@ class Agreement:
         return fitted or encoded
 
     def check(self, changes: list[Change]) -> None:
-        """Give events and jobs the form in which they are stored. Raises VersionTooNew."""
+        """Convert the events and jobs in `changes` to the types that the log has recorded.
+
+        Raises VersionTooNew if one needs a wider type that cannot be recorded yet.
+        """
         for change in changes:
             if type(change) is EventEmitted:
                 name = change.owner, change.stream
@@ -180,7 +184,10 @@ class Agreement:
                 change.value = self._message((change.queue, VALUES), change.value)
 
     def imported(self, name: Name, values: list[bytes], *, is_set: bool) -> list[bytes]:
-        """Give imported values of a `Dict` or `Set` the form in which they are stored. Raises VersionTooNew."""
+        """Convert imported values of a `Dict` or `Set` to the type that the log has recorded.
+
+        Raises VersionTooNew if one needs a wider type that cannot be recorded yet.
+        """
 
         def fit(_: _Check) -> list[bytes]:
             try:
@@ -402,7 +409,8 @@ def _hidden(declared: Schema, agreed: Agreed, version: int) -> set[str]:
 
     That includes those whose removal it declares. They stay until the version of the removal is in force.
 
-    Empty if the rows may have other unknown fields too. `_Check` then refuses to change those rows.
+    The set is empty if rows may also have unknown fields of an earlier type. `_Check` then refuses to change those
+    rows.
     """
     if any(_loses_fields(each, declared, version) for each in agreed.earlier):
         return set()
@@ -440,7 +448,7 @@ def _has_added_fields(declared: Schema, agreed: Schema) -> bool:
 def with_common_types(
     declared: Mapping[Name, Schema], agreed: Mapping[Name, Agreed]
 ) -> Iterator[tuple[Name, Agreed]]:
-    """Yield the log's type records that need a new `Agreed.common` once all members have the types `declared`."""
+    """Yield the log's types whose `common`, the type that all members share, changes once all have `declared`."""
     for name, each in agreed.items():
         if name in declared and name[1] != VALUES:
             has_added = _has_added_fields(declared[name], each.schema)

@@ -44,7 +44,10 @@ class DueTypes:
         self._agreed: Mapping[Name, Agreed] | None = None
         self._version = 0
         self._are_due = False
-        """The cached answer for `_agreed` and `_version`, assuming that all members have the types of this program."""
+        """The cached result of `are_due`, assuming that all members have the types of this program.
+
+        It is valid for the types `_agreed` and the version `_version`.
+        """
 
     def are_due(self, version: int) -> bool:
         agreed = self._program.database.agreed

@@ -69,7 +69,10 @@ class EffectsApplier:
         """
 
     def start(self, effects: Effects) -> object:
-        """Apply the effects, and return the outcome of their call. Raises `steps.Unfinished` if there are many."""
+        """Apply the effects, and return the outcome of their call.
+
+        Raises `steps.Unfinished` with the remaining work if they are too many for one step.
+        """
         changes = effects.changes
         # If the database has observers, this release may have to check the written rows, which takes further steps.
         is_one_step = not self._database.observers

@@ -106,9 +106,9 @@ def do_enough_agree(agreed: Mapping[Name, Agreed], do_members_agree: Callable[[]
 
 
 class ChangesBeforeCatalog:
-    """The part of `EffectsApplier` that stops the node if it would lose a value.
+    """Checks changes from a log that has no `Catalog` yet, and stops the node if its release would lose a value.
 
-    Its methods raise ConfigurationError.
+    `EffectsApplier` calls its methods, which raise ConfigurationError in that case.
     """
 
     def __init__(self, program: Program) -> None:

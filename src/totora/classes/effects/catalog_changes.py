@@ -71,7 +71,7 @@ class _Update(enum.Enum):
     """A caller has tried to store a value that only the type of this release allows."""
     NEW_FIELDS = enum.auto()
     STORAGE = enum.auto()
-    """The type stays, but this leader may store it in another way (`CatalogChanges._for_leader`)."""
+    """The type stays, but this leader may store it in another way, for example as a table instead of a dictionary."""
 
 
 class _TypeUpdate(NamedTuple):

@@ -1,14 +1,16 @@
-"""`HiddenFields`: keeps the values of fields that the leader or the caller of a command lacks (docs/design/schemas.md).
+"""`HiddenFields`: preserves stored fields that the release of the leader or of a command's caller does not declare.
 
-They stay with the record that was read, wherever it is stored. A new record under an existing key or attribute takes
-those of the one that it replaces. A deletion removes them. If the command has read or overwritten their row, and
-creates a record of that class, it may have made a copy without them, which is reported. So is a deleted record in a
-timer.
+Without this, a command would reset such fields whenever it writes a row during a deploy (docs/design/schemas.md).
+
+Their values stay with the record that was read, wherever the command stores it. A new record under an existing key or
+attribute takes the values of the record that it replaces. A deletion removes them. If the command has read or
+overwritten their row, and creates a record of that class, it may have made a copy without them, which is reported. So
+is a deleted record that is passed to a timer.
 
 The items of a list have no keys. An update that may have rebuilt one without such a value is refused (`list_items`).
 
-A caller that has such a field sends its default, or the leader would not understand the call. Its record has that
-default wherever it is stored. A copy of it, or a timer, may have lost the default, which is reported too.
+If only the caller has a field, it must send the default, or the leader would not understand the call. Its record has
+that default wherever it is stored. A copy of it, or a timer, may have lost the default, which is reported too.
 
 Inside a row, several assignments to one place count as one, and two records that are copied into each other's places
 look like two updates. For an old caller, a default in a new record means "unchanged", so a command that must reset such
@@ -49,7 +51,7 @@ from .list_items import has_same_items, lost_values
 class TracedDraft(Draft):
     """A transaction's view of a table that reports each decoded record to `HiddenFields`, before it can be moved.
 
-    replaced: for an assigned key, the last value under it that was read from any row.
+    replaced: for each assigned key, the last value that was overwritten there and that came from a stored row.
     """
 
     def __init__(self, fields: HiddenFields, store: RowStore, *more: Any) -> None:
@@ -100,33 +102,55 @@ class HiddenFields:
         self.messages: Final[list[tuple[EventEmitted | JobAdded, Part]]] = []
         self.timers: Final[list[tuple[TimerSet | TimerRepeats, Part]]] = []
         self.possible_copies: Final[dict[str, set[str]]] = {}
-        """The fields whose values a copy may have lost, such as "Ping.body", each with the names of the rows."""
+        """The fields, such as "Ping.body", whose values the command may have lost by copying a record.
+
+        One release does not declare them. Each has the names of the affected rows, for the warning.
+        """
         self._rows: Final[dict[tuple[RowStore, Any], Part]] = {}
-        """The rows that the command has read or overwritten. Its caller may have read the latter with a query."""
+        """The former contents of the rows that the command has read or overwritten, by their table and key.
+
+        An overwritten row counts even if the command has not read it, because its caller may have done so with a query.
+        """
         self.read: Final[dict[int, Part]] = {}
         """The records and collections that the command has read from rows, by the `id` of their object.
 
         Each `Part` keeps its object alive.
         """
         self._given: Final[set[tuple[str, str, bytes]]] = set()
-        """The values that decoding has given to argument fields which the caller lacks. They count as defaults."""
+        """The values that the leader has filled in for fields of arguments that the caller's release does not declare.
+
+        Each is a class name, a field name and an encoded value. A field with such a value counts as not set.
+        """
         self._stored: Final[set[Part]] = set()
-        """The existing records that the command stores again, including those inside a value that was put back."""
+        """The records and collections from existing rows that the command writes again, to a row, an event or a job.
+
+        This includes those inside a field whose value was preserved because one release does not declare it.
+        """
         self._updated: Final[dict[Part, Part]] = {}
         """For each record that the command has replaced, the new record in its place."""
         self._reset: Final[dict[Part, tuple[set[str], str]]] = {}
-        """For each record that an argument has replaced, the fields that this has reset, and the name of the row."""
+        """The stored records that the command has replaced with one of its arguments.
+
+        Each has the fields unknown to the leader that this has reset to their defaults, and the name of its row.
+        """
         self._changed_lists: Final[list[tuple[Part, Part, str]]] = []
-        """The collections whose items cannot be paired with former ones, each with its former state and its row's
-        name.
+        """The written collections whose items cannot be matched with their former items, and so may lose fields.
+
+        Each comes with its former contents and the name of its row.
         """
         self._inside_arguments: Final[set[Part]] = set()
         self._in_rows: Final[dict[int, Part]] = {}
-        """The new records of `_updated` by their `id`, so that events and jobs get the values of their rows."""
+        """The new records that have replaced stored ones, by the `id` of their object.
+
+        If the command also puts one into an event or a job, that gets the same preserved fields as the row.
+        """
         self._written: Final[set[int]] = set()
         """The `id` of each record in a written row."""
         self._created: Final[dict[str, set[str]]] = {}
-        """For each class of new records, the fields that a release lacks and that are set in all of these records."""
+        """For each class of which the command has created records, the fields that are set in all of those records.
+
+        Only fields that the leader or the caller does not declare are listed. A copy may have lost any that is missing.
+        """
 
     def new_draft(self, store: RowStore, *more: Any) -> Draft:
         return TracedDraft(self, store, *more) if self._parts_of(store).is_needed else Draft(store, *more)
@@ -152,8 +176,8 @@ class HiddenFields:
                 (key, self._row(draft, key, row, draft.is_cleared or key in removed)) for key, row in rows
             ]
         self._require_kept_items()
-        # `kept` leaves out records that only went into a job or an event, because a row may still have got a copy in
-        # their place.
+        # `kept` has the former records that are still in a row, or were updated there. It is computed before jobs and
+        # events are handled: if a record only went into one of those, a row may have got an incomplete copy of it.
         kept = self._stored | self._updated.keys()
         self._in_rows.update((id(each.value), each) for each in self._updated.values() if not each.is_shared)
         for change, part in self.messages:
@@ -232,9 +256,10 @@ class HiddenFields:
                     raise _refusal(part, name, f"a job of {change.queue}")
 
     def partial_timers(self) -> Iterator[TimerTyped]:
-        """Remove the fields that the caller lacks from timers, which then run like its own calls.
+        """Remove the fields that the caller does not declare from the arguments of new timers, and yield their types.
 
-        Raises CallerRefused.
+        Such a timer then runs like a call from that caller's release. Raises CallerRefused or LeaderRefused if the
+        arguments cannot be converted.
         """
         for change, call in self.timers:
             if unknown := list(self._unknown(call)):
@@ -251,7 +276,7 @@ class HiddenFields:
 
         Stored rows may have values in these fields.
 
-        A removed field does not count, because the release that declares its removal makes such messages for good.
+        A field that is declared as removed does not count, because that release will always leave it out.
         """
         for part in message:
             if part.label in self._classes and id(part.value) not in self.read:
@@ -318,7 +343,10 @@ class HiddenFields:
         return part.with_items(changed)
 
     def _predecessors(self, part: Part, source: Part, place: str) -> Mapping[Any, Part]:
-        """Return the former values that those inside `part` replace, by their field, key or position."""
+        """Return the records and collections in the old value `source` that those in the new value `part` replace.
+
+        They are keyed by their field, key or position. Positions are left out if the items of a list have changed.
+        """
         if part.record is not None or has_same_items(part, source, self._was_read):
             return source.inner
         self._changed_lists.append((part, source, place))
@@ -336,8 +364,8 @@ class HiddenFields:
         if self._is_argument(part):
             self._reset[former] = names, place
         else:
-            # The new record keeps the former values. Report it, because it may be a copy of an argument that was meant
-            # to reset them.
+            # The new record keeps the stored values of the fields that the leader does not declare. Report that,
+            # because the record may be a copy of an argument that was meant to reset them.
             self._note_copy(map(former.name_of, names), place)
 
     def _sent_defaults(self, label: str) -> set[str]:

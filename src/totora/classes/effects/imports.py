@@ -106,7 +106,7 @@ def _divided(
 ) -> tuple[list[tuple[int, _Record]], list[tuple[int, _Record]]]:
     """Split an import into rows and records of ready-made objects, each with its position in the entry.
 
-    Raises InvalidRequest or EntryTooLarge.
+    Raises InvalidRequest if the entry is invalid, and EntryTooLarge if a record of a ready-made object is too large.
     """
     program = state.program
     program.records.require_valid(version, changes)
@@ -128,7 +128,10 @@ def _write_rows(
     rows: Sequence[tuple[int, RecordChange]],
     is_forced: bool,
 ) -> list[int]:
-    """Commit all of these rows, or return the positions of those that lack their expected values."""
+    """Commit all imported rows, or none if a stored row differs from the value that the import expects.
+
+    Returns the positions of those conflicting rows in the entry.
+    """
     program = state.program
     sources = program.records.sources_for(names, rows)
     values = (each for _, each in rows if not _is_deletion(each))
@@ -156,7 +159,7 @@ def _write_rows(
     encoded = [(draft, list(written[number].items())) for number, draft in drafts.items()]
     if (fields := state.hidden_fields()) is not None:
         fields.complete(encoded)
-    # Rows are deleted only after `complete`, which would otherwise take the new rows for copies of the deleted ones.
+    # Delete rows only now. `complete` would otherwise report the new rows as possible copies of the deleted ones.
     for draft, key in deleted:
         if draft.has(key):
             draft.remove(key)
@@ -233,7 +236,10 @@ def apply_import(
     rows: Sequence[Change],
     apply: Callable[[Sequence[Change]], Steps[None]],
 ) -> Steps[list[int] | CommandFailed]:
-    """Check the records of ready-made objects, and then write those and the rows, or nothing. Returns the outcome."""
+    """Apply an import or undo: check its records of ready-made objects, and then write those and its rows, or nothing.
+
+    Returns the positions of the records that do not have their expected values, or the failure of the check.
+    """
     version = imported.version
     try:
         if isinstance(imported, RecordsReturned):

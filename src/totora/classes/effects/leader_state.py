@@ -91,7 +91,7 @@ class LeaderState:
         self.keys: Final[set[str]] = set()
         self._agreement: Agreement | None = None
         self._hidden = frozenset[tuple[str, str]]()
-        """The classes of which this program lacks stored fields, in the form of `lacked`."""
+        """The classes that have stored fields which this program does not declare, each as a pair of its name and ""."""
 
         self._rules: Final = rules
 
@@ -135,7 +135,9 @@ class LeaderState:
     ) -> None:
         """Check rows and other changes, and add them to this state and to `changes`.
 
-        Raises InvalidRequest, EntryTooLarge or VersionTooNew, and then changes nothing.
+        Raises InvalidRequest for a value that cannot be stored, NotUnique for a duplicate in a unique index,
+        EntryTooLarge if the changes exceed `room_bytes`, and VersionTooNew if they need another release. Nothing
+        changes then.
         """
         size_bytes = len(checked_item(Effects(changes))) if changes else 0
         row_changes: list[Change] = []
@@ -181,7 +183,7 @@ class LeaderState:
     ) -> list[tuple[Draft, Encoded]]:
         """Return the rows converted to the types that the log has recorded.
 
-        Events and jobs are converted in place. Raises VersionTooNew.
+        Events and jobs are converted in place. Raises VersionTooNew if a value cannot be stored until an upgrade ends.
         """
         agreement = self._agreement
         stored: list[tuple[Draft, Encoded]] = []
@@ -252,7 +254,10 @@ class LeaderState:
 
     @property
     def lacked(self) -> frozenset[tuple[str, str]]:
-        """The fields that this program or the current caller lacks, for `Parts`."""
+        """The stored fields that this program or the current caller does not declare, as class and field names.
+
+        For those that this program lacks, only the class is named, and the field name is empty.
+        """
         return self._hidden | self.caller.lacked if self.caller else self._hidden
 
     def hidden_fields(self) -> HiddenFields | None:

@@ -22,7 +22,7 @@ _ENCODE: Final = msgspec.msgpack.Encoder().encode
 class LeaderTimers:
     """The timers of a `LeaderState`.
 
-    It holds the changes since `settle`, and reads all else from the applied timers.
+    It holds the changes that may not be applied yet, and reads all else from the applied timers.
 
     rules: the feature level of the entries that get the effects.
     records_types, records_failures: whether the log gets `TimerTyped`, and `TimerFailed`. Members with an earlier
@@ -34,10 +34,10 @@ class LeaderTimers:
         self.records_types: Final = library_of(program.group.version) >= Rule.SET_ASIDE
         self.records_failures: Final = rules >= Rule.SCHEDULES
         self._changed: Final[dict[int, tuple[int, bytes] | None]] = {}
-        """The time and the call of each timer that was set, and None for each that was removed."""
+        """The due time and encoded call of each timer that this leader has set, by ID, or None if it has removed it."""
         self._periods: Final[dict[int, int]] = {}
         self._partial: Final[dict[int, bytes]] = {}
-        """The schemas that hold for a single timer (`TimerTyped.is_partial`)."""
+        """The argument schema of each timer whose call leaves out fields that its caller's release lacked, by ID."""
         self._candidates: Final[list[tuple[int, int]]] = []
         """A heap with the due time and the ID of each timer from which `earliest` chooses."""
         self._typed: Final[dict[str | int, int]] = {}
@@ -63,7 +63,10 @@ class LeaderTimers:
         return None if due_ns is None or call is None else (due_ns, call)
 
     def read(self, id: int, call: bytes) -> tuple[bytes, CallMatch | None]:
-        """Convert the call of a timer for this release, as `TimerTypes.read` does. Raises Mismatch."""
+        """Convert the call of a timer to this release's types, as `TimerTypes.read` does.
+
+        Raises Mismatch if this release cannot read the call.
+        """
         types = self._program.timer_types
         has_single_type = id >= OWN_IDS or id in self._partial or id in types.single
         first_typed = self._typed.get(id if has_single_type else name_of_call(call))
@@ -73,7 +76,7 @@ class LeaderTimers:
         return types.read(id, call, self._program.interface, self._partial.get(id, b""))
 
     def types_for(self, changes: Sequence[Change]) -> list[TimerTyped]:
-        """The types of the timers that a transaction sets, unless this leader has recorded them."""
+        """Build the changes that record the argument types of new timers, unless this leader has recorded them."""
         if not self.records_types:
             return []
         types: dict[str | int, TimerTyped] = {}
@@ -98,12 +101,12 @@ class LeaderTimers:
         return next_run(id, due_ns, call, period_ns, now_ns) if period_ns else None
 
     def earliest(self, id: int, due_ns: int, is_held: Callable[[int, bytes], bool]) -> int:
-        """Choose the timer that the entry for the timer `id` fires.
+        """Choose the timer to run for a request to fire the timer `id`, and return its ID.
 
         Entries come in the order of the applied timers, but a command may have set an earlier timer since. That one
         fires then, and `id` remains a candidate for the following entries.
 
-        is_held: gets the ID and the call of a candidate. A held timer gets an entry of its own in a later round.
+        is_held: tells whether a timer, given by its ID and call, is paused. Such a timer gets its own entry later.
         """
         heappush(self._candidates, (due_ns, id))
         while True:

@@ -1,8 +1,8 @@
 """Compares the items of a list, tuple or set with those that it had before a command (docs/design/schemas.md).
 
-They have no keys, so nothing says which former item a new record stands for. A list that loses an item with a value in
-a field that one release lacks therefore cannot get a new record without one, unless it is unchanged or only keeps its
-latest items.
+Items have no keys, so nothing says which former item a new record replaces. Suppose that a list loses an item with a
+value in a field that one release does not declare, and gets a new record without such a value. The new record may be an
+incomplete copy, so the command is refused, unless the list is otherwise unchanged or only keeps its latest items.
 
 Only positions decide whether a list keeps its latest items, because a new item may equal a changed copy of the dropped
 one.
@@ -23,7 +23,7 @@ def has_same_items(part: Part, former: Part, was_read: Callable[[Part], bool]) -
             return False
         if was_read(new):
             return new.value is old.value
-        # An item that is still in the list was only pushed aside by an equal one.
+        # An equal new record counts as a copy only if the old item has left the list, and has not merely moved.
         return old in dropped and new.known() == old.known()
 
     if not (part.is_sequence and former.is_sequence):
@@ -33,7 +33,7 @@ def has_same_items(part: Part, former: Part, was_read: Callable[[Part], bool]) -
 
 
 def lost_values(part: Part, former: Part, unset_in: Callable[[Part], set[str]]) -> Iterator[tuple[Part, str]]:
-    """The records that have left the collection, each with a field whose value a new record there may have lost.
+    """Yield each record that has left a collection, with a field whose value a new record there may have lost.
 
     unset_in: returns the fields of a record that one release lacks, and that nobody has set.
     """

@@ -79,9 +79,7 @@ class MigrationRecorder:
         self._state: Final = _MigratedState(program, rules)
         self._state.rows.update((table, rows.unshared()) for table, rows in list(self._state.rows.items()))
         self._written: Final = LeaderState(program, rules)
-        """A second state, which gets the outcome of all migrations, and checks and encodes it like that of a
-        command.
-        """
+        """A second state, which gets the outcome of all migrations, and checks and encodes it as for a command."""
         self._written.rows.update((table, Rows(rows)) for table, rows in list(self._written.rows.items()))
         self._before_rows: Final = {table: Rows(rows) for table, rows in self._written.rows.items()}
         for rows in self._written.rows.values():
@@ -99,9 +97,9 @@ class MigrationRecorder:
         self.name = "the migration"
 
     def record(self) -> list[bytes]:
-        """Run the migrations, and return their encoded effects for `pieces_of`.
+        """Run the migrations, and return their encoded effects for the log.
 
-        Call it within a new `CurrentCall`. Raises MigrationFailed.
+        Call it within a new `CurrentCall`. Raises MigrationFailed if one fails, or its changes cannot be stored.
         """
         HERE.call.rows = self._state.rows
         HERE.call.new_command = self._state.new_transaction
@@ -125,9 +123,7 @@ class MigrationRecorder:
             ) from error
 
     def _store_indexed_fields(self) -> None:
-        """Store the indexed fields that so far only decoding fills in, whether or not a migration changes these
-        rows.
-        """
+        """Rewrite the rows whose indexed fields so far only decoding fills in, so that the indexes see those values."""
         for store, keys in self._unindexed.items():
             rows = self._state.rows[store.table]
             self._state.used.setdefault(store, False)
@@ -214,7 +210,7 @@ def _hook_failed(error: Exception) -> None:
 
 
 def _differences(old: Rows, new: Rows) -> Iterator[dict[Any, bytes | None]]:
-    """The new row of each key whose row differs, in portions, or None if it was deleted."""
+    """Compare two versions of a table, and yield the changed rows by key, in portions. A deleted row is None."""
     starts = [keys[0] for keys, _ in new.spans()]
     for start, stop in pairwise([None, *starts[1:], None]):
         keys, rows = next(new.spans(start, stop), ([], []))

@@ -1,4 +1,4 @@
-"""`PutFitting`: gives a value that a caller has encoded for a `Dict`, `Set` or `Queue` the form of the agreed type."""
+"""`PutFitting`: converts a value that a caller has encoded for a `Dict`, `Set` or `Queue` to its type in the log."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from ...schema.translation import ARRAYS, MAPS
 
 
 class PutFitting(Fitting):
-    """Converts a caller's encoded value to the agreed type, and raises Unfit if that is not possible.
+    """Converts a caller's encoded value to the type that the log has recorded, or raises Unfit if it cannot.
 
     It changes as little as possible, because `swap` compares bytes. It changes nothing in a member of a set.
     """

@@ -48,11 +48,11 @@ SUSPENDED_NS: Final = 300_000_000_000
 
 @encoded_as("totora.machines.effects.recorder:TimerSuspected")
 class TimerSuspected(CommandInterrupted):
-    """A timer may harm its leader, but that is not certain. So it is postponed by `SUSPENDED_NS`, and not deleted."""
+    """A timer is suspected of having crashed a leader. It is postponed by `SUSPENDED_NS`, and not deleted."""
 
 
 _POSTPONING: Final = (VersionTooNew, TimerSuspected)
-"""After these errors of its command, a timer is set again."""
+"""The errors of a timer's command after which the timer is postponed instead of failing."""
 
 
 class Role(enum.Enum):
@@ -187,7 +187,7 @@ class Recorder:
         self._is_late: Callable[[str], bool]
         self._moment: Moment
         self._now_ns: int | None = None
-        """The time of commands at `_moment`, once a timer has read it."""
+        """The current time as commands see it. It is None until the first timer since `enter` has read it."""
 
     def enter(
         self,
@@ -217,7 +217,7 @@ class Recorder:
         HERE.call.new_command = self.state.new_transaction
 
     def record(self, call: bytes, matches: dict[str, CallMatch] | None = None) -> bytes:
-        """Execute a call, and return its encoded effects for `pieces_of`.
+        """Execute a call, and return its encoded effects for the log.
 
         matches: for each command, how it differs in the caller's release (`Proposed`).
         """
@@ -463,7 +463,8 @@ class Recorder:
         try:
             converted, self.state.caller = timers.read(earliest, call)
         except Mismatch:
-            # This release cannot read the timer, whose entry a former leader has proposed. `TimerRunner` sets it aside.
+            # A former leader has asked to fire this timer, but this release cannot read its call. `TimerRunner` sets it
+            # aside for another release.
             return None
         return _DueTimer(earliest, due_ns, call, converted, self._now_ns)
 
@@ -498,7 +499,7 @@ class Recorder:
             self._pauses.ended(timer.id, self._name, timer.now_ns)
 
     def _read_time(self) -> int:
-        """The time of commands. Reading it is a transaction, because no later command may get an earlier one."""
+        """Return the current time as commands see it, and commit it, so that no later command gets an earlier one."""
         timers = self._program.timers
         return self.state.new_transaction(as_owner(timers)).run(timers.read_time, (self._moment,))
 

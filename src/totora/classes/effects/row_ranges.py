@@ -1,6 +1,6 @@
-"""Row ranges: the leader's bytes of rows that no command has changed.
+"""Copies the leader's encoded rows into the log, one range of keys at a time.
 
-They make the rows of all replicas equal (`equal_rows`).
+Afterwards all replicas have the same bytes, even for rows that no command has changed (`equal_rows`).
 """
 
 from __future__ import annotations
@@ -19,9 +19,9 @@ from ..store.equal_rows import ALL, Extents
 
 ROWS_MAX: Final = 4_096
 BYTES_MAX: Final = 128 << 10
-"""The row ranges that are appended together end with the row that reaches this size, or `ROWS_MAX`.
+"""The size of one portion when the leader copies its rows into the log. A node applies a portion in one step.
 
-A node applies them in one step.
+A portion ends with the row that reaches this size, or after `ROWS_MAX` rows.
 """
 
 DECODED_COST: Final = 16

@@ -1,6 +1,4 @@
-"""`TimerPauses`: timers that keep hitting the time limit run less and less often, because each run blocks all
-commands.
-"""
+"""`TimerPauses`: timers that keep hitting the time limit run ever less often, because each run blocks all commands."""
 
 from __future__ import annotations
 
@@ -9,7 +7,10 @@ from typing import Final, NamedTuple, TypeAlias
 from ..declaring.timers import REPEATING_IDS
 
 DOUBLINGS_MAX: Final = 6
-"""How often a pause can double. The longest pause is 64 time limits, which is 53 minutes by default."""
+"""How often the pause of a timer that keeps hitting the time limit can double.
+
+The longest pause is 64 time limits, which is 53 minutes by default.
+"""
 
 RECORDS_MAX: Final = 1_024
 """The maximum number of timers and commands whose interruptions are remembered. The oldest is forgotten first."""
@@ -39,12 +40,13 @@ class TimerPauses:
 
     The first interruption causes no pause, because it may be due to the arguments of one timer, or to a slow moment.
 
-    records: a job changes them in its thread, so other threads read a copy.
+    records: the interruptions by timer or command. The thread that executes commands changes them, so other threads
+        read a copy.
     timed_out: the times of the timers whose arguments could not be checked within the time limit, by ID. These runs
         fail.
-    held: what the latest round has left out. It stays the same during the round, so that the end of a pause cannot let
-        a later timer run before an earlier one. A pause that begins within a round, as after a run of `timed_out`,
-        applies from the next round on.
+    held: the timers and commands that are paused in the current round of due timers. It stays the same during the
+        round, so that the end of a pause cannot let a later timer run before an earlier one. A pause that begins within
+        a round, as after a run of `timed_out`, applies from the next round on.
     """
 
     def __init__(self, limit_ns: int) -> None:

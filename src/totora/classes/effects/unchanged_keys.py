@@ -1,6 +1,6 @@
 """Notes the keys that a command has assigned, deleted or fetched without a change (docs/design/transactions.md#undo).
 
-An undo must not reverse such a write only because a mistake had the same effect before.
+`totora undo` needs this: if a later command has assigned the same value as the mistake, that value must stay.
 The note is the last field of the effects, and nodes skip it, so release 0.6.0 can still read them.
 """
 
@@ -17,7 +17,10 @@ from ..store.changes import Name, UnchangedKeys
 from ..transactions.draft import Draft, Encoded
 
 FETCHED_MAX: Final = 100
-"""If a command leaves more fetched rows of a table unchanged, the note names the whole table."""
+"""The maximum number of rows per table that a command's effects list as read but unchanged, for `totora undo`.
+
+With more, the whole table counts as read.
+"""
 
 _ENCODE: Final = msgspec.msgpack.Encoder().encode
 

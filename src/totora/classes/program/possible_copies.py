@@ -11,10 +11,13 @@ from typing import Final
 from ..transactions.running import running_here
 
 SHOWN_MAX: Final = 16
-"""The maximum number of possible copies in the node's status. Its log messages name all of them."""
+"""The maximum number of status warnings about commands that may have lost a field by copying a record.
+
+The node's log messages name all of them.
+"""
 
 ROWS_MAX: Final = 100
-"""The maximum number of rows that a log message names for one call and field."""
+"""The maximum number of rows that one warning about a possibly lost field names."""
 
 
 class PossibleCopies:
@@ -25,7 +28,10 @@ class PossibleCopies:
 
     def __init__(self) -> None:
         self._found: tuple[tuple[str, str], ...] = ()
-        """Pairs of a command and a field. The tuple is replaced as a whole, because another thread reads it."""
+        """The reported pairs of a command and a field that it may have lost.
+
+        The tuple is replaced as a whole, because another thread reads it.
+        """
 
     def report(self, command: str, fields: Mapping[str, Collection[str]]) -> None:
         """Record and log that a command may have lost these fields in a copy.

@@ -167,7 +167,7 @@ class PreviousRelease:
         return self._watched[version]
 
     def forget(self) -> None:
-        """Forget what `watch` has found, because the state is being replaced."""
+        """Forget which stored values were found to prevent a rollback (`watch`), because the state is being replaced."""
         self._found.clear()
 
     def _is_read(self, place: Name, version: int) -> bool:
@@ -189,7 +189,7 @@ class PreviousRelease:
         *,
         runs_once: bool,
     ) -> dict[int, Release]:
-        """Return the records of the releases, with this program's decoding code and its obstacles to going back.
+        """Return the records of the releases, updated with this program's decoding code and obstacles to a rollback.
 
         The node stores them before the program runs, because its values remain if a corrected program replaces it.
         Later versions count too, because the log may not yet show the one in force.

@@ -279,7 +279,7 @@ class Program:
         )
 
     def migrations_between(self, before: int, now: int) -> Iterator[tuple[int, list[tuple[Replicated, str]]]]:
-        """Each declared version after `before` up to `now`, with the objects and the names of its migrations, in their order."""
+        """Yield each declared version after `before` up to `now`, with its migrations as objects and method names."""
         declared = set(self._declared_versions())
         migrations = [
             (due, replica, name)

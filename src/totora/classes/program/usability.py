@@ -1,7 +1,8 @@
 """`Usability`: whether this release can use a database, after each of its changes.
 
-`edits.judging` decides by types. But a release whose version is not in force may have a narrower type, and no type shows
-what `__post_init__` does. Only in these cases are values read: all of them once, and then each one that another release writes.
+`edits.judging` decides by types. But a release whose version is not in force may have a narrower type, a change from
+`int` to `float` may round values, and no type shows what `__post_init__` does. Only in these cases are values decoded:
+all of them once, and then each one that is written.
 """
 
 from __future__ import annotations
@@ -387,7 +388,7 @@ class _Reader:
             found.fields.clear()
 
     def filled(self, key: Any, row: bytes) -> bytes:
-        """A row with the indexed fields that decoding gives it."""
+        """Return the row with the indexed fields that only decoding fills in, or unchanged if there are none."""
         if self._store and self._judge(key, row).filled:
             with suppress(InvalidRequest):
                 return self._store.encode(key, self._store.codec.decode(row), Checks.EITHER)

@@ -161,8 +161,8 @@ class Versions:
             if not isinstance(replica, Transactional):
                 results.append((replica, skip(next_number)))
             elif type(replica).skip_numbers is not Replicated.skip_numbers:
-                # Only an overridden hook gets a transaction. After one, no rows count as having equal bytes on all
-                # replicas.
+                # Skip objects that do not override the hook. Any transaction here would mark all rows as possibly
+                # having different bytes on the replicas.
                 results.append((replica, atomic_transaction(replica).run(skip, (next_number,))))
         require_finished_hooks("skip_numbers", results)
 
@@ -195,10 +195,11 @@ class Versions:
         return not all(includes(version, possible) for possible, _ in self._needs())
 
     def _needs(self) -> Iterator[tuple[int, bool]]:
-        """Each version that the state may come to need, and whether it does now.
+        """Yield each version that the state may come to need, and whether it needs it now.
 
-        Yield a version also while it is not needed, because the leader watches the state only for those that it finds here.
-        That costs time after each write until the log requires the version. `Group.depend_on` does not, but a restore forgets it.
+        Yield a version also while it is not needed, because the leader watches the state only for those that it finds
+        here. That costs time after each write until the log requires the version. `Group.depend_on` has no such cost,
+        but a restore forgets it.
         """
         program = self._program
         # Any command of a transactional class may have another effect at an earlier feature level.

@@ -20,7 +20,7 @@ Name: TypeAlias = tuple[str, str]
 TTL_NS_MAX: Final = 2**62
 
 KEY_DEPTH_MAX: Final = 32
-"""How deeply the tuples of a woken key may be nested. A deeper one wakes all queries."""
+"""The maximum nesting of tuples in a key that wakes waiting queries. A deeper key wakes all queries of the object."""
 
 
 class _Change(msgspec.Struct, array_like=True, gc=False):
@@ -204,8 +204,8 @@ class KeyUsed(_Change, tag=9):
 class RecordChange(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """A record that an import writes.
 
-    source: its position in the names of the entry.
-    expected: the value that the record must still have; None: it must not exist.
+    source: the position of its table or object in the entry's list of names.
+    expected: the value that the record must still have, or None if it must not exist.
     """
 
     source: Annotated[int, msgspec.Meta(ge=0)]
@@ -216,7 +216,7 @@ class RecordChange(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
 
 class RecordsImported(_Change, tag=20):
-    """The first change of an import that writes both rows and records of ready-made objects.
+    """The first change of an import that writes records of ready-made objects, and possibly rows too.
 
     Each node checks that the ready-made records still have their expected values. The following changes of the call
     hold the rows, and are applied only if there is no conflict.
@@ -233,7 +233,10 @@ class RecordsImported(_Change, tag=20):
 
 
 class ReturnedRecord(RecordChange, frozen=True):
-    """A record that an undo returns to its state before an entry. is_deleted: it did not exist then, so `value` is empty."""
+    """A record that an undo returns to its state before an entry.
+
+    is_deleted: whether it did not exist then, so that `value` is empty.
+    """
 
     before_entry: int
     is_deleted: bool

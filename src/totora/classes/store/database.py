@@ -56,8 +56,8 @@ _ENCODE: Final = msgspec.msgpack.Encoder().encode
 class StoredTable:
     """The rows of one attribute. An object has it from its creation, so that it works in a unit test without a database.
 
-    key_class: the annotation of its keys. None: it is no table, and has one row with `ONLY_KEY`.
-    decode_keys: reads an encoded list of keys, and raises ValueError.
+    key_class: the annotation of its keys, or None if the attribute is not a table and has one row with `ONLY_KEY`.
+    decode_keys: decodes a list of keys. It raises ValueError if one has the wrong type.
     """
 
     __slots__ = ("decode_keys", "is_table", "key_class", "rows")
@@ -219,7 +219,10 @@ class Database:
             self.streams[name] = Stream()
 
     def load(self, name: Name, value: bytes | msgspec.Raw) -> None:
-        """Add the value of one part of a snapshot. Call `changed` after the last one. Raises ValueError."""
+        """Load one part of a snapshot into a table or stream. Call `changed` after the last part.
+
+        Raises ValueError if the part cannot be decoded.
+        """
         if (stream := self.streams.get(name)) is None:
             self.tables[name].load(value)
         else:

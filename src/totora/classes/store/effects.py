@@ -56,7 +56,8 @@ class NotedEffects(Effects):
 class RowRange(msgspec.Struct, array_like=True, gc=False, tag=0):
     """All rows of an attribute between two keys (`effects.row_ranges`).
 
-    start, stop: each an encoded list with one key; empty: there is no limit. keys, rows: encoded lists.
+    start, stop: the bounds, each as an encoded list with one key, or empty if the range is open at that end.
+    keys, rows: the keys and their rows, as encoded lists.
     """
 
     owner: str
@@ -160,9 +161,10 @@ class EffectsReader:
         return found
 
     def read_group(self, upcoming: deque[Batch]) -> tuple[list[Batch], list[Effects]]:
-        """Take the next batches out of `upcoming`, as far as all their calls have effects here. Returns them, and those effects.
+        """Remove the next batches from `upcoming`, as long as this reader has the effects of all their calls.
 
-        The leader has appended them in one step with the batch that was read last. So they have its time, version and rules.
+        Returns those batches and effects. The leader has appended them together with the batch that was read last, so
+        they have its time, version and feature level.
         """
         items = self._items
         batches = list[Batch]()

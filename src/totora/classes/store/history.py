@@ -17,8 +17,8 @@ It may be exceeded by an eighth, so that many events are removed at once.
 class History(msgspec.Struct):
     """The positions of the latest events, which are consecutive except for one jump at each restore from a backup.
 
-    last: the position of the latest event; 0: there was none.
-    dropped: the position of the latest event that is no longer kept; 0: all are kept.
+    last: the position of the latest event, or 0 if there was none.
+    dropped: the position of the latest event that is no longer kept, or 0 if all are kept.
     sizes, size_bytes: the size of each kept event when it was emitted, and their sum. `sizes` begins with the
         `jumps`, as negative numbers. Another field would change the stored schemas of users' classes, and the checksums that
         members of earlier releases compare.
@@ -31,7 +31,10 @@ class History(msgspec.Struct):
 
     @property
     def jumps(self) -> list[tuple[int, int]]:
-        """The position before each jump and the one after it, the oldest first. The last one may have no event yet."""
+        """The gaps that restores from backups have left in the event positions, the oldest first.
+
+        Each is the position before the gap and the one after it. The last gap may have no event after it yet.
+        """
         positions = [-number for number in takewhile(lambda number: number < 0, self.sizes)]
         return list(zip(positions[::2], positions[1::2], strict=True))
 
@@ -54,7 +57,10 @@ class History(msgspec.Struct):
             self.set_jumps([*earlier, (self.last, max(self.next_position + 1, next_position))])
 
     def runs(self, count: int) -> list[tuple[range, int]]:
-        """The consecutive positions of the latest `count` events, the oldest first, each with the index of its first event."""
+        """Return the positions of the latest `count` events as ranges without gaps, the oldest first.
+
+        Each range comes with the index of its first event among those events.
+        """
         found, last = [], self.last
         for before, first in reversed([(0, 0), *self.jumps]):
             if positions := range(max(first, last + 1 - count), last + 1):

@@ -16,10 +16,13 @@ from .held import Scanned
 
 SCAN_KEPT_MAX: Final = 10_000
 SCAN_KEPT_BYTES_MAX: Final = 16 << 20
-"""Once a query has this many values of a table, or has scanned this many bytes, its scans keep no further values."""
+"""The number of bytes after which a query's scans of a table stop caching the decoded values.
+
+They also stop when `SCAN_KEPT_MAX` values are cached.
+"""
 
 Encoded: TypeAlias = list[tuple[Any, bytes]]
-"""Keys with their new rows."""
+"""The rows that a transaction writes to one table, as pairs of a key and an encoded value."""
 
 _MISSING: Final = object()
 
@@ -124,15 +127,16 @@ class Draft:
     Added and removed keys are only noted. If the transaction then needs the order of the keys, the draft takes a copy of the
     rows, and changes that. So ranges and counts need no merging, and the usual command copies nothing.
 
-    rows: never changed before the commit, unless they are the draft's own.
-    keeps_all: False at earlier feature levels, which keep only mutable values, and none of a scan.
+    rows: the encoded rows. They do not change before the commit, unless they are the draft's own copy.
+    keeps_all: whether all decoded values are kept. Earlier feature levels keep only mutable ones, and none of a scan.
     values: each value that was read or assigned.
-    written: those to be stored. Values that can be changed in place always are.
+    written: the values to be stored. Values that can be changed in place always are.
     assigned: the keys that got a value while they existed, and whether that is still the object that was read.
-    missed: the keys that it tried to delete while they did not exist.
-    removed: each key that was deleted, even if it was added again. is_cleared: all were.
+    missed: the keys that the transaction tried to delete while they did not exist.
+    removed: each key that was deleted, even if it was added again.
+    is_cleared: whether `clear` has deleted all rows.
     count: the number of rows.
-    observer: is removed when all values or rows are replaced.
+    observer: keeps the indexes up to date with these changes. It is dropped when all values or rows are replaced.
     """
 
     __slots__ = (
@@ -169,7 +173,7 @@ class Draft:
         self._exists: dict[Any, bool] = {}
         """The keys that were added or removed, and that `rows` does not know of yet."""
         self._former: dict[Any, bytes | None] = {}
-        """The row of each key that was read, and None for each that was added. This saves a second search."""
+        """The stored row of each key that was read, or None if it was added, so that the commit need not look it up."""
         self.scanned: Scanned | None = None
         self.assigned: dict[Any, bool] = {}
         self.missed: dict[Any, None] | None = None
@@ -183,7 +187,7 @@ class Draft:
     # -- reading
 
     def checked(self, key: Any) -> Any:
-        """Check a key that is read or removed, and return it as the table stores it. Raises TypeError."""
+        """Return a key that is read or removed as the table stores it. Raises TypeError if it has a wrong type."""
         return self.store.checked(key)
 
     def contains(self, key: Any) -> bool:
@@ -196,7 +200,7 @@ class Draft:
         return key not in self._exists and self.rows.get(key) is not None
 
     def get(self, key: Any) -> Any:
-        """The value of a row. Raises KeyError."""
+        """Return the decoded value of a row. Raises KeyError if the transaction sees no row with this key."""
         value = self.values.get(key, _MISSING)
         if value is _MISSING:
             # `_exists` has the added and the removed keys. An added key would be in `values`, so this one can only be a
@@ -344,11 +348,14 @@ class Draft:
     # -- the end
 
     def encoded(self, checks: Checks) -> Encoded:
-        """Encode the values that the transaction may have changed, each with its key. Raises InvalidRequest."""
+        """Encode the values that the transaction may have changed, each with its key.
+
+        Raises InvalidRequest if a value cannot be stored, for example because it has a wrong type.
+        """
         return [(key, self.store.encode(key, value, checks)) for key, value in self.written.items()]
 
     def changed(self, encoded: Encoded, before: Rows) -> Encoded:
-        """The rows whose bytes differ from the stored ones. So it omits those that were only read, or assigned equal values.
+        """Return the rows whose bytes differ from the stored ones, without those that were only read or are equal.
 
         A key that was removed and added again counts as new, so it must be written.
         """

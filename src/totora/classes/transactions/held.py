@@ -20,25 +20,28 @@ from typing import Final
 from ...schema.type_info import fields_of
 
 UNCHECKED_MAX: Final = 256
-"""The number of values that may accumulate before a search frees those that the program has dropped.
+"""The number of tracked values that may accumulate before those that the user's program has dropped are freed.
 
-It is added to a multiple of the number that remained after the last search.
+The actual limit adds a multiple of the number of values that remained the last time.
 """
 
 _SEARCHED_MAX: Final = 16
-"""The search for cycles ends when it has seen this many objects for each value."""
+"""The search for reference cycles goes no deeper once it has seen this many objects for each tracked value."""
 
 _IN_ONE_PLACE: Final = max(map(getrefcount, [object()])) + 1
 """The reference count of a value that only one container and the caller's list refer to."""
 
 _STEP_MAX: Final = 64
-"""The number of values that a search examines in one step.
+"""The number of values whose reference counts or parts are examined in one call of a built-in function.
 
-It is small because no other thread runs during a step, and a value may have many parts.
+It is small because no other thread runs during such a call, and a value may have many parts.
 """
 
 _IN_ONE_STEP: Final = _IN_ONE_PLACE + 1
-"""The reference count `_IN_ONE_PLACE` during a step of a search, whose own list adds one reference."""
+"""The reference count of a value that the user's program has dropped, as `Held._referenced` sees it.
+
+The slice that is being examined adds one reference to `_IN_ONE_PLACE`.
+"""
 
 
 class Held:
@@ -123,7 +126,7 @@ class Held:
         while level := list(map(group.pop, reached)):
             reached = group.keys() & map(id, _referents(level))
         dropped = own.intersection(group)
-        # The program may keep a part of a cycle, inside which no search has looked yet.
+        # The user's program may still refer to a value inside a dropped record, so keep tracking such values.
         self.values.update(_by_id(self._referenced(self._other_parts(dropped, group))))
         for key in dropped:
             self.values.pop(key, None)

@@ -29,7 +29,10 @@ _DELETED: Final = object()
 
 
 class KeptRecords:
-    """The records, and parts of records, that something referred to when their call ended. Any thread may add some."""
+    """Tracks the records, and parts of records, that the user's program still referred to when their call ended.
+
+    Any thread may add records.
+    """
 
     def __init__(self) -> None:
         self._held: Final[dict[tuple[str, frozenset[type]], Held]] = {}
@@ -109,7 +112,8 @@ class Watched:
 class MigrationWatch:
     """Detects changes of records that the program holds from earlier calls, during a migration that runs for each row.
 
-    Comparing all of them for each row would take quadratic time. So that waits for as many rows as there are values.
+    Comparing all of them after each row would take quadratic time. So with N such values, they are compared every N
+    rows.
     """
 
     def __init__(self, kept: KeptRecords) -> None:
@@ -175,7 +179,9 @@ def _differ(values: list[Any], counts: list[int], parts: list[Any]) -> bool:
 
 
 def _parts(values: list[Any]) -> tuple[list[int], list[Any]]:
-    """How many objects are directly inside each value of one class, and all those objects. Keys alternate with values.
+    """Return the number of fields or items in each of these values, and one flat list of all those objects.
+
+    The values must have the same class. For dictionaries, keys alternate with values.
 
     One list for all is several times as fast as a list for each, which would also cause garbage collections.
     """

@@ -18,7 +18,7 @@ from .transaction import APPLIED, Transaction
 class LocalTransaction(Transaction):
     """A transaction that applies its changes to the objects when it commits, instead of passing them to a log.
 
-    effects: a function for each of its `changes`. None of them may fail.
+    effects: for each of its `changes`, the function that makes the change at the commit. None of them may fail.
     """
 
     __slots__ = ("effects",)

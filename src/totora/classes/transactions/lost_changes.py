@@ -189,7 +189,7 @@ def check_query(drafts: Iterable[Draft], method: object, group: Reporting | None
     with suppress(*SEARCH_ERRORS):
         for draft in drafts:
             values = dict(islice(draft.values.items(), None if call.is_thorough else QUERY_ROWS_MAX))
-            # A changed value may have any type, or contain itself, so no search could rely on it.
+            # Look for extra attributes only in unchanged values. A changed one may have any type, or contain itself.
             if call.check_unchanged(draft, values):
                 call.check_attributes(draft, values)
                 if call.is_thorough:
@@ -199,9 +199,9 @@ def check_query(drafts: Iterable[Draft], method: object, group: Reporting | None
 def lost_attributes(
     value: Any, codec: Codec, records_in: RecordFinder, reports: LostChanges
 ) -> Iterator[tuple[type, str]]:
-    """The class and name of each attribute in a value that its encoding loses, and that has no report yet.
+    """Yield the class and name of each attribute in a value that encoding loses, unless it is reported already.
 
-    One that decoding restores, because `__post_init__` sets it, is exempt from then on. So this is decided only once.
+    An attribute that `__post_init__` sets again on decoding is not lost, and is exempt from later checks.
     """
     for kind, name in codec.unknown_attributes.search(_records(value, records_in)):
         if not reports.wants((kind, name)):
@@ -224,7 +224,7 @@ def _changed_since_decoding(
     if not now:
         return []
     loaded = contents_outside_of_fields(_decoded(row, codec, records_in))
-    # A new record has had no content before, so an outdated value would look like a change.
+    # Skip an attribute if the number of records with it has changed, because a new record has no former content.
     suspects = [key for key in now if len(now[key]) == len(loaded.get(key, ())) and now[key] != loaded[key]]
     if not suspects:
         return []
@@ -240,14 +240,14 @@ def _changed_since_decoding(
 
 
 def _decoded(row: bytes, codec: Codec, records_in: RecordFinder) -> list[Any]:
-    """The records in a row."""
+    """Decode a row, and return its value and the records inside it. The list is empty if decoding fails."""
     read: list[Any] = []
     failure_of(lambda: read.extend(_records(codec.decode(row), records_in)))
     return read
 
 
 def _read_back(value: Any, codec: Codec, records_in: RecordFinder) -> list[Any]:
-    """The records that a reader of this value gets."""
+    """Encode and decode a value, and return the records that a later reader would get, or none if that fails."""
     read: list[Any] = []
     failure_of(lambda: read.extend(_records(codec.decode(codec.encode(value)), records_in)))
     return read

@@ -21,7 +21,10 @@ def require_depth(group: Group | None, what: str, data: bytes, depth_max: int) -
 
 
 def refusal(group: Group | None, what: str) -> InvalidRequest:
-    """The error for data that is nested too deeply. Earlier releases would accept it, so they must not replay this entry."""
+    """Build the error for data that is nested too deeply, and make the log require the feature level of that limit.
+
+    Earlier releases would accept the data, so they must not replay this entry.
+    """
     if group is not None:
         group.depend_on(Rule.DEPTH_LIMIT)
     return InvalidRequest(f"{what} {TOO_DEEP}")

@@ -12,8 +12,8 @@ from .running import HERE
 class QueryView(View):
     """The execution of a query in a thread, during which commands may change the state.
 
-    The view is pinned if the query uses objects without rows, which have no earlier versions. The event loop waits for
-    the query at first, so a short query needs none of this.
+    If the query uses objects without rows, which have no earlier versions, it sets `is_pinned`. The event loop waits
+    for the query at first, so the state does not change during a short one.
 
     numbers: copies of the counters that objects have outside of rows, taken before the event loop continues. It is None
         while the loop waits.

@@ -21,19 +21,22 @@ T = TypeVar("T")
 
 
 class CurrentCall:
-    """How a thread reaches the state, within `with CurrentCall():`. Higher modules define the types of the fields.
+    """The settings with which a thread accesses the state, within `with CurrentCall():`.
 
     It belongs to the thread and not to a context of `contextvars`, because users' code can keep a context, or pass it on.
 
-    transaction: the `Transaction` that is being executed; None: there is none.
-    rows: the rows that new drafts begin with, as a version of the database; None: the stored ones.
-    positions: those of the events that a query reads (`StateVersion`); None: the current ones.
+    transaction: the `Transaction` that is being executed, or None.
+    rows: the version of the database that new transactions read, or None for the stored rows.
+    positions: the positions of the event streams that a query reads (`StateVersion`), or None for the current ones.
     view: the `QueryView` of a query that runs beside commands.
-    new_command: makes the transaction of a command from the `Metadata` of its object, while the leader records effects.
-    migrating_to: the version whose migrations the leader runs on its own state; 0: it runs none.
-    may_keep: its code is not known to be short, so it may keep records (`KeptRecords`).
-    is_for_client: the answer of its query is only sent, so it may stay encoded.
-    is_expired: its outcome is not needed, so each access to the state raises CallInterrupted. Another thread sets this.
+    new_command: creates a command's transaction from the `Metadata` of its object, while the leader records effects.
+    migrating_to: the version whose migrations the leader runs on its own state, or 0 if it runs none.
+    may_keep: whether the code may keep records after the call (`KeptRecords`), because it is not proven to be short.
+    is_for_client: whether the query's result is only sent to a client, so that it may stay encoded.
+    is_expired: whether the outcome is no longer needed, so that each access to the state raises CallInterrupted.
+        Another thread sets this.
+
+    Some fields have the type `Any`, because higher modules define their classes.
     """
 
     __slots__ = (
@@ -158,15 +161,15 @@ class Running(Protocol):
         ...
 
     def omit_result(self) -> None:
-        """Report that a command does not build a result that an earlier release builds. Replicas cannot compare it."""
+        """Report that a command skips a result that earlier releases compute, so replicas must not compare results."""
         ...
 
     def timer_failed(self, command: str, error: Exception) -> None:
-        """Report the error of a command that has no caller."""
+        """Report that the command of a timer has failed. It has no caller who could get the error."""
         ...
 
     def timer_behind(self, command: str, lag_ns: int) -> None:
-        """Report a chain of timers that stays this far behind the clock."""
+        """Report that timers which each set the next one keep running late, by `lag_ns`."""
         ...
 
     def ignored(self, call: str) -> Awaitable[Any]:
@@ -195,7 +198,7 @@ def marked_steps(running: Running, steps: Steps[T]) -> Steps[T]:
 
 
 def require_moment(what: str) -> Moment:
-    """Return the batch and time of the command that this thread executes, or raise ConfigurationError."""
+    """Return the batch and time of the command that this thread executes. Raises ConfigurationError outside of one."""
     running = running_here()
     if running is None or running.moment is None:
         raise ConfigurationError(

@@ -1,4 +1,4 @@
-"""Reports the attributes that are no fields in records outside of tables: arguments, jobs, events and values of objects.
+"""Warns of attributes that are lost because they are not fields, in arguments, jobs, events and values of objects.
 
 Only tests and `--dev` do this. Elsewhere a call pays only for the test `if WATCHERS`.
 """

@@ -40,7 +40,7 @@ def require_unshared(encoded: Sequence[tuple[Draft, Encoded]], *, looks_inside: 
 
 
 def _are_flat_and_distinct(encoded: Sequence[tuple[Draft, Encoded]]) -> bool:
-    """A quick test for the usual command: no row has records inside, and all are different objects."""
+    """Check quickly that the written rows share no record: none has records inside, and all are different objects."""
     # `ids` is a dictionary, because freeing a large set, whose members are in no order, stops all threads for longer.
     ids: dict[int, None] = {}
     count = 0

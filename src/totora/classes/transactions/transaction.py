@@ -62,7 +62,7 @@ class State(Protocol):
     def add_transaction(
         self, changes: list[Change], encoded: list[tuple[Draft, Encoded]], staged: dict[object, Any]
     ) -> None:
-        """Take what a transaction has written. If this raises an error, nothing has changed."""
+        """Commit the writes of a transaction to this state. If this raises an error, nothing has changed."""
         ...
 
 
@@ -78,10 +78,14 @@ class _AppliedState:
     def add_transaction(
         self, changes: list[Change], encoded: list[tuple[Draft, Encoded]], staged: dict[object, Any]
     ) -> None:
-        """Store the rows. `LocalTransaction` makes the other changes. Raises NotUnique, but only outside of a log."""
+        """Store the rows of a transaction. `LocalTransaction` makes its other changes.
+
+        Raises NotUnique for a new duplicate in a unique index, but only if no node executes the call, as in a unit
+        test.
+        """
         for draft, rows in encoded:
             has_indexes = draft.rows.derived is not None
-            # Every node must decide alike about an entry, and other members may not have these indexes.
+            # Unique indexes are not checked for a log entry: all nodes must decide alike, and some may lack the index.
             if has_indexes and running_here() is None:
                 require_unique(draft.store.table.rows, draft, rows)
         for draft, rows in encoded:
@@ -98,16 +102,16 @@ class Transaction:
     in `changes`. So a call that fails, or that is abandoned at any line, needs no clean-up: it is enough not to commit
     it.
 
-    owner: what totora knows of the object whose method was called; None: the object is being constructed.
-    group: the state machine whose objects the call may use. None: they have none, as in a unit test.
+    owner: the metadata of the object whose method was called, or None while the object is being constructed.
+    group: the state machine whose objects the call may use, or None if they have none, as in a unit test.
     state: the leader's state for a command, and `APPLIED` for a query. `CurrentCall.rows` must have its rows.
     is_recorded: whether the leader alone executes the call, and records its effects for the log.
     writes: False in a query, also while a command calls one.
     is_running: whether the call is being executed.
     changes: the events, jobs, timers and other changes besides rows, in their order.
     staged: the copies of counters that the function `staged` has made, by the `id` of their owner.
-    lent: what the command has given to the query that it is calling with `.direct`; None: it is calling none.
-    method: the function of the command, for reports; None: it is no command.
+    lent: the values read by the query that the command is calling with `.direct`, or None if it is calling none.
+    method: the function of the command, for reports, or None if the call is not a command.
     """
 
     __slots__ = (
@@ -209,7 +213,11 @@ class Transaction:
         return result
 
     def encoded(self) -> list[tuple[Draft, Encoded]]:
-        """Encode and check the rows to be stored. Raises InvalidRequest, ConfigurationError or VersionTooNew."""
+        """Encode and check the rows to be stored.
+
+        Raises InvalidRequest if a value cannot be stored, VersionTooNew if it needs a version that is not in force, and
+        ConfigurationError if the command has caught the error of a `.direct` call.
+        """
         if self._failure is not None:
             name, error = self._failure
             raise ConfigurationError(
@@ -249,7 +257,7 @@ class Transaction:
         """Announce the unencoded value of the next event, job or timer that is added. Only a subclass uses it."""
 
     def refused(self, error: Exception) -> None:
-        """Note that rows have refused something that a plain class accepts, in case the command catches the error.
+        """Note an error that a plain class would not have raised, in case the command catches it.
 
         Only the subclass for a class that is being converted uses this.
         """
@@ -315,7 +323,7 @@ def current() -> Transaction | None:
 def refuse_helper(owner: Owner, what: str) -> None:
     """Refuse access to the state from a thread that may be working for a command or query of another thread.
 
-    Call this before the state is used without a transaction. Raises ConfigurationError.
+    Call this before the state is used without a transaction. The refusal is a ConfigurationError.
     """
     inherited = _INHERITED.get()
     has_context_of_call = inherited is not None and inherited.is_running
@@ -369,10 +377,10 @@ def writing(what: str) -> Transaction | None:
 
 
 def staged(owner: T, names: tuple[str, ...]) -> T:
-    """The current transaction's own copy of these counters of `owner`. All callers must pass the same names for it.
+    """Return the current transaction's private copy of the counters `names` of `owner`, such as a queue's last ID.
 
-    Assigning one changes only what the transaction sees, so `at_commit` must change `owner`. Outside of a transaction, it is
-    `owner` itself.
+    All callers must pass the same names for one owner. Assigning a counter changes only what the transaction sees, so
+    `at_commit` must change `owner`. Outside of a transaction, this returns `owner` itself.
     """
     if (transaction := current()) is None:
         return owner
@@ -387,7 +395,8 @@ def staged(owner: T, names: tuple[str, ...]) -> T:
 def at_commit(change: Change, effect: Callable[..., object], *values: Any) -> None:
     """Make a change when the current transaction commits, or at once if there is none.
 
-    change: for the log, if the leader alone executes the command. Otherwise `effect` is called with `values`. It must not fail.
+    If the leader alone executes the command, `change` is recorded for the log. Otherwise `effect` is called with
+    `values`, and must not fail.
     """
     if (transaction := current()) is None:
         effect(*values)

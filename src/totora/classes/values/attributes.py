@@ -77,7 +77,7 @@ class Attribute:
     schema: the schema of `hint`.
     public: its name for users, which is that of the declaration if it has one.
     stored: its name in snapshots, which does not change when the attribute is renamed.
-    problem: the reason why a snapshot may not restore later values correctly; None: none is known.
+    problem: the reason why a snapshot may not restore later values correctly, or None if none is known.
     """
 
     __slots__ = (
@@ -206,11 +206,12 @@ class Attribute:
     def part(
         self, owner: str, value: Any, on_wide: Callable[[str], None], *, sort_sets: bool
     ) -> Iterator[bytes | None]:
-        """Encode the value, or one of its buckets. Yields None after each step, and then the part.
+        """Encode the value, or one of its buckets, for a snapshot. Yields None after each step, and then the bytes.
 
-        owner: the name of the object. on_wide: called with the label if there are `wide_values`.
+        owner: the name of the object.
+        on_wide: gets the attribute's label if the value has a huge integer or a lone surrogate (`wide_values`).
 
-        Raises SnapshotFailed if that is not possible.
+        Raises SnapshotFailed if the value cannot be encoded.
         """
         try:
             if sort_sets and not self.has_one_encoding:
@@ -233,7 +234,7 @@ class Attribute:
         yield from self._translated(part)
 
     def _translated(self, part: bytes) -> Iterator[bytes | None]:
-        """Give the renamed fields in a part their first names. Yields None after each step, and then the part."""
+        """Give renamed fields in a snapshot part their original names. Yields None after each step, then the part."""
         if self._to_stored.is_needed:
             owner, _, value = PART.decode(part)
             pieces = []
@@ -511,7 +512,10 @@ They refer to the class, so even a cache with weak keys would keep it alive.
 
 
 def state_of(kind: type) -> StateAttributes:
-    """The state of a class: all annotated attributes of the class and its bases, except constants. Raises ConfigurationError."""
+    """Return the state attributes of a class: all annotated attributes of it and its bases, except constants.
+
+    Raises ConfigurationError if one cannot be stored, or if its declared renames and removals are inconsistent.
+    """
     # Each class has its own state, so the cached value of a base class must not be found.
     state: StateAttributes | None = kind.__dict__.get(_STATE)
     if state is None:

@@ -31,15 +31,19 @@ _decoder_of: Final = lru_cache(maxsize=1_024)(decoder_of)
 
 
 class Members(list[Any]):
-    """The members of a set in a state with cycles. In a list they have paths, and need no hashes."""
+    """The members of a set while a state with reference cycles is saved or restored.
+
+    A list gives each member a position that references can name, and does not hash members that are still incomplete.
+    """
 
 
 class Builder:
-    """Decodes in Python, which is much slower than msgspec. Its methods raise ValueError for a wrong type.
+    """Decodes stored values in Python where msgspec cannot, which is much slower. A wrong type raises ValueError.
 
-    is_tree: the value has placeholders. Classes that may contain one run no code, and sets of them stay empty.
+    is_tree: whether the value's reference cycles were replaced by placeholders. Classes that may contain one then run
+        no code, and sets of them stay empty.
     unfilled: those sets with their members, by their IDs.
-    has_rejected: whether a `__post_init__` has raised an exception, which does not count.
+    has_rejected: whether a `__post_init__` has raised an exception. The record is decoded anyway.
     """
 
     def __init__(self, *, is_tree: bool = False) -> None:

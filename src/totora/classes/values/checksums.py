@@ -29,10 +29,13 @@ from .layout import Access, Branch, Layout, Variant, positions_by_class
 CHUNK_VALUES_MAX: Final = 4_096
 
 REPEATS_MAX: Final = 2
-"""A path has its own checksum as long as it repeats fields at most this often."""
+"""In a recursive type, a path of fields has its own checksum as long as it repeats fields at most this often."""
 
 _BY_PATH: Final = "@path"
-"""The names of the fields in a recursive type end with this, because they have another meaning in release 0.3.0."""
+"""The suffix of the checksum names for fields of a recursive type.
+
+Without it, they would be compared with checksums of release 0.3.0 that have the same names but cover other values.
+"""
 
 
 class _Place(NamedTuple):
@@ -66,8 +69,9 @@ class _Place(NamedTuple):
 class _Column(NamedTuple):
     """Values that belong to one checksum.
 
-    seeds: for each value, the hash of the way to it.
-    is_ordered: positions in lists are part of that way. has_key_fields: so are the fields of records that are keys.
+    seeds: for each value, the hash of the keys, positions and fields that lead to it.
+    is_ordered: whether the seeds include positions in lists.
+    has_key_fields: whether they include the fields of records that are dictionary keys.
     start: the position of the first item of the outermost collections.
     """
 

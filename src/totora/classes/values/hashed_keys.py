@@ -15,7 +15,7 @@ from .layout import Access, Branch, Layout, Variant, positions_by_class
 from .unset_fields import class_defaults, decoded_default
 
 DEPTH_MAX: Final = 32
-"""Records that are nested deeper in a key count without their fields."""
+"""The nesting depth up to which checksums cover the fields of records inside a dictionary key."""
 
 _ENCODE: Final = msgspec.msgpack.Encoder(enc_hook=as_text).encode
 

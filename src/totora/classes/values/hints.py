@@ -27,8 +27,9 @@ Of a larger one it shows only the length, because `reprlib` would sort all items
 
 
 def empty(name: str, hint: Any) -> Any:
-    """The initial value for a type: None if the type allows it, otherwise an empty value. Raises ConfigurationError if there is
-    none.
+    """Return the initial value for a type: None if the type allows it, otherwise an empty value.
+
+    Raises ConfigurationError if the type cannot be created without arguments.
     """
     if get_origin(hint) in (Union, UnionType) and NoneType in get_args(hint):
         return None
@@ -40,9 +41,7 @@ def empty(name: str, hint: Any) -> Any:
 
 
 def is_limited(hint: Any) -> bool:
-    """Whether the annotation limits the number of items. Then a part of the items may be invalid although the whole value is
-    valid.
-    """
+    """Whether the annotation limits the number of items, so that a slice of a valid value may be invalid."""
     info = type_info(hint)
     infos = info.types if isinstance(info, mi.UnionType) else (info,)
     return any(

@@ -41,8 +41,8 @@ class KeyType:
 
     label: the name of the table, for messages.
     hint: the annotation without its constraints.
-    plain: keys of exactly this class need no check for a read; None: all do.
-    is_checked_enough: the result of `checked` can be stored without `new`.
+    plain: the class whose keys need no check for a read, or None if all keys need one.
+    is_checked_enough: whether the result of `checked` can be stored without a call of `new`.
     """
 
     def __init__(self, label: str, hint: Any) -> None:
@@ -66,7 +66,7 @@ class KeyType:
         }
 
     def checked(self, key: Any) -> Any:
-        """Check a key, and return it as the table stores it, such as `str` for a `StrEnum`. Raises TypeError."""
+        """Return a key as the table stores it, such as `str` for a `StrEnum`. Raises TypeError for a wrong type."""
         return key if type(key) is self.plain else self._decoded(key, self.decode)
 
     def new(self, key: Any) -> Any:
@@ -79,7 +79,7 @@ class KeyType:
         return self._decoded(key, self._decode_new)
 
     def bound(self, key: Any) -> Any:
-        """Check and convert the bound of a range: a key, the first items of a tuple, or None. Raises TypeError."""
+        """Convert the bound of a range. Raises TypeError unless it is a key, the first items of a tuple key, or None."""
         if key is None or (self._decode_prefix and key == ()):
             return key
         if isinstance(key, tuple) and len(key) in self._decode_prefix:
@@ -87,7 +87,10 @@ class KeyType:
         return self.checked(key)
 
     def range_of(self, prefix: Any) -> tuple[Any, Any]:
-        """The limits of the keys that begin with a text, or with the items of a tuple. Raises TypeError."""
+        """Return the start and stop of the range of keys that begin with a text, or with the items of a tuple.
+
+        Raises TypeError if the keys of this table cannot have such a prefix.
+        """
         if self.plain not in (str, None) or prefix is None:
             raise TypeError(
                 f"{reprlib.repr(prefix)} is no prefix of the keys of {self._label}, which are {self._name}"

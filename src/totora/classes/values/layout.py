@@ -28,7 +28,7 @@ from ...schema.type_info import EnumValueType, RecordInfo, TextType, class_of, t
 
 
 class Access(enum.Enum):
-    """How values are reached. The first four reach all items of a collection, the others one field."""
+    """How to reach the values inside another. The first four reach all items of a collection, the others one field."""
 
     KEYS = enum.auto()
     VALUES = enum.auto()
@@ -44,7 +44,7 @@ class Branch:
     """A field of a record, or the items of a collection.
 
     name: the name or index of the field in the program.
-    stored: its name or index in snapshots; None: this is no field.
+    stored: its name or index in snapshots, or None for the items of a collection.
     """
 
     access: Access

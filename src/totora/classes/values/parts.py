@@ -1,4 +1,4 @@
-"""`Parts`: takes a stored value apart as far as it has records of which a release lacks a field."""
+"""`Parts`: splits a stored value into its nested records, to reach the fields that one release does not declare."""
 
 from __future__ import annotations
 
@@ -25,15 +25,17 @@ _FIELDS: Final = msgspec.msgpack.Decoder(dict[str, msgspec.Raw]).decode
 class Part:
     """A record or a collection in a stored value.
 
-    value: the object with these bytes; None: it is not known.
-    record: its stored type; None: it is a collection. label: the name of its class in this program.
+    value: the decoded object, or None if it is not known.
+    record: its stored type, or None for a collection.
+    label: the name of its class in this program.
     items: its fields by name, the values of a dictionary by their encoded keys, and all else by position.
-    inner: the parts among them.
-    lacked: the fields that a release lacks. hidden: the names of those that this program lacks.
+    inner: the items that are split further, each as a `Part`.
+    lacked: the fields that this program or the caller does not declare.
+    hidden: the names of those that this program does not declare.
     removed: the hidden ones whose removal this program declares.
     used: the values of the lacked fields, except for defaults.
-    is_deleted: a command has deleted its key.
-    is_shared: its object is the default of a field, so unrelated records have it too.
+    is_deleted: whether a command has deleted its key.
+    is_shared: whether its object is the default of a field, so that unrelated records have it too.
     """
 
     def __init__(self, parts: Parts, value: Any, data: bytes) -> None:

@@ -1,15 +1,17 @@
-"""`conflicts`: judges the edits of a release, and so decides whether it can use the data of a log (docs/design/schemas.md).
+"""`conflicts`: decides whether a release can use the data of a log, given its differences from that log.
 
-A node asks before it sends anything, and whenever the types change. The log overrules `IDENTITY`, so that a host can
-correct a start with a wrong release. Stored values are read only if types cannot decide: for a narrower type that waits
-for its version, for `int` to `float`, and for other decoding code than the leader's.
+A node checks this before it sends anything, and whenever the types in the log change (docs/design/schemas.md). The log
+takes precedence over the types in the file `IDENTITY`, so that a start with a wrong release can be corrected. Stored
+values are decoded only if the types cannot decide: for a narrower type that waits for its version, for a change from
+`int` to `float`, and if the decoding code differs from the leader's.
 
-A running node with a conflict campaigns only if all connected voters have older logs, or after two election timeouts
-without a leader. It then passes on its log and the leadership.
+A running node with a conflict starts an election only if all connected voters have older logs, or after two election
+timeouts without a leader. It then replicates its log, and transfers the leadership.
 
-Values of ready-made objects and timers are decoded long after the start. So `IDENTITY` and backups have the last 32
-checksums of their `__post_init__`. A node decodes them only if a checksum is new, because a value that was unreadable
-before must not prevent a restart.
+Values of ready-made objects and timers are normally decoded long after the start, which is too late to refuse a
+release. So `IDENTITY` and backups keep the last 32 checksums of the `__post_init__` code of those values. A starting
+node decodes the values only if its checksum is new, because a value that was unreadable before must not prevent a
+restart.
 """
 
 from __future__ import annotations
@@ -89,9 +91,9 @@ def conflicts(logged: Catalog, agreed: Mapping[Name, Agreed], release: Release) 
 
 
 def can_use(name: Name, agreed: Agreed, schema: Schema, version: int) -> bool:
-    """Whether a release of the version in force can use one stored name with the type `schema`.
+    """Whether a release that declares the type `schema` for an attribute or collection can use its stored values.
 
-    This is the part of `conflicts` that needs nothing but that type.
+    This is the part of `conflicts` that needs nothing but that type. The release must have the version in force.
     """
     if name[1] == VALUES:
         return not unreadable_values(agreed.schema, schema, version, is_set=False)
@@ -101,7 +103,7 @@ def can_use(name: Name, agreed: Agreed, schema: Schema, version: int) -> bool:
 
 
 def conflicts_of_marks(logged: Catalog, release: Release) -> list[Conflict]:
-    """Find each `Removed` and `Since` that would keep a release from executing the log's ready-made commands."""
+    """Find each `Removed` and `Since` that excludes a ready-made object in a version in which the log uses it."""
     executed = [name for name, each in release.objects.items() if not each.__totora_transactional__]
     problems = chain(early_removals(logged, release, executed), late_marks(logged, release))
     return _described(problems, logged.version, release)
@@ -112,7 +114,7 @@ def conflicts_before_catalog(agreed: Mapping[Name, Agreed], release: Release) ->
 
     This is the check for a log that has recorded types, but no list of objects (`Catalog`) yet.
 
-    A running node is not refused for the other edits here, because release 0.5.0 has accepted them.
+    Other differences do not stop a running node here, because release 0.5.0 has accepted them.
     """
     for name, place in release.places.items():
         if name in agreed:

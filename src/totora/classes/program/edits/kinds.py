@@ -2,7 +2,7 @@
 
 An edit states facts. `judging` gives it an outcome, and `wording` a message. In all of them:
 
-name: that of an object, an attribute, a command or a field, such as "Coupons" or "Ledger.pay.tip".
+name: the name of an object, an attribute, a command or a field, such as "Coupons" or "Ledger.pay.tip".
 attribute: the label of an attribute, such as "Shop.orders".
 record: the name of a class of stored values.
 removed_in: the version that has removed the name. It is in force.
@@ -55,7 +55,10 @@ class FieldMissing(Struct, frozen=True):
 
 
 class RequiredFieldMissing(Struct, frozen=True):
-    """The release lacks a field that the version began with, or whose class now forbids unknown fields."""
+    """The release lacks a stored field that it must have.
+
+    Either the field existed when the current program version came into force, or its class forbids unknown fields.
+    """
 
     attribute: str
     difference: Difference
@@ -72,7 +75,8 @@ class AttributeMissing(Struct, frozen=True):
     """The release lacks a stored attribute, and does not declare its removal for a later version.
 
     successor: the new attribute that it has probably become.
-    is_required: the version began with it, or a declared version shows that the release has not merely gone back.
+    is_required: whether a rollback cannot explain this, because the attribute existed when the current version came
+        into force, or the release declares its removal.
     """
 
     replica: Replicated
@@ -84,8 +88,8 @@ class AttributeMissing(Struct, frozen=True):
 class MadePlain(Struct, frozen=True):
     """An object with a stored attribute is no longer transactional.
 
-    is_required: the version began with the attribute, or a declared version shows that the release has not merely gone
-        back.
+    is_required: whether a rollback cannot explain this, because the attribute existed when the current version came
+        into force, or the release declares its removal.
     """
 
     name: str
@@ -103,7 +107,7 @@ class TypeChanged(Struct, frozen=True):
 
 
 class FormChanged(Struct, frozen=True):
-    """Events became rows or the reverse, or a table has another class of keys."""
+    """An attribute has changed between an event stream and stored rows, or a table has another class of keys."""
 
     attribute: str
     former: Schema
@@ -122,7 +126,7 @@ class NarrowedWithoutMigration(Struct, frozen=True):
 
 
 class FirstDefaultLost(Struct, frozen=True):
-    """The type excludes the value that a field has in the records that were stored without it."""
+    """The new type of a field excludes its first default, which is its value in the records stored without it."""
 
     attribute: str
     reason: str
@@ -144,7 +148,7 @@ class AdditionReplaced(Struct, frozen=True):
 
 
 class UpgradeConflict(Struct, frozen=True):
-    """An edit of commands, values or migrations. `schema.upgrade` finds these conflicts."""
+    """An incompatible change of commands, values or migrations, as `schema.upgrade` finds them."""
 
     conflict: Conflict
 
@@ -198,7 +202,7 @@ class QueueAddedTooLate(Struct, frozen=True):
 
 
 Addition: TypeAlias = NameAdded | VersionAdded
-"""The kinds of differences between a release and the log that never have a message of their own."""
+"""The additions that a release can make to what the log has recorded. Alone, they never get it refused."""
 
 Problem: TypeAlias = (
     AdditionMissing

@@ -178,7 +178,7 @@ class ReleaseDiff:
         return bool(lacked and lacked - self._names_in(self._logged, not_in=self._required))
 
     def _without_additions(self) -> Catalog:
-        """Return the schemas of the release without what it adds, for a comparison with those its version began with.
+        """Return the release's schemas without its additions, to compare them with those its version began with.
 
         Value types that a leader of this version has had are left out too, because they were accepted already.
         """
@@ -250,7 +250,7 @@ class ReleaseDiff:
         if not place.has_form_of(agreed):
             yield kinds.FormChanged(place.attribute.label, agreed.schema, place.attribute.schema)
         yield from diff.losses()
-        # With a migration, `usability` reads the values, and decides by them.
+        # If the release has a migration, a narrower type is not refused here: `usability` checks the stored values.
         if not self._release.migrates(name[0], self._version):
             yield from diff.narrowed_types()
 
@@ -300,7 +300,10 @@ def early_removals(logged: Catalog, release: Release, among: Iterable[str]) -> I
 
 
 def late_marks(logged: Catalog, release: Release) -> Iterator[kinds.Problem]:
-    """The queues that are in use before the version of their `Since`. The release could not execute their commands."""
+    """Yield the queues that the log uses already, although the release's `Since` adds them in a later version.
+
+    The release could not execute their commands.
+    """
     if not release.catalog.needs_marks or release.catalog.baseline > logged.version:
         return
     for name in queues_in(logged):
@@ -322,7 +325,7 @@ def lacked_names(logged: Catalog, agreed: Mapping[Name, Agreed], release: Releas
 
 
 def _without_parts(names: set[str]) -> list[str]:
-    """The sorted names of objects, without the parts of a queue that is among them."""
+    """Sort these names of objects, leaving out the helper objects of any queue that is itself among them."""
     return sorted(name for name in names if name.rpartition(".")[0] not in names)
 
 
@@ -370,6 +373,9 @@ def _fields_over_removed_ones(stored: tuple[ValueType, ...], now: Schema) -> Ite
 
 
 def _added_fields(former: Schema, now: Schema) -> Iterator[tuple[Record, Field]]:
-    """Each new field with the record that lacks it. A moved field is left out, because its own message is more exact."""
+    """Yield each field that `now` adds, with the former record type that lacks it.
+
+    A field that has only changed its position is left out, because another check has a more exact message for it.
+    """
     for pair in _record_pairs(former, now):
         yield from ((pair.former, field) for field in pair.new_fields if not pair.is_moved(field))

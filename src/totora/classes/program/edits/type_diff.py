@@ -1,4 +1,4 @@
-"""Finds the edits in the type of one stored name: an attribute, or the values of a `Dict` or `Set`."""
+"""Finds how a release changes the stored type of one attribute, or of the values of a `Dict` or `Set`."""
 
 from __future__ import annotations
 
@@ -95,7 +95,7 @@ class TypeDiff:
             yield kinds.FieldMissing(self._attribute, loss)
 
     def added_fields(self) -> Iterator[kinds.Addition]:
-        # The fields of an earlier leader are not new. They only wait until all members have them.
+        # If an earlier leader had this type, its fields are no additions. They only wait until all members have them.
         if not self._comparison.added or has_led(self._now, self._agreed):
             return
         # Fields that all members have had are not new either.
@@ -105,7 +105,7 @@ class TypeDiff:
 
 
 def has_led(schema: Schema, agreed: Agreed) -> bool:
-    """Whether a leader of this version had this type, so that it was accepted before the later additions."""
+    """Whether the log lists `schema` as the type of an earlier leader in this version, so it was accepted then."""
     return any(reader.digest == schema.digest for reader in agreed.readers)
 
 

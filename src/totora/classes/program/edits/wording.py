@@ -1,4 +1,4 @@
-"""The message for each edit of a release, with its remedy. Nothing here decides whether the edit is refused."""
+"""Builds the message and remedy for each difference between a release and the log. `judging` decides on refusals."""
 
 from __future__ import annotations
 

@@ -32,11 +32,11 @@ CHANGES_MAX: Final = 1_000
 """The maximum number of records in one entry. They are checked in several steps, but stored in a single one."""
 
 _BYTES_PER_ITEM: Final = 32
-"""Checking this much of a value counts as one item of a step."""
+"""The number of bytes of an imported value whose check counts as one unit of work (`Steps`)."""
 
 
 Numbered: TypeAlias = Sequence[tuple[int, RecordChange]]
-"""Some changes of an entry, each with its position there."""
+"""Some records of an import or undo, each with its position in the log entry."""
 
 
 decode_undo: Final = msgspec.msgpack.Decoder(tuple[int, list[Name], list[ReturnedRecord]]).decode
@@ -48,7 +48,7 @@ class Described(msgspec.Struct, frozen=True):
 
     `Source` explains the fields `types`, `waits_for` and `is_unused`.
 
-    type_in_force: the encoded schema that new values must fit while the version of the node is not in force; empty: none.
+    type_in_force: the encoded schema that new values must fit while the node's version is not in force, or empty.
     """
 
     name: Name
@@ -64,7 +64,7 @@ class Description(msgspec.Struct, frozen=True):
     version: the program version that is in force.
     latest: the program version of this node.
     sources: the tables and objects that exist in `version`.
-    lacked: `lacked_data` for the release of this node.
+    lacked: the stored objects, attributes and fields that this node's release does not declare (`lacked_data`).
     has_catalog: whether the log has recorded its objects and types, so that the leader executes the commands.
         Before 0.7.0, it is always False.
     """
@@ -111,14 +111,14 @@ class Records(Replicated):
         return self._sources
 
     def sources(self) -> list[Source]:
-        """Return all sources of records in this program, whichever version is in force."""
+        """Return all tables, attributes and objects that can be exported, whichever version is in force."""
         return list(self._all().values())
 
     def _available(self) -> dict[Name, Source]:
         return {name: each for name, each in self._all().items() if each.is_available(self._version)}
 
     def names_checksum(self) -> int:
-        """Return a checksum of the names of all sources of this program. It is never 0, and reads no state."""
+        """Return a checksum of the names of all that this program can export. It is never 0, and reads no state."""
         self._checksum = self._checksum or 1 + crc32(msgspec.msgpack.encode(sorted(self._all())))
         return self._checksum
 
@@ -131,7 +131,7 @@ class Records(Replicated):
 
     @query
     def describe(self) -> Description:
-        """Describe the sources of records that exist in the version in force, as this node has them."""
+        """Describe the tables, attributes and objects that this node can export in the version in force."""
         described = (
             Described(
                 name,
@@ -156,7 +156,7 @@ class Records(Replicated):
     @query
     @in_steps
     def begin_export(self, id: bytes, names: tuple[Name, ...]) -> Steps[int]:
-        """Keep the present records of these sources for `page`. Returns their number."""
+        """Begin an export: keep the present records of the named tables or objects for `page`. Returns their number."""
         sources = self._find(names)
         parts: list[Iterator[tuple[int, Record]]] = []
         for position, source in enumerate(sources):
@@ -308,7 +308,10 @@ class Records(Replicated):
             raise InvalidRequest(f"an entry has at most {CHANGES_MAX:,} records")
 
     def sources_for(self, names: Sequence[Name], changes: Numbered) -> dict[int, Source]:
-        """The sources of these changes, by their positions in `names`. Raises InvalidRequest."""
+        """Return the tables or objects that these imported records belong to, by their positions in `names`.
+
+        Raises InvalidRequest if the version in force does not have one of them.
+        """
         used = sorted({change.source for _, change in changes})
         return dict(zip(used, self._find(tuple(names[number] for number in used)), strict=True))
 
@@ -324,7 +327,13 @@ class Records(Replicated):
 def compare(
     sources: Mapping[int, Source], changes: Numbered, version: int, is_forced: bool
 ) -> Steps[tuple[list[int], list[tuple[Source, Record]]]]:
-    """The positions of the records that do not have the expected value, and the other records with their sources."""
+    """Check that the records to be imported still have the stored values that the importer expects.
+
+    sources: the tables or objects that the records belong to.
+    is_forced: accept every record, whatever is stored.
+
+    Returns the positions of the conflicting records, and the accepted records, each with its table or object.
+    """
     conflicts: list[int] = []
     accepted: list[tuple[Source, Record]] = []
     for position, change in changes:

@@ -57,8 +57,8 @@ class Source(ABC):
     """The records of one object or attribute.
 
     name: the object, and the first name of the attribute. It is the same in all versions of a program.
-    attribute: the name in this program; None: the source is a whole object.
-    key_hint, value_hint: the types; None for the key: there is one record, or its value is its key.
+    attribute: the name of the attribute in this program, or None if the source is a whole object.
+    key_hint, value_hint: the types. `key_hint` is None if there is only one record, or each value is its own key.
     """
 
     def __init__(
@@ -130,14 +130,17 @@ class Source(ABC):
 
     @abstractmethod
     def encode(self, key: bytes, value: Any, version: int) -> bytes:
-        """Check and encode a new value for programs of this version. Raises InvalidRequest or VersionTooNew."""
+        """Check and encode a new value for programs of this version.
+
+        Raises InvalidRequest if it cannot be stored, and VersionTooNew if it needs a later version.
+        """
 
     def expectation(self, value: bytes, version: int) -> bytes:
-        """A stored value in the form in which all replicas can compare it with their own."""
+        """Convert a stored value into the form in which an import expects it, so that all replicas can compare it."""
         return value
 
     def are_equal(self, one: bytes | None, other: bytes | None, version: int) -> bool:
-        """Whether two values count as the same in the log. Equal replicas must give the same answer."""
+        """Whether two encoded values count as equal when an import checks for conflicts. All replicas must agree."""
         return one == other
 
     def initial(self, key: bytes) -> bytes | None:
@@ -433,7 +436,7 @@ class CounterSource(_ValueSource):
 
 
 def sources_of(replicas: Iterable[Replicated]) -> Iterator[Source]:
-    """The sources of these objects. Plain classes, queues, locks and barriers have none."""
+    """Yield the parts of these objects that can be exported. Plain classes, queues, locks and barriers have none."""
     for replica in replicas:
         if replica.__totora_transactional__:
             for attribute in row_attributes(state_of(type(replica)).attributes):

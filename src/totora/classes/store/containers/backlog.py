@@ -1,8 +1,7 @@
-"""`Backlog`: a dictionary of totora's own objects that is saved like a table, while commands continue.
+"""`Backlog`: a dictionary for jobs, leases and timers that a snapshot can save while commands continue.
 
-    the latest items, in a small dictionary -> the others, as `Rows` by the number of their arrival
-
-Most jobs, leases and timers of a service that keeps up leave before they become rows, so they are never encoded.
+The latest items are in a small dictionary. Older ones are encoded as `Rows`, in the order of their arrival. If a
+service keeps up with its work, most items leave before they become rows, so they are never encoded.
 """
 
 from __future__ import annotations
@@ -33,7 +32,7 @@ The offset is constant because all numbers from `_FIRST_NUMBER` on take nine byt
 
 _SHARDS: Final = 256
 _BLOCK: Final = 1_024
-"""The index is split into `_SHARDS` dictionaries, and `_BLOCK` consecutive IDs share one of them.
+"""The number of consecutive IDs that share one of the `_SHARDS` dictionaries in which a `Backlog` looks up keys.
 
 A single large dictionary would cause long pauses, because Python resizes it in one step.
 """
@@ -44,7 +43,7 @@ _EMPTY: Final[Mapping[Any, Any]] = {}
 
 
 class Backlog(MutableMapping[K, V]):
-    """A mapping with the order of a `dict`, on which the checksums of all releases depend. Its values must be immutable.
+    """A mapping in insertion order, on which the checksums of all releases depend. Its values must be immutable.
 
     One other thread may look up keys during a change: an item is in the index before it leaves the latest ones.
 

@@ -1,4 +1,7 @@
-"""`BytesIO`, the only part of `io` for state machines. Unlike a bytearray, it becomes bytes without a copy."""
+"""Re-exports `BytesIO`, the only part of `io` that state machines may use.
+
+Unlike a bytearray, it becomes bytes without a copy.
+"""
 
 from __future__ import annotations
 

@@ -11,7 +11,7 @@ from typing import Final, Generic, Self, TypeVar
 V = TypeVar("V")
 
 OUTDATED_MAX: Final = 64
-"""The order is rebuilt when it has more discarded keys than the number of items plus this number."""
+"""A `Fifo` rebuilds its queue of keys when the discarded keys in it outnumber the live ones by more than this."""
 
 
 class Fifo(Generic[V]):

@@ -10,7 +10,7 @@ T = TypeVar("T")
 
 PAGE_MAX: Final = 1_024
 PAGE_BYTES_MAX: Final = 1 << 20
-"""A page ends with the item that reaches one of these limits."""
+"""The size limit of a page. A page ends with the item that reaches this size, or after `PAGE_MAX` items."""
 
 
 def page_of(items: Iterable[T], size: Callable[[T], int]) -> Iterator[T]:

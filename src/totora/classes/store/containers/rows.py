@@ -64,16 +64,16 @@ class Rows:
     How the keys are divided into chunks depends on the history of a replica. So no result of a method may depend on it, apart
     from the lengths of spans.
 
-    original: the rows that these are a copy of; None: they begin empty.
-    derived: follows each change, and is copied with the rows. So it is right for every version of them. Only rows without an
-        original take it as an argument.
+    original: the rows to copy, or None to begin empty.
+    derived: data such as indexes that is updated with each change, and copied with the rows. So it is right for every
+        version of them. Only rows without an original take it as an argument.
     count: the number of rows.
     """
 
     __slots__ = ("_bounds", "_chunks", "_shares_lists", "_token", "count", "derived")
 
     _bounds: list[Any]
-    """Where each chunk after the first begins. A chunk is empty only if there is no other."""
+    """The lower bound of the keys in each chunk after the first. A chunk is empty only if there is no other."""
     _chunks: list[_Chunk]
     count: int
     derived: Derived | None
@@ -181,7 +181,10 @@ class Rows:
         return chunk
 
     def update(self, keys: list[Any], rows: list[bytes]) -> None:
-        """Put many rows. This is fast if nothing is derived, and the keys are in order and follow all others, as in a restore."""
+        """Add or replace many rows.
+
+        This is fast if there are no indexes, and the keys are sorted and greater than all others, as in a restore.
+        """
         is_in_order = all(map(lt, keys, islice(keys, 1, None))) and [*self._chunks[-1].keys[-1:]] < keys[:1]
         if self.derived is not None or not is_in_order:
             for key, row in zip(keys, rows, strict=True):

@@ -1,4 +1,4 @@
-"""`Declaration`: an index in the body of a class. Its function runs once, and only tells the names of the fields."""
+"""`Declaration`: an index in the body of a class. Its function runs once, to find the names of the indexed fields."""
 
 from __future__ import annotations
 
@@ -12,13 +12,13 @@ from ....raft.api.bytecode import only_reads_attributes
 
 
 class _Field:
-    """Stands for the value of a field."""
+    """A placeholder for the value of a field, used to find out which fields the function of an index returns."""
 
     __slots__ = ()
 
 
 class _Record:
-    """Stands for a record, and notes each field that is read."""
+    """A dummy record that is passed to the function of an index, and notes each field that the function reads."""
 
     def __init__(self, reads: list[tuple[str, _Field]]) -> None:
         self._reads = reads
@@ -73,7 +73,10 @@ def declarations_in(kind: type) -> dict[str, Declaration]:
 
 
 def table_of(kind: type, name: str, declaration: Declaration) -> str:
-    """The name of the attribute that an index belongs to. Raises ConfigurationError."""
+    """Return the name of the table that an index belongs to.
+
+    Raises ConfigurationError unless exactly one attribute of the class `kind` is that table.
+    """
     names = {name for base in kind.__mro__ for name, each in vars(base).items() if each is declaration.table}
     if len(names) != 1:
         raise ConfigurationError(

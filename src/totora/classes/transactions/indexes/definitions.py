@@ -26,14 +26,14 @@ from .declaration import Declaration
 from .ordering import NONE, Order, bare, key_form, key_packer, order_of
 
 Fields: TypeAlias = Any
-"""The indexed fields of a row, as attributes."""
+"""A partly decoded row, which has the indexed fields as its attributes."""
 
 
 class Definition:
     """The fields of one index, and how their values are packed into sortable bytes.
 
     position: the number of the index among those of its table.
-    keys: the `key_form` of its table.
+    keys: a name for the type of the table's keys (`key_form`).
     mark: a checksum of `keys`, and of the names and stored types of the fields. Cursors include it, so that an index
         with other fields refuses them.
     """
@@ -84,7 +84,7 @@ class Definitions:
     orders: the `Order` of each indexed field.
     decode: returns the `Fields` of a row, which can always be packed. It runs no code of the user, and may raise one of
         `UNREADABLE`.
-    edits: what `decode` does to the indexed fields because of a `Reading`.
+    edits: the changes that `decode` makes to the indexed fields of older rows, such as filling in a missing one.
 
     Raises ConfigurationError if the records cannot have these indexes.
     """
@@ -146,7 +146,7 @@ UNREADABLE: Final = (ValueError, OverflowError, msgspec.MsgspecError)
 def _projection(
     record: mi.StructType | mi.DataclassType | mi.NamedTupleType, orders: Mapping[str, Order]
 ) -> Any:
-    """A struct that has the encoding of the record, and only its indexed fields. msgspec skips the others."""
+    """Build a struct type that decodes only the indexed fields of a stored record. msgspec skips the others."""
     positional = record if isinstance(record, mi.StructType) and record.array_like else None
     is_array = positional is not None or isinstance(record, mi.NamedTupleType)
     stored: Sequence[mi.Field] = [each for each in record.fields if is_array or each.name in orders]

@@ -1,4 +1,4 @@
-"""`Entries`: the contents of all indexes of one `Rows`, which keeps them up to date and copies them with itself."""
+"""`Entries`: the contents of all indexes of a table. They are updated and copied together with its `Rows`."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ class Entries:
 
     It is always complete, so neither a read nor a copy ever has to build it.
 
-    indexes: for each index, the key of the row by the entry.
+    indexes: for each index, a sorted map from each entry (the sort key of a row) to the key of that row.
     unreadable: the number of rows whose indexed fields this release cannot decode.
     """
 

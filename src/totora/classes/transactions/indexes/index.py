@@ -57,8 +57,8 @@ class Page(Generic[V]):
     """Records from `Index.page`. A query can return it. Its cursors are text that can go into a URL.
 
     items: the records, in the direction of the call.
-    next: pass it as `after` to continue. None: this is the last page.
-    previous: pass it as `before` to go back. None: the page is the first one, or is empty.
+    next: the cursor to pass as `after` to continue, or None on the last page.
+    previous: the cursor to pass as `before` to go back, or None if the page is the first one or is empty.
     """
 
     items: list[V]
@@ -99,9 +99,9 @@ class Index(Generic[K, V, *Fields]):
         self._store: Final = store
         self._index: Final = index
         self._depth: Final = depth
-        """The number of leading fields that are already selected.
+        """The number of leading fields of the index that `where` has fixed. After `range` or `prefix`, all count.
 
-        While a further field can be selected, `_start` consists of their packed values.
+        While a further field can be selected, `_start` consists of the encoded values of these fields.
         """
         self._start: Final = start
         self._stop: Final = stop

@@ -19,16 +19,16 @@ from msgspec import inspect as mi
 Pack: TypeAlias = Callable[[Any], bytes]
 
 NONE: Final = b"\0"
-"""The packed form of None and NaN, which sorts before all other values."""
+"""The encoding of None and NaN in an index. It sorts before all other values."""
 SOME: Final = b"\1"
-"""The first byte of every packed value other than None and NaN."""
+"""The first byte of every value in an index other than None and NaN."""
 END: Final = b"\xff"
-"""A suffix that turns packed fields, or the start of a packed text, into an upper bound for all that begin so."""
+"""A suffix that turns the start of an index's sort key into an upper bound for all sort keys with that start."""
 
 TEXT_END: Final = b"\0\0"
 
 _ZERO: Final = 1 << 64
-"""The offset that makes every stored integer positive before it is packed. They have at most 64 bits."""
+"""The offset that makes each stored integer, which has at most 64 bits, positive for its encoding in an index."""
 _SOME_INTEGER: Final = 1 << 72
 _SOME_UUID: Final = 1 << 128
 _SIGN: Final = 1 << 63
@@ -111,11 +111,11 @@ def _bytes_of(numbers: Iterable[int], offset: int, size_bytes: int) -> list[byte
 
 
 class Order(NamedTuple):
-    """The order of one field.
+    """Describes how the values of one indexed field are encoded as bytes that sort like the values.
 
     stored: the class to which its bytes are decoded. No code of the user runs for that, so it is never an enum.
     declared: the class of its values in a record.
-    pack: takes None, or a value that was decoded to `stored`.
+    pack: encodes None, or a value of the class `stored`.
     """
 
     stored: type

@@ -14,11 +14,17 @@ from .definitions import Definition
 from .entries import entries_of, index_in
 
 COMPARISONS_WARNED: Final = 2_000_000
-"""A command gets a warning when its reads of indexes have compared this many records, as 2,000 lookups do."""
+"""The number of record comparisons at which a command gets a warning that its index lookups are slow.
+
+Each lookup compares all mutable records that the command has read, so about 2,000 lookups of new records reach this.
+"""
 
 
 def index_for_command(draft: Draft, index: Definition) -> Rows:
-    """The entries of an index with the changes so far. Raises TypeError if an indexed field has a value of another type."""
+    """Return the contents of an index, including the uncommitted changes of the current command.
+
+    Raises TypeError if the command has given an indexed field a value of the wrong type.
+    """
     if draft.observer is None:
         if not (draft.values or draft.noted_keys()):
             return index_in(draft.rows, index)
@@ -34,7 +40,8 @@ class OwnChanges:
     It uses the stored entries until a record differs from its row. Then it changes a copy of them, which is never
     committed.
 
-    Nothing reports a change in place. So each read compares the fields of all mutable records that the command has.
+    Records do not report changes in place. So each read of an index compares the indexed fields of all mutable records
+    that the command has read or assigned.
 
     touched: the keys that the draft has read, assigned or deleted since the last read of an index.
     """
@@ -45,9 +52,9 @@ class OwnChanges:
         self._copy: Rows | None = None
         """A copy of the transaction's rows, in which only the index entries are updated with the command's changes."""
         self._heads: Final[dict[Any, list[bytes]]] = {}
-        """The current packed fields in each index, for the keys whose entries were moved in `_copy`.
+        """The current sort values of each row whose indexed fields the command has changed, by the key of the row.
 
-        The list is empty for a deleted row.
+        A list has the encoded fields for each index of the table. It is empty for a deleted row.
         """
         self._watched: Final = _Watched(self._definitions.orders)
         self._comparisons = 0
@@ -104,7 +111,10 @@ class OwnChanges:
 
 
 class _Watched:
-    """Mutable records with the values of their indexed fields. A list for each field makes the comparison fastest."""
+    """Detects changes in place to the indexed fields of mutable records, by remembering their last values.
+
+    The values are kept in one list for each field, which is the fastest to compare.
+    """
 
     def __init__(self, fields: Iterable[str]) -> None:
         self.keys: Final[list[Any]] = []

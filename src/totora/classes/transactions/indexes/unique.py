@@ -101,7 +101,7 @@ def _head_finder(pack_key: Callable[[Any], bytes]) -> Callable[[tuple[bytes, Any
 
 
 def problems_in(label: str, rows: Rows) -> Iterator[str]:
-    """A sentence for each index of a table that has duplicates, and for the rows that its indexes lack."""
+    """Yield a message for each unique index of a table that has duplicates, and one if rows cannot be indexed."""
     if rows.derived is None:
         return
     first: dict[Definition, NotUnique] = {}
