@@ -20,7 +20,10 @@ DEFERRED: Final[dict[type, str]] = {
     GeneratorType: "a generator",
     AsyncGeneratorType: "an asynchronous generator",
 }
-"""The types of results that stand for a body which has not run. Code that runs for each command looks a type up here itself."""
+"""The types that a function returns instead of running its body, each with its name for error messages.
+
+Code that runs for each command looks a type up here directly, to save a function call.
+"""
 
 _DEFERRING: Final = inspect.CO_COROUTINE | inspect.CO_GENERATOR | inspect.CO_ASYNC_GENERATOR
 _TRANSPARENT: Final = (staticmethod, classmethod, type(cache(int)))

@@ -49,7 +49,8 @@ def entries_in(request: AppendRequest[T]) -> Iterable[T]:
 def copied_entries(entries: Sequence[T]) -> list[T]:
     """Copy entries that will be encoded only later, so that their caller cannot change them meanwhile.
 
-    Raises InvalidRequest and EntryTooLarge.
+    Raises InvalidRequest if there are none or one is nested too deeply, and EntryTooLarge if they are too large to
+    encode.
     """
     copies: list[T] = []
     size_bytes = HEADER_BYTES
@@ -85,7 +86,8 @@ class AppendEncoder(Generic[T]):
     def encode(self, entries: Iterable[T], condition: tuple[LogIndex, Term] | None) -> EncodedAppend[T]:
         """Encode the entries of one request, and check their size.
 
-        Raises InvalidRequest, EntryTooLarge, and the other errors of the codec.
+        Raises InvalidRequest if there are none, EntryTooLarge if they exceed a limit, and the codec's error if one
+        cannot be encoded.
         """
         values: Sequence[Any]
         payloads: Sequence[bytes]

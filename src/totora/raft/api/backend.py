@@ -32,7 +32,9 @@ The wait is short, because the node may be applying large changes, which can tak
 
 
 class ResultQueue(Protocol):
-    """Decodes the results of commands in their order, and keeps code of the user from the event loop of a node."""
+    """Decodes the results of commands in their order, without running decoding code of the user on the event loop of a
+    node.
+    """
 
     @property
     def waiting(self) -> Sized:
@@ -163,7 +165,9 @@ class Backend(Protocol):
     # -- the members
 
     def transfer(self, target: NodeId | None, timeout_s: float | None) -> asyncio.Future[NodeId]:
-        """Transfer leadership to `target`, or to the most up-to-date voter for None. The outcome is the new leader."""
+        """Transfer leadership to `target`, or for None to a voter that the leader chooses. The outcome is the new
+        leader.
+        """
         ...
 
     def members(self, timeout_s: float | None) -> asyncio.Future[Membership]: ...

@@ -143,14 +143,14 @@ class _Flow:
         return range(step.offset, self.steps[self._positions[step.offset] + 1].offset)
 
     def after(self, position: int) -> dis.Instruction:
-        """The next instruction that does something."""
+        """Return the instruction that runs after the one at `position`, following forward jumps and skipping no-ops."""
         step = self.steps[position + 1]
         if step.opname == "JUMP_FORWARD":
             return self.after(self._positions[step.argval] - 1)
         return self.after(position + 1) if step.opname in ("EXTENDED_ARG", "NOP") else step
 
     def function_of(self, call: int) -> list[dis.Instruction]:
-        """The instructions that give the function of a call.
+        """Return the instructions that put the called function on the stack, for the call instruction at this position.
 
         This goes back from the call until the stack is empty. Any path will do, because all have the same depths.
         """

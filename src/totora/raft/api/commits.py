@@ -32,7 +32,7 @@ class Watchers:
 
         Cancel the future to stop waiting.
 
-        Raises Overloaded.
+        Raises Overloaded if `WATCHERS_MAX` callers are waiting already.
         """
         future: asyncio.Future[LogIndex] = new_future()
         if (commit_index := self._commit_index()) > after:
@@ -53,7 +53,7 @@ class Watchers:
         self.waiting.pop(future, None)
 
     def committed(self, commit_index: LogIndex) -> None:
-        """Resolve the futures of callers that did not know this index."""
+        """Resolve the futures of the callers for whom this commit index is higher than the one that they knew."""
         self._settle([future for future, after in self.waiting.items() if after < commit_index], commit_index)
 
     def stop(self, error: RaftError) -> None:

@@ -40,7 +40,7 @@ class Discovery:
         name that is given, or the name that begins with the hostname.
     resolve: returns all addresses of a name. By default the system's resolver is used.
 
-    Raises ConfigurationError.
+    Raises ConfigurationError if `names`, `expect` or `address` is invalid.
     """
 
     names: Sequence[Address]
@@ -64,14 +64,14 @@ class Discovery:
             _check_address(*address)
 
     def own_address(self) -> Address:
-        """The address under which the others reach this node. Raises ConfigurationError if it cannot be derived from the
-        hostname.
+        """Return the address under which the others reach this node. Raises ConfigurationError if it cannot be derived
+        from the hostname.
         """
         return self.address or _address_of_host(self.names, socket.gethostname())
 
     def listens_at(self) -> Address:
-        """The address to listen on: all interfaces if the address was derived from the hostname, because a new name may not
-        resolve yet.
+        """Return the address to listen on: all interfaces if the address was derived from the hostname, because a new
+        name may not resolve yet.
         """
         own = self.own_address()
         return own if self.address is not None or own in self.names else ("", own[1])

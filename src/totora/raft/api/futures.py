@@ -23,7 +23,7 @@ Ask: TypeAlias = Callable[[Callable[[Any], None]], None]
 
 
 def running_loop() -> asyncio.AbstractEventLoop:
-    """The event loop of the caller. Raises ConfigurationError in a thread without one."""
+    """Return the event loop of the caller. Raises ConfigurationError in a thread without one."""
     try:
         return asyncio.get_running_loop()
     except RuntimeError:
@@ -38,7 +38,7 @@ def new_future() -> asyncio.Future[R]:
 
 
 def new_call_future() -> asyncio.Future[R]:
-    """A future that a user gets as the result of a call."""
+    """Create the future that a call returns to a user. It warns if it is mistaken for its result."""
     return CallFuture(loop=running_loop())
 
 
@@ -50,7 +50,7 @@ def failed(error: Exception) -> asyncio.Future[Any]:
 
 
 def own_copy(error: E) -> E:
-    """A copy of an error for one of several callers.
+    """Return a copy of an error for one of several callers.
 
     With a shared object, notes and tracebacks of one caller would appear in the reports of the others.
     """
@@ -65,7 +65,7 @@ def own_copy(error: E) -> E:
 
 
 def settle(future: asyncio.Future[R], outcome: R | Exception) -> None:
-    """Set the outcome, unless the future is done or cancelled."""
+    """Give a future its result or error, unless it is done or cancelled."""
     if future.done():
         return
     if isinstance(outcome, Exception):

@@ -33,7 +33,7 @@ class Members:
 
     @must_be_awaited()
     async def list(self, *, timeout_s: float | None = None) -> Membership:
-        """The current members, and whether a change is in progress. The read is linearizable."""
+        """Return the current members, and whether a change is in progress. The read is linearizable."""
         return await self._backend().members(timeout_s)
 
     @must_be_awaited()
@@ -73,7 +73,7 @@ class Members:
     async def remove(
         self, id: NodeId, *, if_needed: bool = False, timeout_s: float | None = None
     ) -> Membership:
-        """Remove a member. A leader first transfers leadership."""
+        """Remove a member. If that is the leader, it transfers leadership once its removal is committed."""
         return await self.change(remove=[id], if_needed=if_needed, timeout_s=timeout_s)
 
     @must_be_awaited()
@@ -167,7 +167,10 @@ def _at_addresses(addresses: Any) -> list[Wanted]:
 
 
 def _moves(requested: list[Wanted], known: Membership) -> tuple[Wanted, ...]:
-    """The members that get another address, with their present roles. Raises ChangeFailed for a node that is no member."""
+    """Return the members that get another address, with their present roles, or all requested ones if none does.
+
+    Raises ChangeFailed for a node that is no member.
+    """
     members = {member.id: member for member in known.members}
     moved: list[Wanted] = []
     unmoved: list[Wanted] = []
@@ -203,7 +206,7 @@ def _pair(address: Any) -> Address:
 
 
 def _check_wanted(wanted: Any) -> None:
-    """Raise InvalidRequest for what the leader would reject, or what cannot be sent to it."""
+    """Raise InvalidRequest unless this is a `Wanted` with a valid ID, and with a valid address or none."""
     if not isinstance(wanted, Wanted):
         raise InvalidRequest(f"add takes Wanted objects, not {wanted!r}")
     _checked(wanted.id)
@@ -245,7 +248,7 @@ def _checked(id: Any) -> NodeId:
 
 
 def role_of(configuration: Configuration, id: NodeId) -> MemberRole | None:
-    """The role of a node in a configuration, or None if it is not a member."""
+    """Return the role of a node in a configuration, or None if it is not a member."""
     if id in configuration.leaving:
         return "leaving"
     if id in configuration.joining:
@@ -256,7 +259,7 @@ def role_of(configuration: Configuration, id: NodeId) -> MemberRole | None:
 
 
 def lease_s_of(configuration: Configuration) -> float | None:
-    """The duration of the leader lease in seconds, or None if leases are off."""
+    """Return the duration of the leader lease in seconds, or None if leases are off."""
     return configuration.lease_ns / 1e9 if configuration.lease_ns else None
 
 

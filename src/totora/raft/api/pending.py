@@ -80,7 +80,8 @@ def _warn_of_condition(result: CallFuture[Any] | CallCoroutine) -> bool:
 
 
 def _warn_of_comparison(pending: object, other: object) -> Any:
-    """Warn of `==` or `!=` with a plain value. `in` and `list.remove` may meet any value, and get no warning.
+    """Warn if the future or coroutine of a call is compared with a plain value by `==` or `!=`. `in` and `list.remove`
+    may meet any value, and get no warning.
 
     It is no error, because a correct program may compare each item of a queue with a sentinel such as "STOP".
     """
@@ -263,7 +264,9 @@ def must_be_awaited(
 
 
 def _is_discarded(frame: FrameType | None, name: str) -> bool:
-    """Whether the call that has reached this frame of totora is a statement of its own."""
+    """Whether the user's code that has called the method `name` discards its result. `frame` is where the search for it
+    begins.
+    """
     while frame is not None and _is_call_of_wrapper(frame):
         frame = frame.f_back
     return frame is not None and discards_call(frame, name.rpartition(".")[2])

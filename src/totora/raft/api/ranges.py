@@ -21,7 +21,7 @@ from ..wire.entries import EntryCodec
 T = TypeVar("T")
 
 RANGES_MAX: Final = 1_024
-"""The maximum number of ranges in one group."""
+"""The maximum number of ranges of the log that are read together in one request."""
 
 WAKE_MIN: Final = 32
 """The number of waiting readers above which only half of them are woken in one iteration of the event loop.
@@ -80,14 +80,19 @@ class RangeGroup:
 
 
 def undecodable(index: LogIndex, error: ValueError) -> DecodeFailed:
-    """The error for an entry that this reader cannot decode. Usually a writer has a newer version of the entry type."""
+    """Return the error for an entry that this reader cannot decode. Usually a writer has a newer version of the entry
+    type.
+    """
     return DecodeFailed(index, f"{error}; {READERS_FIRST}")
 
 
 def entries_of(
     codec: EntryCodec[T], batches: Iterable[Batch], start: LogIndex, end: LogIndex
 ) -> list[Entry[T]]:
-    """Decode the users' entries in `batches`, from `start` to `end` inclusive. Raises DecodeFailed."""
+    """Decode the users' entries in `batches`, from `start` to `end` inclusive.
+
+    Raises DecodeFailed if an entry does not fit the entry type.
+    """
     entries: list[Entry[T]] = []
     decode = codec.decode
     for batch in batches:

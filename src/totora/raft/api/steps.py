@@ -14,7 +14,7 @@ from .pending import warn_of_iterator_as_condition
 T = TypeVar("T")
 
 RUN_MAX: Final = 256
-"""After this many values, an iterator lets the event loop run: a node on it must answer its peers."""
+"""The number of values after which an iterator yields to the event loop, so that a node on it can answer its peers."""
 
 
 class Steps(Generic[T]):

@@ -24,7 +24,7 @@ REQUEST_TIMEOUT_S: Final = 5.0
 no request behind for longer than this."""
 
 PAUSE_S: Final = 0.1
-"""The pause after a request that could not be sent."""
+"""The pause before a watch of the log repeats a request that has failed with Unavailable or Overloaded."""
 
 
 class LogCursor(Generic[T]):
@@ -39,7 +39,9 @@ class LogCursor(Generic[T]):
         self.on_batch: Callable[[Batch], None] | None = None
 
     def _entries(self, batches: Sequence[Batch], start: LogIndex, end: LogIndex) -> Iterator[Entry[T]]:
-        """The entries of users in these batches, decoded one by one. Raises DecodeFailed."""
+        """Decode and yield the users' entries in these batches. Raises DecodeFailed if one does not fit the
+        entry type.
+        """
         for batch in batches:
             if self.on_batch is not None:
                 self.on_batch(batch)
@@ -79,7 +81,7 @@ class Pages(LogCursor[T]):
         self._has_started = False
 
     async def read(self) -> Iterable[Entry[T]] | None:
-        """The entries of the next page, or None at the end. Raises the errors of `LogApi.index_range`."""
+        """Return the entries of the next page, or None at the end. Raises the errors of `LogApi.index_range`."""
         log, start = self._log(), self._next_index
         check_numbers(start_index=start)
         if start == 0:
@@ -127,7 +129,7 @@ class Watch(LogCursor[T]):
         self._commit_index: LogIndex = 0
 
     async def read(self) -> Iterable[Entry[T]]:
-        """The entries of the next page, possibly none yet."""
+        """Wait for a commit if necessary, and return the next page of entries, which may be empty."""
         log = self._log
         try:
             if not self._next_index:

@@ -29,9 +29,9 @@ So a follower sends only one request for a caller that waits for one entry after
 
 
 def commit_learned(state: State, event: CommitLearned) -> None:
-    """Commit the entry at `index` with its batch and all entries before it.
+    """Commit the entry that a response of the leader proves committed, with its batch and all entries before it.
 
-    A response of the leader proves that it is committed.
+    If the entry has not arrived yet, ask the leader to report its next commits instead.
     """
     role = state.role
     if not isinstance(role, Follower) or (role.leader_id, state.current_term) != (
@@ -41,8 +41,8 @@ def commit_learned(state: State, event: CommitLearned) -> None:
         # The response is not from the current leader and term, so it proves nothing about the entries in this log.
         return
     if event.index <= state.commit_index or state.configuration.member(state.id) is None:
-        # A removed server must learn of that commit from the leader's removal notice, because the leader waits for its
-        # response.
+        # Do nothing if the entry is already committed here, or if this server was removed. A removed server must learn
+        # of the commit from the leader's removal notice, because the leader waits for its response.
         return
     # Only the entries up to `verified_index` are known to equal the leader's. An entry after it may be left over from
     # an earlier term, and must not be committed just because it has the right index.

@@ -114,7 +114,7 @@ class Configuration(msgspec.Struct, frozen=True, array_like=True):
 
     @classmethod
     def unknown(cls) -> Configuration:
-        """The configuration of a node that waits to be added. It learns the members from the log."""
+        """Return the empty configuration of a node that waits to be added. It learns the members from the log."""
         return cls((), frozenset())
 
     # -- queries
@@ -136,7 +136,7 @@ class Configuration(msgspec.Struct, frozen=True, array_like=True):
         return frozenset(id for id in self.removed if self.member(id) is not None)
 
     def demoted_by(self, change: Change) -> frozenset[NodeId]:
-        """The voters that the change turns into learners."""
+        """Return the voters that the change turns into learners."""
         return self.voters.intersection(wanted.id for wanted in change.add if not wanted.votes)
 
     def has(self, change: Change) -> bool:

@@ -116,7 +116,8 @@ def _refusal(state: State, configuration: Configuration, change: Change) -> str 
         return f"a lease is shorter than election_min_s, {limit_ns / 1e9:g} s"
     why = configuration.refusal(change)
     if why is None and configuration.demoted_by(change) and state.log.summary.rules < Rule.DEMOTION:
-        # A leader of an earlier release does not step down when it is demoted, and would continue to lead as a learner.
+        # A leader of a release before 0.7.0 does not step down when it is demoted, and would continue to lead as a
+        # learner.
         return "a voter can be demoted once all members run totora 0.7.0 or later: upgrade them, and finalize a held upgrade"
     return why
 
@@ -393,6 +394,8 @@ def record_stores(state: State, leader: Leader) -> bool:
 
 
 def link_up(state: State) -> None:
-    """Continue any membership change, because the data directory ID of a member may have become known."""
+    """Continue any membership change when a peer connects, because the ID of its data directory may have become
+    known.
+    """
     if isinstance(state.role, Leader):
         advance_change(state, state.role)

@@ -101,7 +101,8 @@ class Progress:
         """Whether the next entries can be sent: no read, probe or snapshot is in progress, and the window is not full."""
         if self.phase == "stream":
             has_room = len(self._in_flight) < IN_FLIGHT_MESSAGES_MAX and self.in_flight_bytes < window_bytes
-            # A probe alone never fills the window, because its response may be lost.
+            # If the next entry is the first that the follower lacks, it is sent even with a full window. A large probe
+            # whose response was lost could otherwise block the follower.
             return (has_room or self.next_index == self.match_index + 1) and not self.reading
         return self.phase == "probe" and not self.reading
 

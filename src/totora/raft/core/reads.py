@@ -85,7 +85,9 @@ def advance_reads(state: State, leader: Leader) -> None:
 
 
 def _is_upgraded(state: State, leader: Leader) -> bool:
-    """Whether no upgrade holds up reads, which wait for its commit so that they see the migrated state."""
+    """Whether reads need not wait for an upgrade. They usually wait for its commit, so that they see the migrated
+    state.
+    """
     return leader.allows_reads or (leader.upgrade is None and state.commit_index >= leader.upgrade_index)
 
 

@@ -122,7 +122,8 @@ def raise_version(state: State, leader: Leader) -> None:
 def age_requested(state: State, note: bytes, machine_version: int) -> None:
     """Append an entry only for its timestamp, which advances the log's age so that leases and keys can expire.
 
-    Does nothing while the previous one is not committed, or during a leadership transfer, or an upgrade after its comparison.
+    Does nothing while the previous one is not committed, during a leadership transfer, or while the leader prepares an
+    upgrade and is no longer comparing the replicas for it.
 
     note: for the state machines. It is left out if it does not fit into a batch, which would stop the replication.
     machine_version: the version that the state machines need from this entry on. 0: the one in force.

@@ -26,7 +26,7 @@ It is higher than the average number of entries that a cluster appends per secon
 """
 
 FAR: Final = 1 << 32
-"""The number of indexes to skip if the index from the clock is too low, because the clock is wrong.
+"""The number of indexes that a restored log skips if the clock is too far behind to give an index after its end.
 
 No log is expected to reach an index that is further than this after its end.
 """
@@ -36,7 +36,7 @@ _FIRST_NS: Final = 1_796_083_200_000_000_000
 """The time from which `resume_index` counts: 1 December 2026. No cluster of a released version is older."""
 
 _NEEDED_RULES: Final = max(Rule.SKIPPED_NUMBERS, Rule.RESTORED_EVENTS)
-"""The lowest feature level that a state machine needs for skipped indexes, even if an earlier one is in force."""
+"""The lowest feature level that a state machine needs to handle the indexes that a restored log skips."""
 
 _COUNT_MAX: Final = (1 << 32) - 1
 """The highest `count` that fits into the header of a batch."""

@@ -61,7 +61,9 @@ def _add(state: State, snapshot: Snapshot, log_bytes: int) -> None:
 
 
 def trimmed(state: State, before: LogIndex) -> None:
-    """Allow the removal of the entries before this index. Only committed ones count, so that no call gives up future entries."""
+    """Allow the removal of the entries before this index. Entries that are not yet committed stay, however high the
+    index is.
+    """
     assert state.retention is not None, "only a log without a state machine is trimmed"
     state.retention.trim(min(before, state.commit_index + 1))
     compact(state)
@@ -197,7 +199,11 @@ def offer_snapshot(state: State, peer: NodeId, progress: Progress) -> None:
 
 
 def _best_snapshot(state: State) -> Snapshot | None:
-    """Return the newest snapshot. If the log is the state, return the oldest, because the follower must get the entries too."""
+    """Return the snapshot to offer to a follower, or None if there is none.
+
+    This is the newest one. A log without a state machine offers its oldest, because the follower must get the entries
+    too.
+    """
     if state.retention is not None:
         return next(iter(state.retention.snapshots), None)
     return next(reversed(state.snapshots), None)
@@ -230,7 +236,10 @@ def chunk_requested(state: State, event: ChunkRequested) -> None:
 
 
 def _stall_timeout_ns(state: State) -> int:
-    """Return how long a follower may make no requests. Then another file may be offered, and the log is no longer kept for it."""
+    """Return how long a follower may make no requests for the snapshot that it downloads.
+
+    After that, another file may be offered, and the log is no longer kept for the follower.
+    """
     return STALL_TIMEOUTS * state.settings.election_max_ns
 
 

@@ -26,7 +26,10 @@ SESSION_IDLE_NS: Final = 3_600_000_000_000
 """A session is deleted if it appends nothing while the log gets this much older."""
 
 RUNS_MAX: Final = 64
-"""The number of batches that are stored for each session. So a client has at most this many unanswered proposals."""
+"""The number of recent batches whose positions are remembered for each session, to answer retries.
+
+So a client has at most this many unanswered proposals.
+"""
 
 SUMMARY_EVERY_BYTES: Final = 256 << 10
 """The core sends a copy of its summary to the storage whenever the log has grown by this size."""
@@ -120,9 +123,11 @@ class SessionTable:
         self._latest: Session | None = None
         """A cache of the session that appended last, so that its next append needs no lookup."""
         self._oldest_ns = 0
-        """A lower bound for `age_ns` of all sessions."""
+        """A lower bound for the age of the log at the last append of any session. It avoids needless searches for idle
+        ones.
+        """
         self.former_age_ns = 0
-        """The age of the log at the previous append of the session that has appended last."""
+        """The value of `Session.age_ns` that the last append has overwritten, which is needed to revert that append."""
         self.forgotten: Forgotten | None = None
         """The sessions that the last append deleted, or None if it deleted none."""
 
@@ -279,7 +284,9 @@ class _EncodedWithRules(_Encoded, array_like=True):
 
 
 class LogSummary:
-    """The summary of a log. `settle` sets the index up to which nothing can be reverted.
+    """What a log implies at its end: its members, sessions, size, age and versions.
+
+    Batches can be reverted until `settle` marks them as committed.
 
     configurations: the committed configuration and all later ones, each with its index.
     configuration: the last of them. It is in force, committed or not (section 6).

@@ -43,7 +43,8 @@ def upgrade_changed(state: State, event: UpgradeBegun | UpgradeEnded | Migration
 
 
 def _is_possible(state: State, leader: Leader, batch: Batch) -> bool:
-    """Whether the prepared entry can still be appended: all members know its version, and the leader is not leaving.
+    """Whether the prepared upgrade entry can still be appended: all members know its version, and no leadership
+    transfer has stopped appends.
 
     During the preparation, the members may have changed, or one may have returned to an earlier release.
     """

@@ -110,7 +110,9 @@ def needs_comparison(state: State, version: int) -> bool:
 
 
 def is_comparison_due(state: State) -> bool:
-    """Whether a version can come into force after a comparison of the replicas, without an operator."""
+    """Whether a new version of the program waits for a comparison of the replicas, and no member holds upgrades
+    back.
+    """
     return needs_comparison(state, final_version(state)) and not is_held(state)
 
 

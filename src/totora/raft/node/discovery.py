@@ -118,7 +118,8 @@ class BootstrapRunner:
     async def run(self) -> None:
         """Search until the node can start, and then close all connections and the directory.
 
-        Raises ConfigurationError and StorageError.
+        Raises ConfigurationError for a setup that waiting cannot correct, such as a duplicate node ID, and StorageError
+        if the data directory cannot be used.
         """
         try:
             await self._run()
@@ -221,7 +222,7 @@ class BootstrapRunner:
             timer.cancel()
 
     async def _within(self, what: Awaitable[T], duration_ns: int) -> T:
-        """Await `what` for at most `duration_ns` of the node's clock. Raises TimeoutError."""
+        """Await `what` for at most `duration_ns` of the node's clock. Raises TimeoutError after that time."""
         task = asyncio.ensure_future(what)
         timer = self._clock.call_at(self._clock.now_ns() + duration_ns, lambda: _cancel(task))
         late = False

@@ -23,7 +23,7 @@ class LogSnapshots(SnapshotContent):
         self._files, self._worker = node.opened.snapshots, node.ports.keeper
         self._is_writing = False
         self._writer: SnapshotWriter | None = None
-        """The unfinished file. Only the worker uses this field."""
+        """The snapshot file that is being written, or None. Only the worker thread uses this field."""
 
     def _abandon_writer(self) -> None:
         writer, self._writer = self._writer, None

@@ -32,7 +32,7 @@ LOAD_WAIT_NS: Final = 10_000_000_000
 """How long a read of ranges may wait while `LOADS_MAX` others read from storage, each up to 8 MiB."""
 
 AGAIN_NS: Final = 100_000_000
-"""How long to wait after a read for which there was no file descriptor."""
+"""The pause before a read of the log is repeated that has failed for lack of a file descriptor."""
 
 DESCRIPTOR_TIMEOUT_NS: Final = 5_000_000_000
 """How long a request may wait for a file descriptor. Reads of the node itself wait without a limit."""
@@ -165,7 +165,7 @@ class LogReader:
         task.add_done_callback(self._tasks.discard)
 
     async def page(self, start: LogIndex, end: LogIndex) -> tuple[list[Batch], LogIndex]:
-        """Committed batches from `start`, up to `end` or 8 MiB, and the index to continue at."""
+        """Return committed batches from `start` up to `end` or 8 MiB, and the index at which to continue."""
         batches: list[Batch] = []
         size_bytes = 0
         next_index = start
@@ -191,7 +191,10 @@ class LogReader:
         return await self._stored(start, min(end, self.log.durable_index), READ_CHUNK_BYTES, until_ns)
 
     async def _stored(self, start: LogIndex, end: LogIndex, max_bytes: int, until_ns: int) -> list[Batch]:
-        """Read batches from storage in a thread. Raises StorageError and Unavailable.
+        """Read batches from storage in a thread.
+
+        Raises StorageError if the read fails, which also stops the node, and Unavailable if no file descriptor becomes
+        free in time.
 
         until_ns: the time until which it waits for a free file descriptor.
         """
@@ -246,7 +249,10 @@ class RangeReads:
         self._pending = 0
 
     def open(self, deadline_ns: int, resolve: ResolveRanges, level: Level = LINEARIZABLE) -> RangeGroup:
-        """Open a group for the ranges that are read in this iteration of the event loop. Raises Overloaded."""
+        """Open a group for the ranges that are read in this iteration of the event loop.
+
+        Raises Overloaded if too many reads are pending.
+        """
         room = PENDING_READS_MAX - self._pending - sum(group.count for group in self.opened)
         if room <= 0:
             raise Overloaded(PENDING_READS_MAX, "reads")

@@ -255,7 +255,7 @@ class Bootstrap:
         return None
 
     def _others(self) -> list[tuple[Address, Present]]:
-        """The other nodes that answer, each once, because a node may have several addresses."""
+        """Return the other nodes that answer, each once, because a node may have several addresses."""
         known: dict[bytes, tuple[Address, Present]] = {}
         for address, answer in self._answers.items():
             if isinstance(answer, Present) and answer.store_id != self.me.store_id:

@@ -23,7 +23,7 @@ from ...types import FAR_NS, NodeId
 from ..core.messages import ClockAnswer, ClockReport, RequestClock
 
 TOLERANCE_NS: Final = 600_000_000
-"""A leader corrects its time by whole seconds if it is off by more than this."""
+"""The error of a leader's time, against the clocks of the members, above which it is corrected by whole seconds."""
 
 TEST_LEAD_NS: Final = 500_000_000
 """The time that a leader adds to a clock that a test controls, so that its correction in whole seconds rounds up.
@@ -32,7 +32,7 @@ Otherwise a clock that is frozen at midnight could give the previous day.
 """
 
 CHECK_NS: Final = 100_000_000
-"""A leader compares its time with the clocks this often."""
+"""The interval at which a leader compares the time in its batches with the wall clocks of the members."""
 
 ASK_NS: Final = 1_000_000_000
 RECENT_NS: Final = 3_000_000_000
@@ -204,7 +204,9 @@ class Clocks:
         return steady_ns + offset_ns + self.skipped_ns
 
     def latest_utc_ns(self) -> int:
-        """The last result of `utc_ns`, plus the time since then. This changes nothing, so any thread may call it."""
+        """Return the last result of `utc_ns`, plus the time since then. This changes nothing, so any thread may call
+        it.
+        """
         return self._clock.now_ns() + self._epoch_ns + self.skipped_ns
 
     def _offsets_ns(self, voters: Collection[NodeId], since_ns: int) -> list[int]:

@@ -80,7 +80,7 @@ class Deadlines(Generic[K]):
             yield first[1]
 
     def in_order(self) -> Iterator[tuple[int, K]]:
-        """The deadlines with their keys, the earliest first."""
+        """Iterate over the deadlines that `hide` has not suspended, each with its key, the earliest first."""
         return iter(self._order)
 
     def all_after(self, end_ns: int, key: K) -> Iterator[tuple[int, K]]:

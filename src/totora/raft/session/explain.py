@@ -15,7 +15,7 @@ from ..core.roles import Candidate, Leader, PreCandidate
 from ..core.versions import final_version, is_comparison_due, is_held, needs_migration
 
 LATE_S: Final = 1.0
-"""A write or an answer that takes longer than this is reported as a problem."""
+"""The time after which an unfinished write or a silent follower is named as a reason why requests wait."""
 
 
 def explain(
@@ -96,7 +96,7 @@ def _explain_cluster(
 
 
 def explain_version(raft: Raft) -> Explanation:
-    """Why no later version of the state machine is in use, as far as this node knows."""
+    """Return why no later version of the state machine is in use, as far as this node knows."""
     ids = sorted(member.id for member in raft.configuration.members)
     missing = [id for id in ids if id not in raft.machine_versions]
     known = {id: raft.machine_versions[id] or 1 for id in ids if id not in missing}

@@ -147,7 +147,9 @@ class Proposal(msgspec.Struct):
         return self.unanswered == latest
 
     def has_copies_only_at(self, term: Term) -> bool:
-        """Whether only the leader of `term` can execute this proposal, given that it has the latest attempt."""
+        """Whether no leader but that of `term` can hold a copy of this proposal, assuming that it has received the
+        latest attempt.
+        """
         if self.is_rest:
             return self.unanswered == 2 and self.rest_term == term
         return self.unanswered == 1
@@ -190,7 +192,7 @@ class Proposal(msgspec.Struct):
         return [request for number, request in enumerate(self.requests, self.sequence) if number in calls]
 
     def call(self, remaining_ns: int, *, is_renewal: bool = False) -> Propose:
-        """The message of the latest attempt."""
+        """Return the `Propose` message for the latest attempt to send this proposal."""
         timeouts: tuple[tuple[int, int], ...] = ()
         if self.deadlines:
             timeouts = tuple((stop, when_ns - self.last_sent_ns) for stop, when_ns in self.deadlines)

@@ -33,7 +33,7 @@ PENDING_MAX: Final = 64
 """The maximum number of pending requests of each kind: transfers, membership changes and snapshots."""
 
 RETRY_NS: Final = 50_000_000
-"""A leader that cannot decide yet is asked again after this time."""
+"""The time after which a membership change is sent again if the leader has refused it only for the moment."""
 
 
 @dataclass(slots=True, kw_only=True)
@@ -114,7 +114,7 @@ class LeaderRequests(PendingRequests[L]):
         self._retransmit_ns = retransmit_ns
 
     def outgoing(self, now: int, leader_id: NodeId, term: Term) -> list[Message]:
-        """The messages to send to the leader now."""
+        """Return the messages to send to the leader now, and count them as sent."""
         due = []
         for request_id, request in self.in_flight.items():
             if now >= request.again_ns and (message := request.message(request_id, leader_id, term)):

@@ -127,9 +127,9 @@ class Proposals:
         self._join_limit_bytes = self._body_limit_bytes
         self._retransmit_ns = retransmit_ns
         self.waiting: deque[Request] = deque()
-        """Requests that are in no proposal yet."""
+        """The requests to append that have not yet been joined into a proposal for the leader."""
         self.in_flight: deque[Proposal] = deque()
-        """Proposals without an outcome."""
+        """The proposals that were sent to a leader and have no outcome yet, the oldest first."""
         self._bytes = 0
         self._pending = 0
         self._number = 0
@@ -169,7 +169,10 @@ class Proposals:
         deadline_ns: int,
         resolve: Resolve,
     ) -> None:
-        """Append these entries. `resolve` is called once, later, with the outcome. Raises Overloaded."""
+        """Queue a request to append these entries. `resolve` is called once, later, with the outcome.
+
+        Raises Overloaded if too many requests or bytes are pending.
+        """
         if self._group is not None:
             self.close_group()
         size_bytes = sum(map(len, payloads)) + LENGTH_BYTES * len(payloads)
@@ -227,7 +230,7 @@ class Proposals:
     # -- handing over
 
     def outgoing(self, now: int, commit_index: LogIndex) -> list[Propose]:
-        """The messages to send to the leader now, in order: the repeated proposals, and then new ones."""
+        """Return the messages to send to the leader now, in order: the repeated proposals, and then new ones."""
         if self._group is not None:
             self.close_group()
         if now < self._paused_until_ns:
@@ -243,7 +246,8 @@ class Proposals:
         return self._calls_of(proposals, now) if proposals else []
 
     def outgoing_rest(self, now: int) -> list[Propose]:
-        """Return only the message for the rest of a partly answered proposal, if that is due. `outgoing` returns all.
+        """Return the message for the remaining entries of a partly committed proposal, if it is due, and no other
+        message.
 
         The leader pauses a sender until it asks for that rest, so later proposals in flight would get no outcome
         without it.
@@ -297,7 +301,8 @@ class Proposals:
         # Responses may overtake each other, so the number in flight is not the limit. The oldest unanswered proposal
         # must stay among the latest batches that the session table remembers.
         behind = self._next_number - self.in_flight[0].number
-        # A proposal of calls may be answered in parts, and then becomes two batches.
+        # Keep room for one more batch in the session table, because the leader may append a proposal of calls in two
+        # parts.
         spare = 1 if self._has_calls else 0
         return behind + spare < PROPOSALS_IN_FLIGHT_MAX
 
@@ -318,7 +323,9 @@ class Proposals:
         self._renew = False
 
     def _build_proposal(self, commit_index: LogIndex) -> Proposal:
-        """Join the first waiting requests, and give them the next numbers. Nothing else assigns a sequence number."""
+        """Join the first waiting requests into a proposal with the next sequence numbers of the session, and
+        return it.
+        """
         if self._renew:
             self._open_session(commit_index)
         first = self.waiting.popleft()
@@ -348,7 +355,8 @@ class Proposals:
             deadlines,
         )
         self._next_sequence += count
-        # A divisible proposal may become two batches, so it counts twice.
+        # The leader may append a proposal of independent calls as two batches, so it counts twice towards the limit in
+        # flight.
         self._next_number += 2 if is_divisible and count > 1 else 1
         return proposal
 
@@ -427,7 +435,9 @@ class Proposals:
                 return
 
     def repeat(self, request_id: int, sent_before_ns: int) -> bool:
-        """Send the proposal with this request ID again, if it was sent before this time. Returns whether it was."""
+        """Mark the proposal with this request ID to be sent again, if it was last sent before this time. Returns
+        whether it was.
+        """
         for proposal in self.in_flight:
             if proposal.request_id == request_id and proposal.last_sent_ns < sent_before_ns:
                 proposal.mark_for_resend()

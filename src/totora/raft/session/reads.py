@@ -25,7 +25,7 @@ from .expiry import next_scan_ns
 PENDING_READS_MAX: Final = 65_536
 
 RETRY_NS: Final = 5_000_000
-"""A rejected request is sent again after this time."""
+"""The time after which a request for a read index is sent again if the leader has rejected it."""
 
 Resolve: TypeAlias = Callable[[LogIndex | RaftError], None]
 
@@ -114,8 +114,10 @@ class ReadIndexes:
             self.due_ns = min(self.due_ns, deadline_ns)
 
     def outgoing(self, now: int) -> list[RequestRead]:
-        """The messages to send to the leader now: one for all waiting reads, one for those that allow a lease, and those to
-        repeat.
+        """Return the requests for read indexes to send to the leader now.
+
+        The waiting reads that allow a lease share one request, and the others share another. Repeated requests come
+        first.
         """
         if now < self._paused_until_ns:
             return []

@@ -175,7 +175,9 @@ def append_request(
 
 
 def append_request(*args: Any, **kwargs: Any) -> AppendRequest[Any]:
-    """A request to append `entries`, all or none. See `AppendRequest` for the parameters. Raises InvalidRequest.
+    """Return a request to append `entries`, all or none. See `AppendRequest` for the parameters.
+
+    Raises InvalidRequest if there are no entries, or if the condition is incomplete or invalid.
 
     The condition may also come first, as in the Raft paper: `append_request(prev_log_index, prev_log_term, entries)`.
     """

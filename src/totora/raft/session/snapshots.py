@@ -25,13 +25,17 @@ CHUNK_WINDOW: Final = 4
 """The maximum number of chunks that are requested, or received and not yet written. It limits the memory of a download."""
 
 STUCK_TIMEOUTS: Final = 10
-"""After this many election timeouts without a chunk, the file may be downloaded from another node, or another file instead."""
+"""The number of election timeouts without a chunk after which a snapshot download may switch to another node or
+file.
+"""
 
 REPEAT_FACTOR_MAX: Final = 16
 """The wait before a stuck download repeats its requests grows by at most this factor."""
 
 CHUNKS_WAITING_MAX: Final = 256
-"""The maximum number of chunks that wait to be sent. All members together request fewer."""
+"""The maximum number of requested snapshot chunks that wait to be sent. All members together request fewer at a
+time.
+"""
 
 
 @dataclass(slots=True)
@@ -133,7 +137,7 @@ class Download:
             self._asked.clear()
 
     def outgoing(self, now: int) -> list[RequestChunk]:
-        """The requests to send to the peer now.
+        """Return the requests for chunks to send to the peer now.
 
         On a network that loses nothing, each chunk is requested once. Otherwise a slow connection would carry everything twice.
         On a network that loses messages, a repeated request has the same ID, so a response to any copy counts.
@@ -187,7 +191,10 @@ class Download:
         return True
 
     def to_keep(self) -> tuple[Snapshot, int, bytes] | None:
-        """The next chunk to write, with its offset. Only one is written at a time."""
+        """Take the next received chunk to write, as (snapshot, offset, data).
+
+        Returns None if it has not arrived, or while another chunk is being written.
+        """
         if self.snapshot is None or self._keeping or self.kept_bytes not in self._arrived:
             return None
         self._keeping = True
@@ -203,7 +210,7 @@ class Download:
         return self.is_whole
 
     def deadline(self) -> int:
-        """When `outgoing` has requests to repeat."""
+        """Return when an unanswered request for a chunk must be repeated, or FAR_NS if there is none to repeat."""
         if not self._retransmit_ns:
             return FAR_NS
         return min((asked.asked_ns + self._retransmit_ns for asked in self._asked.values()), default=FAR_NS)
@@ -230,7 +237,7 @@ class ChunkQueue:
         return self._free_ns if self._waiting else FAR_NS
 
     def due(self, now: int) -> list[tuple[NodeId, RequestChunk]]:
-        """The chunks that can be sent now."""
+        """Remove and return the requests for chunks that the rate limit allows to be answered now."""
         due = []
         while self._waiting and now >= self._free_ns:
             peer, call = self._waiting.popleft()
@@ -385,7 +392,9 @@ class SnapshotTransfers:
         self._sending.link_lost(peer)
 
     def deadline(self) -> int:
-        """When to call `expire` next."""
+        """Return when to call `expire` next, to repeat a request for a chunk or to send a chunk. This also updates
+        `active`.
+        """
         when = min(self._fetching.deadline(), self._sending.deadline())
         self.active = when < FAR_NS or self._fetching.snapshot is not None
         return when

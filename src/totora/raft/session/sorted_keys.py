@@ -26,7 +26,7 @@ class SortedKeys(Generic[K]):
     __slots__ = ("_bounds", "_chunks")
 
     def __init__(self, keys: Iterable[K] = ()) -> None:
-        # Only a sample or a chunk is sorted at once, so that other threads can run in between.
+        # Sort only a sample of the keys, and then each chunk, because one large sort would block all other threads.
         keys = list(keys)
         self._bounds = sorted(keys[:: CHUNK_MAX // 2])[1:]
         """The lower bound of each chunk of keys after the first. A chunk is empty only if there is no other."""
@@ -68,7 +68,7 @@ class SortedKeys(Generic[K]):
         return keys[0] if keys else None
 
     def after(self, key: K, *, inclusive: bool = False) -> Iterator[K]:
-        """The keys after `key`, in order. inclusive: whether to include `key` itself."""
+        """Yield the keys after `key`, in order. With `inclusive`, `key` itself is included."""
         first = bisect_right(self._bounds, key)
         keys = self._chunks[first]
         yield from keys[(bisect_left if inclusive else bisect_right)(keys, key) :]
@@ -76,7 +76,9 @@ class SortedKeys(Generic[K]):
             yield from self._chunks[index]
 
     def within(self, begin: K, end: K, *, reverse: bool = False) -> Iterator[K]:
-        """The keys from `begin` on that are less than `end`, in order."""
+        """Iterate over the keys from `begin` on that are less than `end`, in ascending or, with `reverse`, descending
+        order.
+        """
         return chain.from_iterable(self._spans(begin, end, reverse))
 
     def _spans(self, begin: K, end: K, reverse: bool) -> Iterator[Iterable[K]]:
@@ -87,7 +89,7 @@ class SortedKeys(Generic[K]):
             yield reversed(found) if reverse else found
 
     def count(self, begin: K, end: K) -> int:
-        """The number of keys that `within` returns. Only the ends of the range are read."""
+        """Count the keys from `begin` on that are less than `end`, without visiting each."""
         if not begin < end:
             return 0
         chunks = self._chunks[bisect_right(self._bounds, begin) : bisect_right(self._bounds, end) + 1]

@@ -25,7 +25,10 @@ FORMER_PROGRAMS_MAX: Final = 3
 
 
 class OwnData(Protocol):
-    """The data that a stored machine keeps on disk. The calls block, and raise ConfigurationError for foreign data."""
+    """The data that a state machine keeps in its own files.
+
+    The methods block, and raise ConfigurationError if the data does not belong to this node's log.
+    """
 
     def open(self, ports: Ports, owner: str, stack: ExitStack) -> None:
         """Open the state machine and its data.
@@ -41,7 +44,9 @@ class OwnData(Protocol):
         ...
 
     def is_older(self, pieces: Iterator[bytes]) -> bool:
-        """Whether the data may lack a part of this saved state. Reads only its first part."""
+        """Whether the machine's data may lack commands that this snapshot or checkpoint includes. Reads only its first
+        part.
+        """
         ...
 
     def continue_after(self, pieces: Iterator[bytes]) -> None:
@@ -67,7 +72,11 @@ class OwnData(Protocol):
         ...
 
     def record_failed(self, audit: AuditFile) -> None:
-        """Make `failed` durable. An edited program could otherwise execute these commands with success. Raises StorageError."""
+        """Store which of the last commands have failed, because an edited program could otherwise execute them with
+        success.
+
+        Raises StorageError if the file cannot be written.
+        """
         ...
 
     def pass_over(self, failed: FailedCommands) -> None:
@@ -248,7 +257,9 @@ class Restorer:
         return state_of(self._files.parts(checkpoint))
 
     def _restore(self, checkpoint: Snapshot | None) -> Snapshot | None:
-        """Restore this checkpoint and return it, or the snapshot if that is newer."""
+        """Restore this checkpoint and return it. If it is missing, unusable or older than the snapshot, restore any
+        snapshot instead and return None.
+        """
         if checkpoint is not None and self._replaces_snapshot(checkpoint):
             self._machine.restore(self._read(checkpoint))
             return checkpoint

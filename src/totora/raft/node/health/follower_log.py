@@ -60,7 +60,7 @@ class FollowerLog:
         """
         node = self._node
         self._is_measuring = False
-        # Some network file systems report no size.
+        # Ignore a failed measurement, and one from a network file system that reports no size.
         if usage is None or (node.ports.disk_usage is not None and not usage.total_bytes):
             return
         if usage.free_bytes < log_needs_bytes + snapshot_bytes_of(node, self._saved_bytes(), usage):

@@ -1,6 +1,6 @@
 """`LateWrites`: notices that writes keep waiting for the network or the disks, although there is a leader.
 
-One node cannot tell whose line is at fault. So this only raises an alarm, and never moves the leadership.
+One node cannot tell whose network connection is at fault. So this only raises an alarm, and never moves the leadership.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from .state_health import StateHealth, StateSample
 WINDOW_NS: Final = 30 * SECOND_NS
 """How long writes must be late before that counts as a fault.
 
-That is longer than a failover or a leader's step aside takes.
+That is longer than a failover or a handover of the leadership takes.
 """
 
 LATE_WRITES: Final = (
@@ -38,7 +38,7 @@ class _Marks(NamedTuple):
 
 
 class LateWrites:
-    """Judges the writes of each second. They are late if they wait for longer than `election_max_s`.
+    """Checks once a second whether writes wait for longer than `election_max_s`, and reports a fault if that persists.
 
     Writes keep their order, so two numbers show whether all that had begun at an earlier sample have ended. No write is
     timed, because that would slow down all of them.

@@ -55,7 +55,7 @@ class Histogram:
         self._longest_s = max(self._longest_s or 0.0, duration_s)
 
     def take_longest(self) -> float | None:
-        """The longest duration since the last call, or None if there was none."""
+        """Return the longest duration since the last call, or None if there was none."""
         longest_s, self._longest_s = self._longest_s, None
         return longest_s
 
@@ -93,11 +93,11 @@ class Measures:
         self._leader_lost_ns = clock.now_ns()
         self._leader: NodeId | None = None
         self.next_ns = 0
-        """The next write after this time is measured."""
+        """The time from which the duration of another write of the log may be measured."""
         self.write_ns = 0
         """When the measured write began, or 0 if the current write is not measured."""
         self.commit_index: LogIndex = FAR_NS
-        """The entry whose commit ends the current measurement."""
+        """The entry whose time until its commit is being measured, or FAR_NS if there is none."""
         self._commit_ns = 0
 
     @property

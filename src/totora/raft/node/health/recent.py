@@ -25,5 +25,7 @@ class RecentCount:
         self._before_window = self._rises[0][1] if self._rises else self._total
 
     def rise(self, total: int) -> int:
-        """By how much the counter has risen within the window, if this is its value now. Any thread may call this."""
+        """Return by how much the counter has risen within the window, if `total` is its value now. Any thread may call
+        this.
+        """
         return max(0, total - self._before_window)

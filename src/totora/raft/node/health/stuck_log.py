@@ -44,10 +44,12 @@ class StuckLog:
         self._state = state
         self._term = self._awaited_index = self._awaited_bytes = self._waited_ns = 0
         self._acked_bytes: dict[NodeId, int] = {}
-        """What each follower had acknowledged when the wait began."""
+        """The number of bytes that each follower had acknowledged when the wait for the current commit began."""
 
     def probe(self, leader: Leader) -> bool:
-        """Return whether the log is stuck. A leader calls this every `PROBE_NS`."""
+        """Return whether this leader's entries have waited too long for their commit. A leader calls this every
+        `PROBE_NS`.
+        """
         state = self._state
         if state.commit_index >= self._awaited_index or state.current_term != self._term:
             self._term, self._waited_ns = state.current_term, 0

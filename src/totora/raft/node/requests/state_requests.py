@@ -107,6 +107,6 @@ class StateRequests:
         """Tell a client which of its queries are running, so that it keeps waiting for them."""
 
     def send_answer(self, client: ClientKey, message: Message) -> None:
-        """Send the engine's answer to a proposal. A state machine adds the results of the commands."""
+        """Send a client the answer to its proposal. A state machine adds the results of the commands."""
         if isinstance(client, Client):
             self.links.send_client(client, message)

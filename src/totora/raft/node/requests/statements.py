@@ -88,7 +88,7 @@ class Statements:
     ) -> None:
         """Route a step of a SQL transaction, from this process or one of its clients, to the node that executes it.
 
-        Raises Overloaded.
+        Raises Overloaded if the waiting steps would exceed `STEPS_BYTES_MAX`.
         """
         if self.take is not None and self.is_for_this_node(body):
             self.take(body, respond, is_gone, is_repeated)
