@@ -73,8 +73,9 @@ class Objects:
     # -- for the node or client that uses the objects
 
     def begin(self) -> None:
-        """Prepare the objects for the start of a node or client. Objects that were used before are reset. Raises
-        ConfigurationError if this is not possible.
+        """Prepare the objects for the start of a node or client, and reset those that were used before.
+
+        Raises ConfigurationError if one cannot be reset.
         """
         self.group.used_rules = 0
         self.database.reset()
@@ -134,7 +135,7 @@ class Objects:
         return self.program.run[type(query)](*astuple(query))
 
     def kind_of_query(self, message: type) -> CallType:
-        """The query with this type of message."""
+        """Return the query with this type of message."""
         return self.program.queries[message]
 
     def is_own_query(self, message: type) -> bool:
@@ -228,11 +229,11 @@ class Objects:
         return self.versions.why_not_back(version, rules, runs_once=runs_once)
 
     def needed_version(self) -> int:
-        """The version that a node needs for the current state (`Versions.needed_version`)."""
+        """Return the version that a node needs for the current state (`Versions.needed_version`)."""
         return self.versions.needed_version()
 
     def next_deadline(self) -> int | None:
-        """The earliest deadline of all objects, or None if no object has one."""
+        """Return the earliest deadline of all objects, or None if no object has one."""
         deadlines: list[int | None] = [
             call_hook(replica, "next_deadline") for replica in self.listed.values()
         ]
@@ -265,7 +266,10 @@ class Objects:
         return self.saving.capture(version, self.database.equal_rows.extents, sort_sets=False)
 
     def snapshot(self) -> Iterator[bytes]:
-        """The states of all objects as they are at this call: `capture` in one step, with all sets sorted."""
+        """Return the parts of a snapshot of all objects as they are now, like `capture` in one step.
+
+        Sets are sorted, except in the rows and events of a log with a `Catalog`, which keep their stored bytes.
+        """
         return self.saving.capture(self.group.version, {}, sort_sets=True).parts()
 
     def verify(self, part: bytes) -> None:
@@ -273,7 +277,7 @@ class Objects:
         self.saving.verifier.verify(part)
 
     def checksums(self) -> dict[str, int]:
-        """The checksums of the states (`classes.values.checksums`), in one step. Raises SnapshotFailed."""
+        """Compute the checksums of all states in one step. Raises SnapshotFailed if a value cannot be saved."""
         return Capture(self.in_use(), PlainValues).verify_all().checksums
 
     def in_use(self) -> dict[str, Replicated]:

@@ -20,7 +20,7 @@ def eager(coroutine: Coroutine[Any, Any, R]) -> Coroutine[Any, Any, R]:
 
 
 def error_of_start(coroutine: object) -> Exception | None:
-    """The error that a result of `eager` raises when it is awaited, if its start has failed."""
+    """Return the error that a result of `eager` raises when it is awaited, if its start has failed."""
     if isinstance(coroutine, CallCoroutine):
         coroutine = coroutine.coroutine
     first = coroutine._first if isinstance(coroutine, _Started) else None

@@ -41,8 +41,9 @@ def requiring_finished(function: Callable[..., Any], name: str, *, changes: bool
 def copying_result(
     function: Callable[..., Any], returns: Any, name: str, *, changes: bool
 ) -> Callable[..., Any]:
-    """Wrap a function so that it returns a copy of its result. The result may be a part of the state, and is kept by
-    the caller and in the session.
+    """Wrap a method so that it returns a copy of its result.
+
+    The result may be a part of the state, and is kept by the caller and in the session.
 
     name: the name of the method, for the error if the result does not match the annotation.
     changes: whether the method is a command.
@@ -120,7 +121,7 @@ def with_stored_result(
 def _converting_result(
     function: Callable[..., Any], convert: Callable[[Any], Any], name: str, *, changes: bool
 ) -> Callable[..., Any]:
-    """Wrap a function so that it converts its result. An error of that step must not look like one of the command."""
+    """Wrap a method so that it converts its result. If only that fails, the error says that the command took effect."""
 
     def run(*values: Any) -> Any:
         result = function(*values)

@@ -75,7 +75,7 @@ class CallType:
         self.run: Callable[..., Any] = MethodType(function, replica)
 
     def _plain_function(self, parameters: Sequence[Parameter]) -> Callable[..., Any]:
-        """The method as a function of the fields of its message. Its result is not checked yet."""
+        """Return the method as a function of the fields of its message. Its result is not checked yet."""
         steps = steps_of(self.method.function)
         function = self.method.function if steps is None else _first_step(steps)
         keywords = [parameter.name for parameter in parameters if parameter.kind == parameter.KEYWORD_ONLY]
@@ -121,7 +121,7 @@ class CallType:
 
 
 def _result_annotation(replica: Replicated, method: Method[..., Any], hints: Mapping[str, Any]) -> Any:
-    """The type of the result that the caller gets. A method with steps is annotated with `Steps[result]`."""
+    """Return the type of the result that the caller gets. A method with steps is annotated with `Steps[result]`."""
     has_steps = steps_of(method.function) is not None
     returns = get_args(hints["return"])[-1] if has_steps else hints.get("return", Any)
     return as_dicts(returns) if replica.__totora_transactional__ else returns

@@ -115,7 +115,7 @@ class Context:
         return Random(self._command("random numbers"))
 
     def uuid(self) -> UUID:
-        """A new UUID of version 4. It does not repeat, even after a restore. It is not fit for secrets."""
+        """Return a new UUID of version 4. It does not repeat, even after a restore. It is not fit for secrets."""
         return UUID(bytes=self.random.randbytes(16), version=4)
 
     def after(

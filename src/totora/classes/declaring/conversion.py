@@ -48,7 +48,7 @@ def is_converting(store: Store) -> bool:
 
 
 def order_of(rows: Rows) -> list[Any]:
-    """The keys in insertion order, if the table still acts as a dictionary. Otherwise the list is empty."""
+    """Return the keys in insertion order, if the table still acts as a dictionary. Otherwise the list is empty."""
     return list(rows.order) if isinstance(rows, _OrderedRows) else []
 
 

@@ -142,7 +142,7 @@ class EventLog(Declaration):
         return decoded_events(self.kept(replica))
 
     def kept(self, replica: Replicated) -> list[Any]:
-        """The list of events as the state holds it, which may be `EncodedEvents`."""
+        """Return the list of events as the state holds it, which may be `EncodedEvents`."""
         found: list[Any] = getattr(replica, self.attribute)[0]
         return found
 
@@ -169,7 +169,10 @@ class EventLog(Declaration):
             self._forget_equal(replica)
 
     def restore_encoded(self, replica: Replicated, value: msgspec.Raw) -> None:
-        """Restore the object's events from their value in a snapshot, without decoding them. Raises ValueError."""
+        """Restore the object's events from their value in a snapshot, without decoding them.
+
+        Raises ValueError if that value is not a history of events.
+        """
         self._store_encoded(replica, *_DECODE_STORED(value))
 
     def _store_encoded(self, replica: Replicated, events: list[msgspec.Raw], history: History) -> None:
@@ -197,7 +200,7 @@ class EventLog(Declaration):
         return Stream(kept if self.may_keep_encoded else list(map(encode, kept)), self.history(replica))
 
     def equal_events(self, replica: Replicated, extent: bytes) -> list[bytes]:
-        """The latest events that a leader has encoded, so that their bytes are equal on all replicas.
+        """Return the latest events that a leader has encoded, so that their bytes are equal on all replicas.
 
         extent: the encoded position of the first such event.
         """
@@ -213,7 +216,7 @@ class EventLog(Declaration):
         group_of(replica).database.equal_rows.forget(self._name_in(replica))
 
     def position(self, replica: Replicated) -> int:
-        """The position of the latest event, as the current call sees it."""
+        """Return the position of the latest event, as the current call sees it."""
         replica, positions = object_here(replica), HERE.call.positions
         if positions is not None and (id(replica), self.name) in positions:
             return positions[id(replica), self.name]
@@ -265,7 +268,10 @@ class EventLog(Declaration):
         wake(replica, self)
 
     def page(self, replica: Replicated, after: int) -> tuple[int, tuple[bytes, ...]]:
-        """The position of the next event, and some encoded events from there on. Raises NotYet, Compacted."""
+        """Return the position of the first event after `after`, and some encoded events from there on.
+
+        Raises NotYet if there is no new event, and Compacted if the events after that position are not kept.
+        """
         history, kept = self.history(replica), self.kept(replica)
         for before, first in history.jumps:
             if before < after < first - 1:
@@ -295,18 +301,18 @@ class EventLog(Declaration):
 
 
 def event_logs_of(replica: Replicated) -> list[EventLog]:
-    """The events that the class of an object declares."""
+    """Return the events that the class of an object declares."""
     return [each for each in declarations_of(type(replica)).values() if isinstance(each, EventLog)]
 
 
 def event_log_at(replica: Replicated, stored: str) -> EventLog | None:
-    """The events with this name in snapshots, if the class of the object declares them."""
+    """Return the events with this name in snapshots, if the class of the object declares them."""
     log = declarations_of(type(replica)).get(stored)
     return log if isinstance(log, EventLog) else None
 
 
 def event_schema(attribute: Schema) -> Schema:
-    """The type of the events in the attribute of an `EventLog`."""
+    """Return the type of the events in the attribute of an `EventLog`."""
     return attribute.parameter(0).parameter(0)
 
 
@@ -351,7 +357,7 @@ class EventReader(Replicated):
 
     @query
     def position(self, owner: str, stream: str) -> int:
-        """The position of the latest event."""
+        """Return the position of the latest event."""
         log, replica = self._find(owner, stream)
         return log.history(replica).last
 

@@ -151,7 +151,7 @@ class Keys(Replicated):
         return KeptOutcome(results, 0, used.result_type)
 
     def repeated(self, used: KeyUsed) -> KeptOutcome | CommandFailed:
-        """The outcome of a call that the leader has not executed, because it knew the key."""
+        """Return the outcome of a call that the leader has not executed, because it knew the key."""
         if used.key not in self.keys:
             why = f"the call with the key {used.key!r} was executed, but its key has just expired"
             return CommandFailed(0, OutcomeUnknown(why))
@@ -242,7 +242,7 @@ _DECODE_ONCE: Final = msgspec.msgpack.Decoder(_Once).decode
 
 
 def inner_call(entry: bytes) -> bytes:
-    """The call inside an entry with an idempotency key. For any other entry, the entry itself."""
+    """Return the call inside an entry with an idempotency key. For any other entry, the entry itself."""
     try:
         return _DECODE_ONCE(entry).call
     except (ValueError, RecursionError):

@@ -11,13 +11,13 @@ CHAINS_MAX: Final = 1_024
 """The maximum number of chains of late timers that are tracked at once."""
 
 LINKS: Final = 64
-"""Each time that a chain has set this many more timers, `add` checks whether it is catching up with the clock."""
+"""After each run of this many timers that set their successor in the past, `LateChains` checks if they catch up."""
 
 CATCH_UP_NS: Final = 10_000_000_000
 """The time that a chain of late timers gets to catch up with the clock, as after an outage, before it is reported."""
 
 ENDLESS_LINKS: Final = 1_024
-"""A chain counts as endless if it has not gained on the clock with this many timers."""
+"""A chain of timers for past times counts as endless if its lag has not shrunk after this many timers."""
 
 
 class Chain(NamedTuple):

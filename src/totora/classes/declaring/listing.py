@@ -69,7 +69,10 @@ class Baseline:
 
 
 def replicas_of(objects: Iterable[Listed]) -> list[Replicated]:
-    """Return the replicated objects of a list, ready for a new node or client. Raises ConfigurationError."""
+    """Return the replicated objects of a list, ready for a new node or client.
+
+    Raises ConfigurationError if one is not initialized, or is in use elsewhere.
+    """
     replicas = list(_flat(objects))
     for replica in replicas:
         _enter(replica)
@@ -77,7 +80,7 @@ def replicas_of(objects: Iterable[Listed]) -> list[Replicated]:
 
 
 def _enter(replica: Replicated) -> None:
-    """Add an object to a state machine. Raises ConfigurationError if it is not initialized, or in use elsewhere."""
+    """Prepare an object for a state machine. Raises ConfigurationError if it is uninitialized, or in use elsewhere."""
     if not hasattr(replica, "__totora__"):
         name = type(replica).__name__
         if is_dataclass(replica):

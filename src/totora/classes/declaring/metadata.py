@@ -132,7 +132,7 @@ def _copy(name: str, version: int, log_age_ns: int, since: int) -> Metadata:
 
 
 class Waiting(Protocol):
-    """The waiting queries of an object, and the time by which they age."""
+    """The waiting queries of an object, and the age of the log as that object last saw it."""
 
     waiters: Waiters
     log_age_ns: int

@@ -76,12 +76,12 @@ def migration(version: int, *, table: str | None = None, renamed: str | None = N
 
 
 def table_of(function: object) -> str | None:
-    """The table for whose rows a migration is called, or None if it is called once."""
+    """Return the table for whose rows a migration is called, or None if it is called once."""
     return getattr(function, _TABLE, None)
 
 
 def first_name_of(kind: type, method: str) -> str:
-    """The name under which the cluster remembers a migration of this class."""
+    """Return the name under which the cluster remembers a migration of this class."""
     return getattr(getattr(kind, method), _FIRST_NAME, None) or method
 
 
@@ -105,7 +105,7 @@ def require_plain_migrations(kind: type) -> None:
 
 
 def migrations_of(kind: type, since: int = 1) -> dict[str, int]:
-    """The version at which each migration of a class and its bases runs, by name, in the order in which they run.
+    """Return the version at which each migration of a class and its bases runs, by name, in their running order.
 
     since: the version that adds the object. Earlier migrations wait for it, because some nodes passed their
         versions without the object.

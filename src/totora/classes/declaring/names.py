@@ -18,7 +18,7 @@ T = TypeVar("T")
 
 
 def object_here(replica: T) -> T:
-    """The object that the current transaction uses in place of this one, which may be the same.
+    """Return the object that the current transaction uses in place of this one, which may be the same.
 
     On a node, that is the node's object with the same name and class. In a unit test, an object of a service is
     replaced with a copy that belongs to the tested object, so that the test leaves nothing in the service.

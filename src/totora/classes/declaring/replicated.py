@@ -138,7 +138,7 @@ class Replicated:
         call_hook(self, "forget")
 
     def __repr__(self) -> str:
-        """The name and the state. Long values are shortened."""
+        """Return the name and the state. Long values are shortened."""
         own: Metadata | None = getattr(self, "__totora__", None)
         if own is None:  # A subclass has not called `super().__init__()` yet.
             return super().__repr__()
@@ -206,7 +206,7 @@ class Replicated:
         """
 
     def next_deadline(self) -> int | None:
-        """The age of the log at which something expires next, or None if nothing does."""
+        """Return the age of the log at which something expires next, or None if nothing does."""
         return None
 
     def __totora_test_copy__(self) -> Self:

@@ -1,7 +1,6 @@
-"""`Schedules`: the periods of repeating timers, the timers that have failed, and what operators do
-(docs/design/timers.md).
+"""`Schedules`: the periods of repeating timers, the failed timers, and the calls with which operators manage them.
 
-They are an object of their own, so that the state of `Timers` stays that of earlier releases.
+They are an object of their own, so that the state of `Timers` stays that of earlier releases (docs/design/timers.md).
 
 The ID of a repeating timer is a digest of its call, so setting it twice gives one timer. Its next run is set before its
 transaction begins.
@@ -120,7 +119,7 @@ class Schedules(Replicated):
 
     @query
     def page(self, after: int) -> list[tuple[int, int, Failure]]:
-        """The next failures in the order of their IDs, each with its ID and its number of failed runs."""
+        """Return the next failures in the order of their IDs, each with its ID and its number of failed runs."""
         ids = nsmallest(PAGE_MAX, (id for id in self.failed_runs if id > after))
         return [(id, self.failed_runs[id], self.failures[id]) for id in ids]
 

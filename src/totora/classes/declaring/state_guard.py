@@ -24,9 +24,9 @@ _ADVICE: Final = {
 }
 
 _guarded: Final = WeakKeyDictionary[type, int]()
-"""For each class, the number of its objects whose use of the state is reported (`guard`).
+"""For each class, the number of its objects that `guard` watches. At zero, the checks are removed from the class.
 
-A node that the simulator kills never removes its guards.
+The keys are weak, because a node that the simulator kills never calls `unguard`, which would keep its classes alive.
 """
 
 

@@ -31,7 +31,9 @@ class StateVersion:
 
     @classmethod
     def of(cls, group: Group) -> StateVersion | None:
-        """The current version. Call this between two commands. Its cost depends only on the number of attributes.
+        """Return the current version.
+
+        Call this between two commands. Its cost depends only on the number of attributes.
 
         Returns None while a class is being converted. Its tables then have the order of a dictionary, which has no
         cheap copy.

@@ -65,9 +65,10 @@ class StoredCalls:
         return result
 
     def encode(self, replica: Any, method: str, args: Sequence[Any], kwargs: Mapping[str, Any]) -> bytes:
-        """Encode a call that a command makes.
+        """Encode the call for a timer that a command sets.
 
-        Raises TypeError, InvalidRequest and VersionTooNew as for other callers.
+        Raises TypeError or InvalidRequest for wrong arguments, VersionTooNew if the call needs a version that is not in
+        force, and ConfigurationError if this node does not have the command.
         """
         name = f"{replica.__totora__.name}.{method}"
         kind = self.commands.get(name)
@@ -150,7 +151,10 @@ class StoredCalls:
         return replica.__totora_transactional__ and replica.__totora_converted__ <= program_of(self._version)
 
     def result_type(self, command: str) -> bytes:
-        """The encoded schema of a command's result. It is empty if the type is unknown, or the command is totora's."""
+        """Return the encoded schema of a command's result.
+
+        It is empty if the type is unknown, or the command is totora's.
+        """
         kind = self.commands.get(command)
         if kind is None or kind.schema is None:
             return b""
@@ -221,7 +225,7 @@ def _is_in_force(since: int, version: int, rules: int) -> bool:
 
 
 def name_of_command(command: Any) -> str:
-    """The name of a command for messages. For a timer or an idempotency key, that of the call inside."""
+    """Return the name of a command for messages. For a timer or an idempotency key, that of the call inside."""
     name = type(command).__name__
     if name == f"{TIMERS}.fire":
         return f"{command.name} by a timer"

@@ -30,7 +30,7 @@ from .timers import OWN_IDS, TIMERS
 TIMER_TYPES: Final = "(timer types)"
 
 CHANGES_MAX: Final = 256
-"""How many successive types of one command are remembered.
+"""How many successive argument types of one command are remembered for its timers.
 
 Timers of earlier types are read without their schema, like those of release 0.5.0.
 """
@@ -88,7 +88,7 @@ class TimerTypes(Replicated):
             self.ranges[command] = [(first, marked(each)) for first, each in self.ranges[command]]
 
     def written(self, id: int, command: str) -> bytes:
-        """The encoded schema of a timer's call, or empty bytes if it is not known."""
+        """Return the encoded schema of a timer's call, or empty bytes if it is not known."""
         if id >= OWN_IDS or id in self.single:
             return self.single.get(id, b"")
         for first, schema in reversed(self.ranges.get(command, ())):

@@ -44,7 +44,7 @@ POSTPONE_NS: Final = 5_000_000_000
 TIMERS_MAX: Final = 4_000_000
 CALL_BYTES_MAX: Final = 16 << 10
 CALLS_BYTES_MAX: Final = 256 << 20
-"""The limit for the calls of all pending timers together."""
+"""The limit for the total size of the encoded calls of all pending timers."""
 
 SLOWEST_PERCENT: Final = 90
 """The speed of the time of commands while it is ahead of the clocks, in percent of the leader's monotonic clock.
@@ -67,7 +67,7 @@ REPEATING_IDS: Final = OWN_IDS + (1 << 61)
 """The first ID for repeating timers. Each ID is derived from the call, so that no call can have two such timers."""
 
 _SET_ASIDE: Final = object()
-"""The reason for which `set_aside` hides a timer."""
+"""Marks the timers that this process skips because its release cannot run them (`Timers.set_aside`)."""
 
 
 class _Changes:
@@ -120,7 +120,7 @@ class Timers(Replicated):
         return max(utc_ns, latest.now_ns + (age_ns - latest.age_ns) * percent // 100)
 
     def read_time(self, moment: Moment) -> int:
-        """The time of the current command. No later command gets an earlier one."""
+        """Return the time of the current command. No later command gets an earlier one."""
         latest = staged(self, COUNTERS)
         latest.now_ns = self.time_at(moment.batch.utc_ns, moment.age_ns, moment.batch.rules)
         latest.age_ns = moment.age_ns
@@ -131,14 +131,12 @@ class Timers(Replicated):
         self.now_ns, self.age_ns = now_ns, age_ns
 
     def reach_time(self, now_ns: int, age_ns: int) -> None:
-        """Advance the time to one that a command has read at the leader, unless an earlier entry has read a later
-        one.
-        """
+        """Advance the time to one that a command has read at the leader, unless it is already later."""
         if now_ns >= self.now_ns:
             self._set_time(now_ns, age_ns)
 
     def _changes(self) -> _Changes:
-        """The timers that the current transaction has set or cancelled.
+        """Return the timers that the current transaction has set or cancelled.
 
         Outside of a transaction there are none, because each change takes effect at once.
         """
@@ -271,7 +269,7 @@ class Timers(Replicated):
         return len(found)
 
     def all_after(self, due_ns: int, id: int) -> Iterator[tuple[int, int]]:
-        """The times and the IDs of the timers after the given one, including those that this process hides."""
+        """Return the times and the IDs of the timers after the given one, including those that this process hides."""
         return self._deadlines.all_after(due_ns, id)
 
     def set_aside(self, id: int) -> None:
@@ -301,11 +299,11 @@ class Timers(Replicated):
         return self._deadlines.hidden_for(_SET_ASIDE)
 
     def earliest(self) -> int | None:
-        """The time of the next timer, or None if there is none."""
+        """Return the time of the next timer, or None if there is none."""
         return self._deadlines.earliest()
 
     def earliest_of_finite(self) -> int | None:
-        """The time of the next timer, ignoring timers that keep setting their successor in the past (`LateChains`).
+        """Return the time of the next timer, ignoring timers that keep setting their successor in the past.
 
         The result may differ between replicas.
         """
@@ -314,7 +312,7 @@ class Timers(Replicated):
         )
 
     def due(self, now_ns: int, count_max: int) -> list[tuple[int, str]]:
-        """The arguments of `fire` for the first timers that are due."""
+        """Return the arguments of `fire` for the first timers that are due."""
         found = takewhile(lambda timer: timer[0] <= now_ns, self._deadlines.in_order())
         return [(id, name_of_call(self.calls[id])) for _, id in islice(found, count_max)]
 
@@ -331,8 +329,9 @@ class Timers(Replicated):
     @command
     @in_steps
     def fire(self, id: int, name: str) -> Steps[None]:
-        """If this timer is due, remove the earliest one and execute its command. Otherwise do nothing: the entry may
-        repeat.
+        """If the timer `id` is due, remove the earliest timer and execute its command.
+
+        Otherwise do nothing, because the log may have this entry twice.
 
         name: the name of this timer's command, for log messages and for readers of the log.
         """

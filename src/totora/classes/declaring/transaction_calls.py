@@ -1,6 +1,4 @@
-"""Runs the commands and queries of a transactional class in a `Transaction`, and checks their results before it
-commits.
-"""
+"""Runs the calls of a transactional class in a `Transaction`, and checks their results before it commits."""
 
 from __future__ import annotations
 
@@ -74,9 +72,7 @@ def in_transaction(function: Callable[..., Any], method: object, *, writes: bool
 
 
 def local_transaction(replica: Replicated, writes: bool) -> Transaction:
-    """A new transaction for a call whose effects no leader records: one that every node executes, or one without a
-    log.
-    """
+    """Create the transaction for a call that every node executes, or that runs without a log, as in a unit test."""
     running = running_here()
     if running is None:
         return LocalTransaction(replica.__totora__, writes)
@@ -97,8 +93,7 @@ def atomic_transaction(replica: Replicated) -> Transaction:
 def checking_result(
     function: Callable[..., Any], as_plain: Callable[..., Any], returns: Any, name: str
 ) -> Callable[..., Any]:
-    """Wrap a transactional command so that it fails if its caller could not get its result, and returns a copy
-    otherwise.
+    """Wrap a transactional command so that it returns a copy of its result, or fails if that cannot be sent.
 
     as_plain: the command with the checks of a plain class. They apply while members have that class.
     """
@@ -133,8 +128,9 @@ def checking_result(
 
 
 def refusing_additions(function: Callable[..., Any], schema: Schema, name: str) -> Callable[..., Any]:
-    """Wrap a transactional command so that it fails if the previous release could not read its result, which nodes
-    keep.
+    """Wrap a transactional command so that it fails if the previous release could not read its result.
+
+    Nodes keep results, so that release may have to read them after a rollback.
     """
     if max(schema.versions) == 1:
         return function

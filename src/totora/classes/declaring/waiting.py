@@ -21,7 +21,7 @@ from .replicated import Replicated
 
 
 def not_yet(replica: Replicated, why: str, *, key: Hashable = None, prefix: str | None = None) -> NotYet:
-    """A `NotYet` for a query that need not be repeated until `wake` is called for this object.
+    """Create a `NotYet` for a query that need not be repeated until `wake` is called for this object.
 
     why: the message that the caller gets after its timeout.
     key: wait only for this key.

@@ -129,7 +129,7 @@ class Agreement:
         return taken
 
     def waiting_fields(self, name: Name) -> set[str]:
-        """The fields of a table that not all members have, or whose version is not in force."""
+        """Return the fields of a table that not all members have, or whose version is not in force."""
         if name not in self._waiting and name in self._agreed:
             agreed = self._agreed[name]
             shared = agreed.common or agreed.schema
@@ -405,7 +405,7 @@ def _of_values(name: Name, agreed: Agreed, schema: Schema) -> Schema:
 
 
 def _hidden(declared: Schema, agreed: Agreed, version: int) -> set[str]:
-    """The classes of which this program lacks stored fields.
+    """Return the classes of which this program lacks stored fields.
 
     That includes those whose removal it declares. They stay until the version of the removal is in force.
 
@@ -458,7 +458,7 @@ def with_common_types(
 
 
 def _pending_removals(schema: Schema, version: int) -> dict[str, int]:
-    """The removed fields that members with the version in force still have, each with the version that removes it."""
+    """Return the fields whose removal is declared but not in force yet, each with the version that removes it."""
     return {name: since for record in schema.records for name, since in record.removed if since > version}
 
 

@@ -219,7 +219,7 @@ class EffectsApplier:
 
 
 def known_outcomes(items: list[bytes]) -> list[object] | None:
-    """The outcomes that `EffectsApplier.start` will return for these encoded effects.
+    """Return the outcomes that `EffectsApplier.start` will return for these encoded effects.
 
     Returns None if one of them depends on the state.
     """

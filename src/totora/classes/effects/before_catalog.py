@@ -85,7 +85,7 @@ class AgreementBeforeCatalog(Agreement):
 
 
 def names_in_force(program: Program, version: int) -> Iterator[Name]:
-    """The stored names of the objects that this version has."""
+    """Yield the stored names of the objects that this version has."""
     for name, _ in schemas_of(program, has_catalog=False):
         if includes(version, lifetime_of(program.objects[name[0]]).since):
             yield name

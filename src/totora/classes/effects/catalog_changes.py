@@ -128,7 +128,7 @@ class CatalogChanges:
         yield CopyBegun()
 
     def uncopied(self, extents: Extents) -> dict[Name, Store]:
-        """The attributes whose rows are not yet completely copied into the log."""
+        """Return the attributes whose rows are not yet completely copied into the log."""
         stores = self._program.stores.items()
         return {name: each for name, each in stores if name in self._own and extents.get(name) != ALL}
 
@@ -373,7 +373,7 @@ class CatalogChanges:
         )
 
     def _first_version(self, name: str) -> int:
-        """The first version of the program in which entries may have used this object.
+        """Return the first version of the program in which entries may have used this object.
 
         Until the log lists the program's objects, only the object's `Since` keeps entries from using it.
         """
@@ -436,7 +436,7 @@ def _outline(catalog: Catalog) -> object:
 
 
 def unskipped(program: Program, next_number: int) -> list[Name]:
-    """The attributes of this release for which `skip_numbers` has not run since the last restore from a backup."""
+    """Return this release's attributes for which `skip_numbers` has not run since the last restore from a backup."""
     database = program.database
     return [
         name

@@ -369,7 +369,7 @@ class HiddenFields:
             self._note_copy(map(former.name_of, names), place)
 
     def _sent_defaults(self, label: str) -> set[str]:
-        """The fields of this class that the leader lacks, and that the caller has sent."""
+        """Return the fields of this class that the leader lacks, and that the caller has sent."""
         if label not in self._passed_classes:
             return set()
         return {name for owner, name in self._dropped if owner == label}

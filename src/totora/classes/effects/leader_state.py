@@ -91,7 +91,7 @@ class LeaderState:
         self.keys: Final[set[str]] = set()
         self._agreement: Agreement | None = None
         self._hidden = frozenset[tuple[str, str]]()
-        """The classes that have stored fields which this program does not declare, each as a pair of its name and ""."""
+        """The classes that have stored fields which this program does not declare, as `(name, "")` pairs."""
 
         self._rules: Final = rules
 

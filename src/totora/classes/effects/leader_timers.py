@@ -54,7 +54,7 @@ class LeaderTimers:
         self._candidates.clear()
 
     def pending(self, id: int) -> tuple[int, bytes] | None:
-        """The time and the call of a timer, or None if it is not pending."""
+        """Return the time and the call of a timer, or None if it is not pending."""
         if id in self._changed:
             return self._changed[id]
         applied = self._program.timers
@@ -96,7 +96,7 @@ class LeaderTimers:
         return list(types.values())
 
     def next_run(self, id: int, due_ns: int, call: bytes, now_ns: int) -> Change | None:
-        """The change that sets a timer again after it has fired, or None if it does not repeat."""
+        """Build the change that sets a timer again after it has fired, or None if it does not repeat."""
         period_ns = self._periods.get(id) or self._program.schedules.periods.get(id)
         return next_run(id, due_ns, call, period_ns, now_ns) if period_ns else None
 

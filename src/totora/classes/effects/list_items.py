@@ -72,7 +72,7 @@ def _keeps_latest(items: list[Part], former_items: list[Part]) -> bool:
 
 
 def _items_of(part: Part) -> list[Part]:
-    """The items of a collection that have no key and contain records."""
+    """Return the items of a collection that have no key and contain records."""
     return [item for slot, item in part.inner.items() if type(slot) is int and _records_in([item])]
 
 

@@ -47,7 +47,7 @@ class PutFitting(Fitting):
 
 
 def lacked_fields(known: Schema, stored: Schema, version: int) -> set[tuple[str, str]]:
-    """The fields of the type `stored` that the type `known` lacks, each with the name of its class.
+    """Return the fields of the type `stored` that the type `known` lacks, each with the name of its class.
 
     Unlike in `Matching.lacked`, a removed field counts too while its removal is not in force.
     """

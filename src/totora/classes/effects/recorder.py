@@ -48,7 +48,7 @@ SUSPENDED_NS: Final = 300_000_000_000
 
 @encoded_as("totora.machines.effects.recorder:TimerSuspected")
 class TimerSuspected(CommandInterrupted):
-    """A timer is suspected of having crashed a leader. It is postponed by `SUSPENDED_NS`, and not deleted."""
+    """A timer has blocked the event loop of a leader, so it is postponed by `SUSPENDED_NS`."""
 
 
 _POSTPONING: Final = (VersionTooNew, TimerSuspected)
@@ -75,7 +75,7 @@ class Role(enum.Enum):
 
 
 def roles_of(program: Program) -> dict[str, Role]:
-    """The role of each command, by its name."""
+    """Return the role of each command, by its name."""
     return {
         kind.message.__name__: _role_of(kind)
         for kind in (*program.commands.values(), *program.stored.commands.values())

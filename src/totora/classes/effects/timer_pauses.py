@@ -56,11 +56,11 @@ class TimerPauses:
         self.held: frozenset[Key] = frozenset()
 
     def ends_ns(self, now_ns: int) -> dict[Key, int]:
-        """The end of each pause that lasts beyond this time."""
+        """Return the end of each pause that lasts beyond this time."""
         return {key: each.until_ns for key, each in dict(self.records).items() if each.until_ns > now_ns}
 
     def reason_to_hold(self, id: int, command: str) -> Key | None:
-        """The key of the pause that holds this timer back, or None if it may run in the current round."""
+        """Return the key of the pause that holds this timer back, or None if it may run in the current round."""
         if command in self.held:
             return command
         return id if id in self.held else None
@@ -111,7 +111,7 @@ class TimerPauses:
                 del self.records[key]
 
     def paused(self, now_ns: int) -> dict[Key, Record]:
-        """The records of the timers and commands that are paused.
+        """Return the records of the timers and commands that are paused.
 
         Each counts for one more time limit after its pause, because its next run may have no outcome before that.
         """

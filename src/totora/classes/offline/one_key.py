@@ -32,7 +32,9 @@ _Part: TypeAlias = list[UnreadPart]
 
 
 class Selection:
-    """All parts of a snapshot, except those of tables that cannot have the key. Raises StorageError, ValueError.
+    """Reads the parts of a snapshot that are needed for one key, and skips the other parts of sorted tables.
+
+    Raises StorageError or ValueError if the snapshot is damaged.
 
     parts: in their order, each verified.
     incomplete: the tables that lack parts.

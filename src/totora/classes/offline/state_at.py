@@ -46,7 +46,7 @@ def state_at(
     index: the last entry to execute, or None for the last one in the log.
 
     Returns the index. Raises Compacted if the source does not have this state any more, OutOfRange if it ends before,
-    and ConfigurationError, StorageError.
+    ConfigurationError if the objects do not fit the data, and StorageError if the source cannot be read.
     """
     return execute(source, Objects(objects.objects if isinstance(objects, Service) else objects), index)
 
@@ -136,7 +136,7 @@ def _executes_with(selection: Selection, past: Past, whole: Objects, begin: LogI
 
 
 def _range_in(past: Past, index: LogIndex | None) -> tuple[LogIndex, LogIndex]:
-    """The index of the state to begin with, which is 0 for the initial one, and the last entry to execute."""
+    """Return the index of the state to begin with, which is 0 for the initial one, and the last entry to execute."""
     last = past.last_index if index is None else index
     first_index = past.earliest_index
     if last < first_index:

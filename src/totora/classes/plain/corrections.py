@@ -29,21 +29,23 @@ from ..values.builder import Members
 from ..values.layout import Access, Branch, Layout, Variant
 
 PREFIX: Final = "#"
-"""Corrections are stored as the name of an attribute with this prefix and an empty value. Releases without
-corrections ignore such a part."""
+"""The prefix of the snapshot headers with corrections, which record what decoding alone would not restore.
+
+A header is an attribute name with an empty value, so releases without corrections ignore it.
+"""
 
 PART_CORRECTIONS_MAX: Final = 1_024
 
 
 class Shared(msgspec.Struct, tag=0, array_like=True, gc=False):
-    """The values at two paths are one object."""
+    """A note in a snapshot that the values at two paths are one object, so that a restore shares them again."""
 
     path: Path
     first: Path
 
 
 class Converted(msgspec.Struct, tag=1, array_like=True, gc=False):
-    """A value has another class than decoding gives.
+    """A note in a snapshot that a value has another class than decoding gives, so that a restore converts it.
 
     data: the value if it is a scalar, and the name of the factory of a defaultdict.
     """
@@ -151,7 +153,7 @@ def correct(
     first_parts: the decoded value of the first part of each attribute.
     unfilled: see `Builder`.
 
-    Raises ConfigurationError if a link is lost.
+    Raises ConfigurationError if this program lacks a field that a cyclic reference needs.
     """
     editor = _Editor(objects, first_parts, unfilled)
     shared: dict[Path, list[Path]] = {}
@@ -263,7 +265,7 @@ class _Editor:
     def _step(self, value: Any, layout: Layout, step: Any) -> tuple[Branch, Any]:
         """Resolve one step of a path in `value` to its `Branch`, and its key, index or attribute name.
 
-        Raises LookupError.
+        Raises LookupError if the value has no such field or item.
         """
         variant = variant_for(layout, type(value))
         for branch in () if variant is None else variant.branches:
@@ -290,9 +292,9 @@ def replaced(value: Any, key: Any, new: Any) -> Any:
 
 
 def applies(objects: Mapping[str, Replicated], correction: Correction) -> bool:
-    """Whether a correction concerns only plain attributes.
+    """Whether a restore must apply this correction, which it must unless it concerns an attribute stored as rows.
 
-    Raises ConfigurationError if rows would lose what it restores.
+    Raises ConfigurationError if such rows would lose a shared object or a class that the correction restores.
     """
     for path in (correction.path, correction.first) if isinstance(correction, Shared) else (correction.path,):
         attribute = state_of(type(objects[path[0]])).stored.get(path[1]) if path[0] in objects else None

@@ -107,7 +107,10 @@ class SpanningTree:
         self._waiting = deque[tuple[Any, Variant, Path]]()
 
     def build(self, value: Any, root: Path) -> Generator[None, None, Any]:
-        """Make the copy breadth first, in short steps. Raises SnapshotFailed."""
+        """Copy the value with placeholders in place of its cycles, breadth first and in short steps.
+
+        Raises SnapshotFailed if it is nested too deeply, or cannot be copied.
+        """
         visits = count(1)
         try:
             tree = self._visit(value, self._attribute.layout, root)
@@ -145,7 +148,7 @@ class SpanningTree:
         return new
 
     def _placeholder(self, value: Any, layout: Layout) -> Any:
-        """A small value that fits the annotation: None, an empty collection, or a record of such values."""
+        """Return a small value that fits the annotation: None, an empty collection, or a record of such values."""
         variant = variant_for(layout, type(value))
         if variant is None or not (variant.is_recursive or variant.is_collection):
             return value
@@ -201,7 +204,7 @@ def _recursive_values(value: Any, variant: Variant) -> Iterator[tuple[Any, Layou
 
 
 def _children(value: Any, variant: Variant) -> Iterator[tuple[Any, Any, Any, Layout]]:
-    """The values directly inside a value: the step of a path, the key for `replaced`, the value, its layout."""
+    """Yield the values directly inside a value: the step of a path, the key for `replaced`, the value, its layout."""
     if not variant.is_collection:
         for branch in variant.branches:
             key = branch.stored if isinstance(value, tuple) else branch.name

@@ -22,9 +22,9 @@ class PlainValues:
     def __init__(self, found: Findings) -> None:
         self._found, self._scan = found, Scan(found)
         self._tree: SpanningTree | None = None
-        """The latest spanning tree.
+        """The copy without cycles that `tree` has made last.
 
-        It must live until its copy is scanned, because the scan relies on its references.
+        It must stay alive until it is scanned, because the scan relies on the reference counts that it adds.
         """
 
     def reached(self, attribute: Attribute, path: Path, buckets: object) -> None:
@@ -32,7 +32,7 @@ class PlainValues:
         self._scan.reached(buckets, attribute.label, path)
 
     def tree(self, attribute: Attribute, path: Path, value: Any) -> Generator[None, None, Any]:
-        """A copy of the value without its cycles. It must be scanned next."""
+        """Return a copy of the value without its cycles. It must be scanned next."""
         self._tree = tree = SpanningTree(attribute)
         copy = yield from tree.build(value, path)
         self._found.trees[path] = tree_suffix(attribute)

@@ -75,8 +75,9 @@ def prepare_restored(name: str, replica: Replicated, stored: Set[str], uncompare
 
 
 def _may_hold_positions(replica: Replicated) -> bool:
-    """Whether `prepare()` sets an attribute without an annotation that is more than a number, a text, a logger or the
-    like.
+    """Whether `prepare()` sets an unannotated attribute that may hold positions in the state's lists.
+
+    Any attribute may, except for a number, a text, a logger or the like.
     """
     names = saved_of(replica).derived.difference(state_of(type(replica)).attributes)
     return any(
@@ -108,7 +109,10 @@ def _by_attribute(parts: list[bytes]) -> set[tuple[str, object]]:
 def _differences(
     objects: Mapping[str, Replicated], names: set[str], before: list[bytes], after: list[bytes]
 ) -> tuple[set[str], set[str]]:
-    """Which of these attributes have other checksums, and which differ in more than the order of lists."""
+    """Compare the named attributes in two snapshots.
+
+    Returns those with different checksums, and those among them that differ in more than the order of lists.
+    """
     before, after = _only(names, before), _only(names, after)
     try:
         changed = _differing(objects, before, after, is_ordered=True)
@@ -127,6 +131,6 @@ def _only(names: set[str], parts: list[bytes]) -> list[bytes]:
 
 
 def _differing(objects: Mapping[str, Replicated], *snapshots: list[bytes], is_ordered: bool) -> set[str]:
-    """The stored names of the attributes whose checksums differ between two snapshots."""
+    """Return the stored names of the attributes whose checksums differ between two snapshots."""
     one, other = (Capture(objects, is_ordered=is_ordered).verify_all(parts).sums for parts in snapshots)
     return {str(path[1]) for path, sums in one.items() if sums != other.get(path)}

@@ -45,8 +45,10 @@ def _references(values: Iterable[Any]) -> list[int]:
 
 _PROBE: Final = [object()]
 _UNSHARED: Final = _references(list(_PROBE))[0]
-"""The reference count of an object in one container and in one chunk. Only objects with a higher count can be
-reachable twice, so the scan does not need to remember the others."""
+"""The reference count that the scan sees for an object that is in only one container of the state.
+
+Only objects with a higher count can be reachable twice, so the scan does not need to remember the others.
+"""
 
 
 def are_unshared(items: list[Any]) -> bool:
@@ -101,7 +103,7 @@ class _Chunk:
 
 
 def _groups(values: list[Any]) -> list[tuple[list[Any], Sequence[int]]]:
-    """The values of each class, with their positions."""
+    """Return the values of each class, with their positions."""
     groups = positions_by_class(values).values() if values else ()
     return [(values if len(groups) == 1 else [values[at] for at in group], group) for group in groups]
 
@@ -113,7 +115,7 @@ def _label(parent: str, branch: Branch) -> str:
 
 
 class Scan:
-    """The scan of the states in one snapshot.
+    """Finds the values in one snapshot that decoding would change, and records a correction or a loss for each.
 
     originals: for the ID of each copy in the value that is being scanned, the object that it stands for.
     unshared: a copy, within that value, of a list for which `are_unshared` was true. The copy raises the counts of its
@@ -129,9 +131,7 @@ class Scan:
         self._alive: list[object] = []
         """Keeps the objects in `_seen` alive, so that their IDs are not reused."""
         self._indexed: dict[tuple[str, str], set[int]] = {}
-        """The IDs of the objects in each computed attribute of records, by the records' label and the attribute's
-        name.
-        """
+        """The IDs of the objects in each computed attribute of records, by the records' label and its name."""
 
     def steps(self, value: Any, layout: Layout, label: str, path: Path) -> Iterator[None]:
         """Scan a value in short steps. It must not contain itself, or change before the end."""
@@ -229,7 +229,7 @@ class Scan:
                 )
 
     def _lost_field(self, chunk: _Chunk, variant: Variant) -> str | None:
-        """The name of a key or an attribute of these records that decoding drops or changes."""
+        """Return the name of a key or an attribute of these records that decoding drops or changes."""
         records, kind, names = chunk.values, variant.kind, {branch.name for branch in variant.branches}
         if kind is dict:
             return min(map(str, set[Any]().union(*records) - names), default=None)
@@ -247,7 +247,7 @@ class Scan:
         return next((name for name in sorted(names | others) if _differs(name, records, copies)), None)
 
     def _decoded(self, records: Sequence[Any], variant: Variant) -> list[Any] | None:
-        """What a restore makes of records. Returns None if it fails, which the verification of the snapshot reports."""
+        """Encode and decode records as a restore would. Returns None if that fails, which verification reports."""
         with suppress(Exception):  # `__post_init__` may raise anything.
             return list(decoder_of(list[variant.record])(encode(records)))  # type: ignore[name-defined]
         with suppress(Exception):
@@ -342,7 +342,7 @@ def _dropped_detail(value: time | datetime) -> str | None:
 
 @lru_cache(maxsize=1_024)
 def _hidden_members(variant: Variant) -> dict[str, object]:
-    """The slots and cached properties of a record that are neither fields nor the business of a library."""
+    """Return the slots and cached properties of a record that are neither fields nor the business of a library."""
     fields = {branch.name for branch in variant.branches}
     members = {name: each for base in reversed(variant.kind.__mro__) for name, each in vars(base).items()}
     return {

@@ -32,7 +32,7 @@ R = TypeVar("R")
 
 
 def transaction_of_call(replica: Replicated, writes: bool, rules: int) -> EveryNodeTransaction:
-    """A new transaction for a command of this object, or for a query that a plain class calls with `.direct`."""
+    """Return a new transaction for a command of this object, or for a query that a plain class calls with `.direct`."""
     if writes and _may_be_plain(replica, rules):
         return _PlainCommand(as_owner(replica), rules)
     return EveryNodeTransaction(as_owner(replica), writes, rules)
@@ -73,8 +73,9 @@ class EveryNodeTransaction(LocalTransaction):
 
 
 class _PlainCommand(EveryNodeTransaction):
-    """A command that keeps its changes if it fails, as it does on members with the plain class
-    (docs/design/transactions.md).
+    """A command that keeps its changes if it fails, as it does on members that still have the plain class.
+
+    See docs/design/transactions.md.
     """
 
     __slots__ = ("_refusal",)
@@ -164,7 +165,7 @@ class _PlainCommand(EveryNodeTransaction):
         return encoded
 
     def _stop_if_members_differ(self, refusal: Exception) -> None:
-        """Stop the node with LocalFailure if a member with the plain class may acknowledge what rows have refused.
+        """Stop the node with LocalFailure if it has refused a write that a member with the plain class may accept.
 
         Any outcome would be wrong then, and a majority of converted members would make that member discard the write.
         """

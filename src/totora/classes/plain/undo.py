@@ -151,7 +151,7 @@ def _contents(collections: list[Any]) -> list[Any]:
 
 
 def _inside(collections: Sequence[Any]) -> Iterator[Any]:
-    """The items of all collections, or their keys and then their values."""
+    """Return the items of all collections, or their keys and then their values."""
     values = (each.values() for each in collections) if isinstance(collections[0], dict) else ()
     return chain.from_iterable(chain(collections, values))
 

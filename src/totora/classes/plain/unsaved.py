@@ -36,10 +36,10 @@ from ..transactions.running import running_here
 from ..values.attributes import state_of
 
 CALLS: Final = 16
-"""The number of calls of each command that are checked."""
+"""How many calls of each command are checked for changes that no snapshot contains, after a start or snapshot."""
 
 OBSERVED_MAX: Final = 1_000
-"""The maximum number of values that are compared before and after a call."""
+"""The approximate limit on the values of one unsaved attribute that are compared before and after a command."""
 
 _LIBRARIES: Final = sys.stdlib_module_names | {"totora"}
 
@@ -52,7 +52,7 @@ K = TypeVar("K")
 
 
 def _known(kind: type[Replicated]) -> frozenset[str]:
-    """The names of attributes that are part of the state, or that `prepare()` sets."""
+    """Return the names of attributes that are part of the state, or that `prepare()` sets."""
     prepares = [vars(base)["prepare"] for base in kind.__mro__ if "prepare" in vars(base)]
     steps = [step for prepare in prepares for step in instructions(prepare)]
     made = {step.argval for step in steps if step.opname == "STORE_ATTR"}
@@ -64,7 +64,7 @@ def _is_access(step: dis.Instruction) -> bool:
 
 
 def _used_by_commands(kind: type[Replicated]) -> dict[str, bool]:
-    """The names of attributes in the commands and in the methods that they call, and whether each is assigned."""
+    """Return the attribute names in the commands and in the methods that they call, and whether each is assigned."""
     used: dict[str, bool] = {}
     waiting: list[object] = [method for method in methods_of(kind) if method.changes]
     while waiting:
@@ -86,7 +86,7 @@ def _code_of(member: object) -> CodeType | None:
 
 
 def _checksum(value: object) -> int | None:
-    """The checksum of data.
+    """Return the checksum of data.
 
     Returns None if it contains something else, such as a function, a logger or a connection.
     """
@@ -137,7 +137,7 @@ class Watched:
         """The checksums of the unsaved attributes before the first command."""
 
     def losses(self) -> list[str]:
-        """A sentence for each attribute that commands may have changed, and that a restart would reset."""
+        """Describe each attribute that commands may have changed, and that a restart would reset."""
         if self._first is None:
             return []
         return [
@@ -147,7 +147,7 @@ class Watched:
         ]
 
     def _checksums(self) -> dict[str, int | None]:
-        """The checksums of the attributes that commands can change, and that a restart does not restore."""
+        """Return the checksums of the attributes that commands can change, and that a restart does not restore."""
         restored = self._known | saved_of(self._replica).derived
         names = sorted(self._used.keys() - restored)
         values = {
@@ -160,8 +160,9 @@ class Watched:
         }
 
     def watch(self, table: dict[K, Callable[..., Any]], key: K, run: Callable[..., Any]) -> None:
-        """Set `table[key]` to a function that calls `run` and checks the attributes. After the last checked call, `run`
-        itself replaces it.
+        """Set `table[key]` to a wrapper of the command `run` that detects changes of attributes outside the state.
+
+        After `CALLS` calls, `run` itself replaces the wrapper.
         """
         left = CALLS
 
@@ -183,8 +184,9 @@ class Watched:
         table[key] = watched
 
     def _observe(self) -> dict[str, list[object]]:
-        """The content of all attributes that no snapshot contains. Other replicated objects are left out, because they
-        are checked separately.
+        """Return the content of all attributes that no snapshot contains.
+
+        Other replicated objects are left out, because they are checked separately.
         """
         known, derived = self._known, saved_of(self._replica).derived
         return {
@@ -208,7 +210,7 @@ class Watched:
 
 
 def observe(value: Any, package: str) -> list[object]:
-    """The data in a value, in a form that is equal before and after a call that does not change the value.
+    """Return the data in a value, in a form that is equal before and after a call that does not change the value.
 
     package: only objects of this package are examined. Others, such as loggers and clients, may change at any time.
     """

@@ -123,7 +123,7 @@ class KeptQueues:
                 each.skip_numbers(self._group.next_number)
 
     def _removed_commands(self, before: Catalog, now: Catalog, gone: set[str]) -> set[str]:
-        """The commands of the objects that are gone, and those that `Removed` names."""
+        """Return the commands of the objects that are gone, and those that `Removed` names."""
         known = (*before.commands, *self._stored.commands)
         of_objects = {name for name in known if name.rpartition(".")[0] in gone}
         return of_objects | ((before.commands.keys() - now.commands.keys()) & now.withdrawn.keys())

@@ -106,7 +106,7 @@ class PreviousRelease:
                     raise self._refusal(".".join(place) + unfit.path) from None
 
     def _refusal(self, name: str) -> VersionTooNew:
-        """The error for a value that the previous release could not read."""
+        """Build the error for a value that the previous release could not read."""
         return VersionTooNew(
             self.latest, f"{name} cannot be stored with this value before that version is in force"
         )
@@ -156,7 +156,7 @@ class PreviousRelease:
             self._found[version] = f"{name}.{stored} has a value that a later version has added"
 
     def _watched_in(self, version: int) -> dict[Name, Fitting]:
-        """The attributes whose types have additions that this version cannot decode."""
+        """Return the attributes whose types have additions that this version cannot decode."""
         if version not in self._watched:
             self._watched[version] = {
                 (name, stored): fitting
@@ -167,7 +167,7 @@ class PreviousRelease:
         return self._watched[version]
 
     def forget(self) -> None:
-        """Forget which stored values were found to prevent a rollback (`watch`), because the state is being replaced."""
+        """Forget which stored values were found to prevent a rollback (`watch`), when the state is replaced."""
         self._found.clear()
 
     def _is_read(self, place: Name, version: int) -> bool:

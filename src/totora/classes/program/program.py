@@ -206,7 +206,7 @@ class Program:
             yield from _versions_of(replica)
 
     def _sent_since(self) -> dict[type, int]:
-        """The version that must be in force before a caller sends a command of a transactional class."""
+        """Return the version that must be in force before a caller sends a command of a transactional class."""
         version = library_version(Rule.TRANSACTIONS)
         # Unique indexes are checked only by a leader that executes commands alone, so they need that feature level.
         if self.unique_indexes:
@@ -232,14 +232,14 @@ class Program:
         return once(str.__str__(key), fingerprint, call, *digests)
 
     def _classes(self) -> list[type]:
-        """The user's classes: those of the objects, and of the values in their states and commands."""
+        """Return the user's classes: those of the objects, and of the values in their states and commands."""
         kinds = [type(each) for each in self.objects.values() if not is_ready_made(type(each))]
         hints = [each.hint for kind in kinds for each in state_of(kind).attributes.values()]
         hints += [each.message for each in self.commands.values() if each.schema is not None]
         return [*kinds, *(kind for hint in hints for kind in classes_in(hint))]
 
     def catalog(self) -> Catalog:
-        """The schemas for snapshots: those of the program's own commands, and of all objects."""
+        """Return the schemas for snapshots: those of the program's own commands, and of all objects."""
         signature = self.signature
         commands = {
             message.__name__: Command(kind.schema, kind.since, kind.removed)
@@ -326,7 +326,7 @@ def _leases_of(holders: Sequence[LeaseHolder]) -> Leases:
 
 
 def _versions_of(replica: Replicated) -> Iterator[int]:
-    """The versions that the declarations of an object name, apart from those of its commands."""
+    """Yield the versions that the declarations of an object name, apart from those of its commands."""
     types = types_of(replica, 1)
     yield from (lifetime_of(replica).removed, replica.__totora_converted__, *types.migrations)
     for schema in (*types.attributes.values(), *(each.schema for each in types.values)):

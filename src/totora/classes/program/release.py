@@ -105,7 +105,7 @@ class Release:
         return declared.get(name[1]) or self.catalog.withdrawn.get(".".join(name), 0)
 
     def removals(self) -> dict[str, int]:
-        """The version of each declared removal, by names such as "Coupons" and "Ledger.visits"."""
+        """Return the version of each declared removal, by names such as "Coupons" and "Ledger.visits"."""
         found = dict(self.catalog.withdrawn)
         for owner, replica in self.objects.items():
             found.update(

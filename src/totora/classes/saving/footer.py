@@ -82,7 +82,7 @@ def _captured(objects: Mapping[str, Replicated]) -> Capture:
 
 
 def changed_since(objects: Mapping[str, Replicated], last_part: bytes) -> list[str]:
-    """The attributes and fields that have other checksums than when this program saved them."""
+    """Return the attributes and fields that have other checksums than when this program saved them."""
     try:
         return differing(read_footer(last_part)[1], _captured(objects).checksums)
     except Exception:  # The next checkpoint reports a state that cannot be saved.
@@ -92,11 +92,12 @@ def changed_since(objects: Mapping[str, Replicated], last_part: bytes) -> list[s
 def check_restored(
     objects: Mapping[str, Replicated], last_part: bytes, program: int, first_part: bytes | None = None
 ) -> list[str]:
-    """The attributes and fields that a restore has changed.
+    """Return the attributes and fields whose values a restore has changed, according to the snapshot's checksums.
 
-    first_part: has the schemas of the snapshot.
+    first_part: the snapshot part with the schemas.
 
-    Raises ConfigurationError instead if another program has saved them, because only an edit may be refused.
+    If another program has saved the snapshot, a change raises ConfigurationError instead. An unchanged program is never
+    refused.
     """
     writer, saved = read_footer(last_part)
     objects = {name: each for name, each in objects.items() if not is_ready_made(type(each))}
@@ -131,7 +132,7 @@ def check_restored(
 
 
 def changed_by_prepare(objects: Mapping[str, Replicated]) -> list[str]:
-    """The attributes whose stored values `prepare()` changed at the last restore (`preparing`)."""
+    """Return the attributes whose stored values `prepare()` changed at the last restore (`preparing`)."""
     return [
         f"{name}.{stored}" for name, each in objects.items() for stored in saved_of(each).changed_by_prepare
     ]

@@ -27,7 +27,7 @@ from ..store.database import Database
 from ..values.attributes import read_part
 
 _PREFIX: Final = "^"
-"""The prefix of a snapshot's second part, if the first has the schemas of the log and not those of the writer."""
+"""The prefix of the header that marks a snapshot's schemas as those of the log, and not those of its writer."""
 
 _TYPE_PARTS: Final = 3
 """The number of parts at the start of a snapshot that may describe its objects and types."""

@@ -31,8 +31,7 @@ from ..values.unset_fields import set_added_fields
 
 
 def restore(objects: Mapping[str, Replicated], parts: Iterator[bytes], newest: int, edits: Edits) -> None:
-    """Replace the states of the objects with those in the snapshot. Attributes without data in the snapshot get their
-    initial values.
+    """Replace the states of the objects with those in a snapshot. Attributes that it lacks get their initial values.
 
     edits: how the program differs from the snapshot's writer. It is complete only after all parts are read.
 

@@ -19,8 +19,9 @@ from .restoring import restore
 
 
 def begin(replica: Replicated) -> None:
-    """Prepare an object for the start of a node or client. Resets it if it was used before, and raises
-    ConfigurationError if that is not possible.
+    """Prepare an object for the start of a node or client, and reset it if it was used before.
+
+    Raises ConfigurationError if it cannot be reset.
     """
     own = saved_of(replica)
     name = object_name(replica)

@@ -36,7 +36,7 @@ class Saving:
     """Captures and restores the snapshots of all objects of a program.
 
     assumed: the schemas that the data directory has recorded, for snapshots of earlier releases, which have none.
-    unmarked_conversions: `Edits.unmarked_conversions` of the last restore.
+    unmarked_conversions: a warning for each class that the last restore found transactional without `converted=`.
     """
 
     def __init__(self, program: Program, versions: Versions) -> None:
@@ -66,7 +66,9 @@ class Saving:
     def capture(self, version: int, equal: Extents, *, sort_sets: bool = False) -> Capture:
         """Begin a snapshot for members with this version.
 
-        equal, sort_sets: see `Capture`. Raises SnapshotFailed.
+        equal, sort_sets: see `Capture`.
+
+        Raises SnapshotFailed if the snapshot would lack data that a command has written, or that those members need.
         """
         self.watch()
         versions = self._versions
@@ -218,8 +220,9 @@ class Saving:
 
 
 def _skip_again(objects: Iterable[Replicated], next_number: int, version: int) -> None:
-    """Call `skip_numbers` of totora's objects that are newer than this version, because its snapshot leaves them
-    out.
+    """Let ready-made objects of a later version continue at `next_number`, as after the restore from a backup.
+
+    This must be repeated after each restore of a snapshot, because snapshots of this version leave those objects out.
     """
     for replica in objects:
         if program_of(lifetime_of(replica).since) > version and hasattr(type(replica), "__totora_number__"):

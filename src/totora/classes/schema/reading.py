@@ -43,7 +43,7 @@ def _stored_defaults(schema: Schema) -> Callable[[Field], bytes | None]:
 
 
 def _defaults(former: Schema, now: Schema) -> Iterator[tuple[Record, Field, _Default]]:
-    """Each field of `now` for which `former` has a constant default, with its record."""
+    """Yield each field of `now` for which `former` has a constant default, with its record."""
     default_of, fitting = _stored_defaults(former), Fitting(former, now)
     for record, old, new in paired_fields(former, now):
         if (value := default_of(old)) is not None:
@@ -51,7 +51,7 @@ def _defaults(former: Schema, now: Schema) -> Iterator[tuple[Record, Field, _Def
 
 
 def absent_values(own: Schema, agreed: Schema, common: Schema | None) -> dict[FieldName, bytes]:
-    """The values of fields that a record lacks, where those differ from the defaults of `own`."""
+    """Return the defaults that the log's types give to missing fields, where those of the program's `own` differ."""
     found: dict[tuple[Record, Field], bytes] = {}
     for former in filter(None, (agreed, common)):
         for record, field, default in _defaults(former, own):

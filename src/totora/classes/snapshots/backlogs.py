@@ -1,4 +1,4 @@
-"""`BacklogCapture`: the part and the checksums of one `Backlog` in one snapshot."""
+"""`BacklogCapture`: saves one `Backlog`, such as a queue's jobs, in a snapshot, and computes its checksums."""
 
 from __future__ import annotations
 

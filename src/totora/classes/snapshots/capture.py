@@ -71,9 +71,12 @@ class Capture:
         self._former_sums: dict[Path, dict[str, int]] = {}
         """The checksums that release 0.3.0 computes instead for recursive types (`add_checksums`)."""
         self._strict_sums = {"corrections": 0}
-        """The checksums of what `sums` lacks: corrections, the order of dictionaries, and the calls of timers."""
+        """The checksums of details that may differ between correct replicas, so that `sums` leaves them out.
+
+        They cover the notes on shared objects and classes (`corrections`), the order of dictionaries, and timer calls.
+        """
         self._uncompared: set[Path] = set()
-        """The attributes that differ between replicas (`preparing`)."""
+        """The attributes that replicas do not compare, because `prepare()` has changed them after a restore."""
         self._table_parts: dict[int, tuple[bytes, Callable[[], None]]] = {}
         """The snapshot parts with rows that await verification, by their `id`, each with its checksum function."""
         self._encoded_events: dict[Path, Callable[[], None]] = {}
@@ -102,7 +105,7 @@ class Capture:
             self.watch(part)
 
     def prepend(self, *parts: bytes) -> None:
-        """Put each of these parts before all others. They are no state, so `verify` skips them."""
+        """Put each of these headers at the start of the snapshot, the last one first. `verify` skips them."""
         self._head[:0] = reversed(parts)
 
     def step(self) -> bool:
@@ -110,7 +113,7 @@ class Capture:
         return next(self._steps, False) is None
 
     def parts(self) -> Iterator[bytes]:
-        """The parts of the snapshot. The state may change as soon as this call has returned."""
+        """Return the parts of the snapshot. The state may change as soon as this call has returned."""
         return whole_parts(self.fragments())
 
     def fragments(self) -> Iterator[Fragment]:
@@ -171,7 +174,10 @@ class Capture:
 
     @property
     def needs_new_release(self) -> bool:
-        """Whether earlier releases refuse the state. Events may show that only with the last part."""
+        """Whether the snapshot has tables, cycles or other values that earlier releases of totora cannot restore.
+
+        If such values are in events, this may be known only after the last part.
+        """
         return self._has_cycle_or_rejected or self._found.has_models or self._has_tables
 
     @property
@@ -227,8 +233,8 @@ class Capture:
     def _each_part(self) -> Iterator[bytes | Fragment]:
         while self._parts:
             yield from self._parts.popleft()
-        # Fail instead of saving with losses. The log then stays, as in earlier releases, and restores the state
-        # exactly.
+        # If a state has cycles or rejected records, and a restore would also change a value, fail the snapshot as
+        # earlier releases do. The node then keeps its log, which restores the state exactly.
         if self._has_cycle_or_rejected and self.losses:
             raise SnapshotFailed(self.losses[0])
         if self._made_inspector is not None:

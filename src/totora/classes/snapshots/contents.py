@@ -21,8 +21,9 @@ from ..values.attributes import state_of
 from .headers import Headers
 
 WRITER: Final = ""
-"""The attribute name of the part with the program version of the writer. Only snapshots of a later program than the version in
-force have this part.
+"""The attribute name under which a snapshot stores the version of the program that wrote it.
+
+A snapshot has this header only if that version is later than the one in force.
 """
 
 _ENCODE: Final = msgspec.msgpack.Encoder().encode
@@ -52,7 +53,7 @@ class Edits:
 
 
 def removals(objects: Mapping[str, Replicated]) -> list[int]:
-    """The program versions that removed attributes, or fields of their values."""
+    """Return the program versions that removed attributes, or fields of their values."""
     states = [state_of(type(each)) for each in objects.values()]
     fields = [
         version for state in states for each in state.attributes.values() for version in each.schema.removals
@@ -66,7 +67,7 @@ def is_used(replica: Replicated) -> bool:
 
 
 def used_attributes(replica: Replicated) -> Iterator[str]:
-    """The attributes that differ from their initial values."""
+    """Return the attributes that differ from their initial values."""
     attributes = state_of(type(replica)).attributes.items()
     return (name for name, attribute in attributes if not attribute.is_at_beginning(getattr(replica, name)))
 

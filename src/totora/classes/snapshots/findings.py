@@ -1,4 +1,4 @@
-"""What a snapshot needs to know about values that are not stored as rows. `plain` finds it out."""
+"""What a snapshot needs to know about values that are not stored as rows. The package `plain` inspects them."""
 
 from __future__ import annotations
 

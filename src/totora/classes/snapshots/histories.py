@@ -1,4 +1,4 @@
-"""`HistoryCapture`: the part and the checksums of one history of events in one snapshot."""
+"""`HistoryCapture`: saves the kept events of one stream in a snapshot, and computes their checksums."""
 
 from __future__ import annotations
 

@@ -82,7 +82,7 @@ def checked(
     assumed: Catalog,
     edits: Edits,
 ) -> Iterator[bytes]:
-    """The parts of a snapshot, without its schemas and without the fields that this program lacks.
+    """Check the parts of a snapshot against this program, and yield them adapted to its types, without the schemas.
 
     assumed: describes the attributes if the snapshot has no schemas.
     edits: gets what the comparison of the schemas shows.
@@ -186,7 +186,7 @@ def conflicts_in(
     assumed: Catalog,
     next_version: int,
 ) -> list[Conflict]:
-    """All changes of attributes for which a restore refuses a snapshot, or warns. This changes nothing.
+    """List all changes of attributes for which a restore would refuse this snapshot or warn, without restoring it.
 
     assumed: describes the attributes if the snapshot has no schemas.
     next_version: the version that the suggested declarations name.
@@ -255,7 +255,7 @@ def may_refuse(parts: Iterable[bytes], own: Catalog, assumed: Catalog) -> bool:
 
 
 def formerly_recursive(first_part: bytes, objects: Mapping[str, Replicated]) -> Iterator[str]:
-    """The attributes whose type is recursive in the schemas of a snapshot, but not in this program."""
+    """Yield the attributes whose type is recursive in the schemas of a snapshot, but not in this program."""
     _, text, _ = PART.decode(first_part)
     former = _catalog_in(text)[0].objects if text.startswith(_PREFIX) else {}
     for name in former.keys() & objects.keys():
@@ -292,7 +292,10 @@ def _may_be_renamed(
 
 
 def _is_discarded(replica: Replicated, stored: str, value: msgspec.Raw, former: Catalog) -> bool:
-    """Whether an attribute that is gone has its unchanged initial value, as after going back."""
+    """Whether a stored attribute that the class lacks may be dropped, as after a rollback.
+
+    It must still have its initial value, and the class must have no new attribute to which it may have been renamed.
+    """
     initial = former.objects[object_name(replica)].initial.get(stored)
     return not _new_attributes(replica, former) and are_equal(initial, bytes(value))
 
@@ -357,7 +360,7 @@ def _adapters(
     *,
     is_later: bool = False,
 ) -> Iterator[tuple[tuple[str, str], _Adapter]]:
-    """An adapter for each attribute whose type has changed, with the names of the object and the attribute."""
+    """Yield an adapter for each attribute whose type has changed, with the names of the object and the attribute."""
     for name in former.objects.keys() & objects.keys():
         attributes = state_of(type(objects[name])).stored
         schemas = former.objects[name].attributes
@@ -397,7 +400,9 @@ class _Adapter(Rewriter):
     is_agreed: the log has recorded a type for the values, which gives them their meaning. They are only checked, so
         that they keep the bytes that all members have.
 
-    version: the one that was in force. next_version: the one to suggest. writer: that of the program that wrote the values.
+    version: the version that was in force.
+    next_version: the version to suggest in messages.
+    writer: the version of the program that wrote the values.
     report: gets each change that the values do not allow.
     """
 
@@ -505,7 +510,8 @@ def _former_defaults(former: Schema, changed: Mapping[Record, set[Field]]) -> di
     to_stored = ToStored(former).rewrite
     defaults: dict[Record, dict[str, bytes]] = {}
     for record in former.records:
-        # The encoding of a default does not show changes of the defaults that it omits itself.
+        # If any default has changed, fill in all records that omit their defaults. Such a record may itself be a
+        # default, whose encoding would not show the change.
         if record in changed or (changed and record.omits_defaults):
             needs_all = record.omits_defaults or record.in_order
             defaults[record] = {

@@ -23,7 +23,7 @@ from .tables import TableCapture
 
 
 def tables_in(objects: Mapping[str, Replicated]) -> Iterator[tuple[str, RowAttribute, Store]]:
-    """Each table, with the name of its object."""
+    """Yield each table, with the name of its object."""
     for name, replica in objects.items():
         for attribute in row_attributes(state_of(type(replica)).attributes):
             if attribute.keys is not None:
@@ -33,7 +33,7 @@ def tables_in(objects: Mapping[str, Replicated]) -> Iterator[tuple[str, RowAttri
 def adopt_checksums(
     objects: Mapping[str, Replicated], saved: Mapping[str, int], as_saved: Mapping[Store, Rows]
 ) -> None:
-    """Take the checksums of tables from a footer.
+    """Give restored tables the checksums from the snapshot's footer (`saved`), where these are certain to hold.
 
     as_saved: the rows in that snapshot, of the tables that have the same type there.
     """

@@ -21,7 +21,10 @@ from ..values.layout import Layout
 from ..values.row_codec import RowCodec
 
 DECODED_ROWS_MAX: Final = 1_024
-"""Changed rows are collected up to this number or `PART_BYTES`, because each update of the checksums has a fixed cost."""
+"""The number of changed rows that are collected before a table's checksums are updated, which has a fixed cost.
+
+The update also happens when the rows reach `PART_BYTES`.
+"""
 
 
 class TableCapture:
@@ -160,7 +163,7 @@ class _Changed:
 
 
 def _in_order(table: Rows, order: Iterable[Any]) -> Iterator[Span]:
-    """The rows of these keys."""
+    """Yield the rows of these keys."""
     rest = iter(order)
     while keys := list(islice(rest, CHUNK_MAX)):
         yield keys, cast("list[bytes]", list(map(table.get, keys)))

@@ -70,7 +70,7 @@ class StoredTable:
         self.decode_keys: Callable[[Any], list[Any]] = msgspec.msgpack.Decoder(keys).decode
 
     def whole(self) -> bytes:
-        """The attribute as one value, which is a dictionary for a table."""
+        """Return the attribute as one value, which is a dictionary for a table."""
         if not self.is_table:
             return self.rows.get(ONLY_KEY) or _ENCODE({})
         items = dict(self.rows.items())
@@ -177,7 +177,7 @@ class Database:
         return ((label, field) for label, each in records for field in each.fields)
 
     def encoded(self) -> Iterator[tuple[Name, EncodedParts | StreamParts]]:
-        """All stored values, for a snapshot."""
+        """Yield all stored values, for a snapshot."""
         for name, table in sorted(self.tables.items()):
             yield name, EncodedParts(name, table.rows, is_table=table.is_table)
         for name, stream in sorted(self.streams.items()):
@@ -192,7 +192,7 @@ class Database:
         return {"the stored names": crc32(_ENCODE(names))}
 
     def checksums(self) -> dict[str, int]:
-        """The checksums of the bytes of all values, as a snapshot has them."""
+        """Return the checksums of the bytes of all values, as a snapshot has them."""
         found: dict[str, int] = {}
         for _, encoded in self.encoded():
             for _, add_to_checksum in encoded.parts():
@@ -295,7 +295,7 @@ class Database:
             self.equal_rows.forget(name)
 
     def _copied(self) -> dict[Name, StoredTable]:
-        """The tables that hold the rows of the leader since `CopyBegun`."""
+        """Return the tables that hold the rows of the leader since `CopyBegun`."""
         names = (name for name, each in self.agreed.items() if each.has_rows and each.required)
         return {name: self.views[name] for name in names if self._has_view(name)} | self._copies
 
@@ -448,7 +448,7 @@ def key_class_of(schema: Schema) -> Any:
 
 
 def _key_class(kind: Kind) -> Any:
-    """The annotation for keys of this type, without its constraints."""
+    """Return the annotation for keys of this type, without its constraints."""
     if isinstance(kind, Compound) and kind.kind == "tuple":
         return GenericAlias(tuple, tuple(map(_key_class, kind.of)))
     return {"str": str, "int": int, "UUID": UUID}[kind.kind if isinstance(kind, Compound) else str(kind)]

@@ -117,7 +117,7 @@ def first_key(beginning: memoryview) -> memoryview | None:
 
 
 def collection_head(is_mapping: bool, count: int) -> bytes:
-    """The beginning of an encoded list or mapping with this many items."""
+    """Return the beginning of an encoded list or mapping with this many items."""
     return struct.pack(">BI", 0xDF if is_mapping else 0xDD, count)
 
 

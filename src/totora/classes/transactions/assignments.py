@@ -65,7 +65,7 @@ def _with_nested(code: CodeType) -> Iterator[CodeType]:
 
 
 def _function_in(member: object) -> FunctionType | None:
-    """The function of the user inside a command or another wrapper. This evaluates no lazy object."""
+    """Return the function of the user inside a command or another wrapper. This evaluates no lazy object."""
     for _ in range(_WRAPPERS_MAX):
         if type(member) in (staticmethod, classmethod):
             member = getattr(member, "__func__")  # noqa: B009

@@ -171,7 +171,7 @@ class Draft:
         self.values: dict[Any, Any] = {}
         self.written: dict[Any, Any] = self.values if store.codec.may_change else {}
         self._exists: dict[Any, bool] = {}
-        """The keys that were added or removed, and that `rows` does not know of yet."""
+        """The keys that the transaction has added (True) or removed (False), and that `rows` does not reflect yet."""
         self._former: dict[Any, bytes | None] = {}
         """The stored row of each key that was read, or None if it was added, so that the commit need not look it up."""
         self.scanned: Scanned | None = None
@@ -219,7 +219,7 @@ class Draft:
         return value
 
     def noted_keys(self) -> Collection[Any]:
-        """The keys that were added or removed, and that `rows` does not know of yet."""
+        """Return the keys that were added or removed, and that `rows` does not know of yet."""
         return self._exists.keys()
 
     def in_order(self) -> Rows:
@@ -237,14 +237,14 @@ class Draft:
         return self.rows
 
     def all_keys(self, *, reverse: bool) -> Iterator[Any]:
-        """The keys for a loop over the whole table."""
+        """Return the keys for a loop over the whole table."""
         return self.keys(None, None, reverse=reverse)
 
     def scan_all(self, *, reverse: bool) -> Iterator[tuple[Any, Any]]:
         return self.scan(None, None, reverse=reverse)
 
     def keys(self, start: Any, stop: Any, *, reverse: bool) -> Iterator[Any]:
-        """The keys in a range. Those that are removed meanwhile are left out.
+        """Yield the keys in a range. Those that are removed meanwhile are left out.
 
         Raises RuntimeError if one is added meanwhile, as a dictionary does, because the loop might never end.
         """

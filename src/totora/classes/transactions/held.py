@@ -133,7 +133,7 @@ class Held:
         return bool(dropped)
 
     def _other_parts(self, dropped: set[int], garbage: dict[int, object]) -> list[object]:
-        """The outermost parts of the dropped values that are not known to be garbage.
+        """Return the outermost parts of the dropped values that are not known to be garbage.
 
         garbage: these values, and the objects that only they refer to.
         """

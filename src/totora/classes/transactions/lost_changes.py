@@ -254,7 +254,7 @@ def _read_back(value: Any, codec: Codec, records_in: RecordFinder) -> list[Any]:
 
 
 def _records(value: Any, records_in: RecordFinder) -> Iterable[Any]:
-    """A value, and the records inside it."""
+    """Return a value, and the records inside it."""
     return (value,) if records_in is None else chain((value,), records_in(value))
 
 

@@ -144,7 +144,7 @@ class Attribute:
         )
 
     def _declared_value(self, kind: type, absent: object) -> Any:
-        """The initial value in the class."""
+        """Return the initial value in the class."""
         return getattr(kind, self.name, absent)
 
     def _reason(self, hint: Any, error: Exception, *, has_default: bool) -> str:
@@ -168,7 +168,7 @@ class Attribute:
         return None
 
     def begin(self) -> Any:
-        """A new copy of the initial value."""
+        """Return a new copy of the initial value."""
         return deepcopy(self._default)
 
     @property
@@ -183,7 +183,7 @@ class Attribute:
         return type(value) is type(self._default) and bool(value == self._default)
 
     def shown(self, value: Any) -> Any:
-        """The value as users see it."""
+        """Return the value as users see it."""
         return value if self._declaration is None else self._declaration.shown(value)
 
     def compared(self, value: Any) -> Iterable[tuple[str, Any]]:
@@ -252,7 +252,7 @@ class Attribute:
         return split(view) if self._in_pieces and len(view) > LARGE_BYTES else [(0, view)]
 
     def failed(self, owner: str, error: Exception) -> SnapshotFailed:
-        """The error for a value that does not fit the annotation."""
+        """Build the error for a value that does not fit the annotation."""
         named = "" if owner == self.label.partition(".")[0] else f" of {owner!r}"
         return SnapshotFailed(
             f"{self.label}{named} is annotated as {self._type}, and contains something else: {error}; "
@@ -525,7 +525,7 @@ def state_of(kind: type) -> StateAttributes:
 
 
 def _owner_of(kind: type, name: str) -> type:
-    """The class that annotates the attribute."""
+    """Return the class that annotates the attribute."""
     return next(base for base in kind.__mro__ if name in inspect.get_annotations(base))
 
 

@@ -21,7 +21,7 @@ _ENCODE: Final = msgspec.msgpack.Encoder(enc_hook=as_text).encode
 
 
 def key_fields(layout: Layout) -> list[str]:
-    """The stored names of the fields of all records that are keys, or inside keys, at any depth."""
+    """Return the stored names of the fields of all records that are keys, or inside keys, at any depth."""
     keys = (
         branch.layout for each in layout.within() for branch in each.branches if branch.access is Access.KEYS
     )

@@ -50,7 +50,10 @@ def is_limited(hint: Any) -> bool:
 
 
 def shortened(value: Any) -> str:
-    """A short text for a value. Debuggers and log messages may ask for it at any time, so it must not take long."""
+    """Return a short text for a value.
+
+    Debuggers and log messages may ask for it at any time, so it must not take long.
+    """
     if isinstance(value, Collection) and not isinstance(value, str | bytes) and len(value) > SHOWN_MAX:
         return f"<{type(value).__name__} of {len(value):,}>"
     return reprlib.repr(value)
@@ -101,7 +104,7 @@ def _is_frozen(kind: Any) -> bool:
 
 
 def in_order(value: Any, encoder: Callable[[Any], bytes] = encode, assign: SetField = set_field) -> Any:
-    """A copy of the value in which sets are sorted lists, so that equal values have equal encodings."""
+    """Return a copy of the value in which sets are sorted lists, so that equal values have equal encodings."""
     if isinstance(value, set | frozenset):
         return sorted(
             map(in_order, value, repeat(encoder), repeat(assign)), key=lambda member: encoder(as_text(member))
@@ -142,7 +145,7 @@ def too_deep(label: str, value: Any) -> str:
 
 
 def inner_values(value: Any) -> Iterator[tuple[str, Any]]:
-    """The values directly inside a value, each with its part of a path."""
+    """Yield the values directly inside a value, each with its part of a path."""
     items: Iterable[tuple[Any, Any]] = ()
     if names := fields_of(type(value)):
         yield from ((f".{name}", getattr(value, name, None)) for name in names)

@@ -79,7 +79,7 @@ class KeyType:
         return self._decoded(key, self._decode_new)
 
     def bound(self, key: Any) -> Any:
-        """Convert the bound of a range. Raises TypeError unless it is a key, the first items of a tuple key, or None."""
+        """Convert the bound of a range. Raises TypeError unless it is a key, the first items of a tuple, or None."""
         if key is None or (self._decode_prefix and key == ()):
             return key
         if isinstance(key, tuple) and len(key) in self._decode_prefix:
@@ -124,7 +124,7 @@ def _has_encoding(key: str | int | UUID) -> bool:
 
 
 def _without_limits(info: mi.Type) -> Any:
-    """The annotation of a key without its constraints. Raises TypeError if keys cannot have this type."""
+    """Return the annotation of a key without its constraints. Raises TypeError if keys cannot have this type."""
     if isinstance(info, mi.Metadata):
         return _without_limits(info.type)
     if isinstance(info, mi.TupleType) and info.item_types:

@@ -44,7 +44,7 @@ def dict_pieces(value: dict[Any, Any]) -> Iterator[bytes | memoryview]:
 
 
 def model_pieces(value: Any) -> Iterator[bytes]:
-    """The encoding of nested lists, tuples and dictionaries of pydantic models, which are converted in Python."""
+    """Yield the encoding of nested lists, tuples and dictionaries of pydantic models, which are converted in Python."""
     if (kind := type(value)) in (list, tuple, dict, defaultdict):
         is_list = kind in (list, tuple)
         yield shortest_head(len(value), is_list=is_list)
@@ -55,7 +55,7 @@ def model_pieces(value: Any) -> Iterator[bytes]:
 
 
 def shortest_head(count: int, *, is_list: bool) -> bytes:
-    """The shortest header of an array or a map in MessagePack."""
+    """Return the shortest header of an array or a map in MessagePack."""
     fixed, short, long = (0x90, 0xDC, 0xDD) if is_list else (0x80, 0xDE, 0xDF)
     if count < 16:
         return bytes((fixed | count,))

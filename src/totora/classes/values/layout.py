@@ -153,7 +153,7 @@ class Layout(dict[type, Variant]):
 
 
 def positions_by_class(values: Sequence[Any]) -> dict[type, Sequence[int]]:
-    """The positions of the values of each class."""
+    """Return the positions of the values of each class."""
     kinds = list(map(type, values))
     if kinds.count(kinds[0]) == len(kinds):
         return {kinds[0]: range(len(kinds))}

@@ -40,11 +40,11 @@ class RowCodec:
     the order of sets, and so would the outcome of the command.
 
     decode: raises anything if `__post_init__` of the user does.
-    reading: prepares a row for the decoder, as a part of `decode`; None: no row needs that.
+    reading: fills in missing fields of a row as a part of `decode`, or None if no row needs that.
     from_stored: gives the renamed fields in a row their present names.
     mutable: the classes of values that can be changed in place.
-    may_change: whether a value, or anything inside it, can be.
-    changing: the classes at any depth of which that is true.
+    may_change: whether a value, or anything inside it, can be changed in place.
+    changing: the classes at any depth whose values can be changed in place, or contain something that can.
     is_flat: nothing inside a value can be changed in place.
     may_be_deep: whether the type allows any depth.
     has_hooks: whether decoding runs a `__post_init__`.
@@ -193,9 +193,9 @@ class RowCodec:
 
 
 def _defaults(layout: Layout) -> list[object]:
-    """The defaults in the records of a type that can be changed in place, or may contain something that can.
+    """Return the field defaults in a type that can be changed in place, or may contain something that can.
 
-    Those of a model are left out, because pydantic copies them.
+    Those of a pydantic model are left out, because pydantic copies them.
     """
     changing = {each.kind for each in layout.within() if each.may_change}
     records = (each.info for each in layout.within() if each.info and not isinstance(each.info, ModelType))

@@ -15,7 +15,10 @@ from .layout import Layout, Variant
 
 
 def is_changed(stored: bytes, value: object, layout: Layout) -> bool:
-    """Whether decoding has changed what the bytes say. Fields that they lack and the order of sets do not count."""
+    """Whether a decoded value differs from its stored bytes, for example because `__post_init__` has changed it.
+
+    Fields that the bytes lack, and the order of sets, do not count.
+    """
     try:
         encoded = encode(value)
     except (TypeError, ValueError, OverflowError, RecursionError):

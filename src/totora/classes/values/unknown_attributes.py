@@ -20,7 +20,10 @@ A program may make up names without end. Further ones are only examined more slo
 """
 
 _CONTENT_DEPTH_MAX: Final = 6
-"""The depth up to which the content of an attribute is compared. It may be a graph with very many paths."""
+"""The depth up to which attributes that are not fields are compared to detect lost changes.
+
+It is limited, because such an attribute may be a graph with very many paths.
+"""
 
 _COLLECTIONS: Final = (list, dict, set, deque)
 _SCALARS: Final = (str, bytes, int, type(None))
@@ -103,7 +106,10 @@ class UnknownAttributes:
         return [each for each in self._shared if each.collection]
 
     def changed_in_classes(self) -> list[tuple[type, str]]:
-        """The attributes of the classes whose content has changed since the last call. This reads all of it."""
+        """Return the class attributes of the record types whose content has changed since the last call.
+
+        This is slow, because it reads their whole content.
+        """
         changed: list[tuple[type, str]] = []
         for key, (value, former) in self._in_classes.items():
             content = _content_of(value, set())
@@ -141,9 +147,10 @@ def contents_outside_of_fields(values: Iterable[Any]) -> dict[tuple[type, str], 
 
 
 def _content_of(value: Any, skipped: set[int], depth: int = 0) -> Hashable:
-    """The scalars in a value, in a form that can be compared. Other objects count only with their type.
+    """Copy the scalars in a value into a form that can be compared later. Other objects count only with their type.
 
-    skipped: the IDs of collections and records to leave out. It has those that contain this value, which ends a cycle.
+    skipped: the IDs of collections and records to leave out. It includes those that contain this value, so that the
+        recursion ends at a cycle.
     """
     kind: type = type(value)  # `isinstance` would evaluate a lazy object.
     if issubclass(kind, Enum):
@@ -190,7 +197,7 @@ def is_annotated(kind: type, name: str) -> bool:
 
 
 def _members_without_annotation(kind: type) -> Iterator[tuple[type, str, Any]]:
-    """The class, the name and the value of each public attribute of a class that is neither a field nor a `ClassVar`."""
+    """Yield the class, name and value of each public class attribute that is neither a field nor a `ClassVar`."""
     if is_model(kind):  # pydantic refuses attributes without an annotation.
         return
     fields = fields_of(kind)

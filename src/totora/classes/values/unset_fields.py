@@ -37,7 +37,7 @@ def has_added_fields(hint: Any) -> bool:
 
 
 def set_added_fields(value: object) -> None:
-    """Set the fields that are declared as added, at every depth."""
+    """Give each unset field that is declared with `added=` its default, at every depth of the value."""
     for record in incomplete_records(value):
         _set(record, _added_defaults(record.__class__))
 
@@ -109,7 +109,7 @@ def _completed_items(value: Any) -> Any:
 
 
 def incomplete_records(root: object) -> list[Any]:
-    """The records with unset fields in a value, which may contain itself."""
+    """Return the records with unset fields in a value, which may contain itself."""
     found: list[Any] = []
     seen: set[int] = set()
     waiting: list[Any] = [root]
@@ -156,7 +156,10 @@ def _have_defaults(infos: Iterable[mi.Type]) -> bool:
 
 @lru_cache(maxsize=1_024)
 def class_defaults(kind: type) -> Mapping[str, object]:
-    """The defaults that are attributes of a dataclass. Slots and properties keep their values elsewhere."""
+    """Return the field defaults that a dataclass has as class attributes, which msgspec leaves unset in instances.
+
+    Slots and properties are left out, and so are defaults that may not fit their annotation.
+    """
     found = {name: getattr_static(kind, name, UNSET) for name in fields_of(kind) if is_dataclass(kind)}
     return {
         name: each

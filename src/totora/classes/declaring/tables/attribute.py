@@ -222,7 +222,7 @@ class RowAttribute(Attribute):
         )
 
     def not_convertible(self, what: str) -> ConfigurationError:
-        """The error for something in the snapshot of a plain class that rows cannot keep."""
+        """Build the error for something in the snapshot of a plain class that rows cannot keep."""
         return ConfigurationError(
             f"{self.label} has {what}, which a transactional class cannot keep: change that in a @migration while the "
             "class still derives from Replicated, and make it transactional in a later release"
@@ -230,7 +230,7 @@ class RowAttribute(Attribute):
 
 
 def require_valid_indexes(kind: type) -> None:
-    """Check the tables and indexes in the body of a new class. Raises ConfigurationError.
+    """Check the tables and indexes in the body of a new class. Raises ConfigurationError if one is invalid.
 
     Types that are not known yet, as with a forward reference or in a generic class, are checked with the first object.
     """

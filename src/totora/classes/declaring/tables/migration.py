@@ -16,8 +16,7 @@ from .store import Store
 def migrate_rows(
     transaction: Transaction, table: Store, migrate: Callable[[Any, Any], object]
 ) -> Steps[None]:
-    """Call `migrate` with the key and the value of each row that the table has now, unless an earlier call has deleted
-    it.
+    """Call `migrate` with the key and value of each row that the table has now, unless it is deleted meanwhile.
 
     After each call, the changed rows are encoded into the transaction's own copies of the tables. So memory does not
     grow with decoded values, and no result depends on where a step ends. The copies replace the stored rows after the

@@ -47,7 +47,7 @@ class Attached:
         self._has_reported = False
 
     def get(self, key: Any, row: bytes) -> Any:
-        """The value of a row. The same row gives the same object."""
+        """Return the value of a row. The same row gives the same object."""
         read = self._reads.get(key)
         if read is None or read.row is not row:
             self._reads.pop(key, None)
@@ -66,7 +66,7 @@ class Attached:
             self._attach(key, value)
 
     def store_changes(self) -> None:
-        """Store the values that were changed in place. Raises InvalidRequest."""
+        """Store the values that were changed in place. Raises InvalidRequest if one cannot be stored."""
         for key in list(self._reads):
             self._store_change(key)
         for key in list(islice(self._reads, max(0, len(self._reads) - ATTACHED_MAX))):

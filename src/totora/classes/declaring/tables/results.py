@@ -18,7 +18,7 @@ _TABLES: Final = (Table, TableView)
 
 
 def as_dicts(hint: Any) -> Any:
-    """The annotation of a result, with `dict` in place of `Table` and `TableView`."""
+    """Return the annotation of a result, with `dict` in place of `Table` and `TableView`."""
     origin, arguments = get_origin(hint), get_args(hint)
     if hint in _TABLES:
         return dict

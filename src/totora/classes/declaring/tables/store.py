@@ -24,18 +24,14 @@ from ..names import object_here
 from .outside import Attached, OutsideDraft
 
 LARGE_ATTRIBUTE_BYTES: Final = 64 << 10
-"""An attribute that is no table gets a warning from this size on, because each command that uses it encodes all of
-it.
-"""
+"""The size above which an attribute that is not a table gets a warning, because each use encodes all of it."""
 
 STORES: Final = "__totora_stores__"
 """The attribute in which a transactional object keeps its stores."""
 
 
 class Summed(NamedTuple):
-    """A copy of the rows, and the checksums of the values that this codec has decoded from them
-    (`snapshots.tables`).
-    """
+    """A copy of a table's rows with the checksums of their decoded values, as the base for the next snapshot."""
 
     rows: Rows
     checksums: Mapping[str, int]
@@ -51,7 +47,8 @@ class Store:
     plain: the class of keys that need no check for a read.
     records_in: finds the records in a value (`sharing.record_finder`).
     first_rows: the rows with which the object was first used, or None if it is not in use yet.
-    before_use: is called before code of the user can read a row. Only a table that lacks rows has it.
+    before_use: is called before code of the user can read a row. It is set only if an offline tool has loaded just a
+        part of the table.
     unindexed: the indexed fields that decoding fills in some rows, until a migration has stored them.
     new_draft: the class of its drafts, which differs while a plain class is being converted.
     """
@@ -275,7 +272,7 @@ class Store:
         return transaction is not None and not transaction.writes and not transaction.lent
 
     def get(self, key: Any) -> Any:
-        """The value of a row. Raises KeyError, and TypeError for a key of another type."""
+        """Return the value of a row. Raises KeyError if it is missing, and TypeError for a key of another type."""
         draft = self.draft()
         return draft.get(key if type(key) is self.plain else draft.checked(key))
 
@@ -313,7 +310,7 @@ class Store:
             self._attached.assigned(key, value)
 
     def remove(self, key: Any) -> None:
-        """Delete a row. Raises KeyError, and TypeError for a key of another type."""
+        """Delete a row. Raises KeyError if it is missing, and TypeError for a key of another type."""
         draft = self._for_change()
         key = draft.checked(key)
         if not draft.has(key):
@@ -352,7 +349,7 @@ _NO_STORES: Final[Mapping[str, Store]] = {}
 
 
 def stores_of(replica: object) -> Mapping[str, Store]:
-    """The stores of an object by the names of their attributes.
+    """Return the stores of an object by the names of their attributes.
 
     There are none if the object is not transactional, or not initialized yet.
     """
@@ -360,7 +357,7 @@ def stores_of(replica: object) -> Mapping[str, Store]:
 
 
 def tables_of(objects: Mapping[str, object]) -> dict[Name, Store]:
-    """The stores of all objects, by the name of the object and the stored name of the attribute."""
+    """Return the stores of all objects, by the name of the object and the stored name of the attribute."""
     return {
         (name, state_of(type(replica)).attributes[attribute].stored): store
         for name, replica in objects.items()

@@ -119,28 +119,28 @@ class TableView(Mapping[K, V]):
         return dict(self.items())
 
     def keys(self) -> _Keys[K]:
-        """The keys, in their order."""
+        """Return the keys, in their order."""
         return _Keys(self)
 
     def values(self) -> _Values[V]:
-        """The values, in the order of their keys."""
+        """Return the values, in the order of their keys."""
         return _Values(self)
 
     def items(self) -> _Items[K, V]:
-        """The keys with their values, in the order of the keys."""
+        """Return the keys with their values, in the order of the keys."""
         return _Items(self)
 
     def range(
         self, start: K | tuple[Any, ...] | None = None, stop: K | tuple[Any, ...] | None = None
     ) -> TableView[K, V]:
-        """The rows whose keys are `start` or greater, and less than `stop`. None means no limit.
+        """Return the rows whose keys are `start` or greater, and less than `stop`. None means no limit.
 
         If the keys are tuples, a limit may have only their first items: `range(("ann", 2026), ("bob",))`.
         """
         return self._within(self._keys.bound(start), self._keys.bound(stop))
 
     def prefix(self, prefix: str | tuple[Any, ...]) -> TableView[K, V]:
-        """The rows whose keys begin with this text, or with these items if the keys are tuples: `prefix(("ann",))`."""
+        """Return the rows whose keys begin with this text, or with these items of a tuple: `prefix(("ann",))`."""
         return self._within(*self._keys.range_of(prefix))
 
     def _within(self, start: Any, stop: Any) -> TableView[K, V]:
@@ -152,7 +152,7 @@ class TableView(Mapping[K, V]):
     def page(
         self, limit: int, *, after: K | None = None, before: K | None = OMITTED, reverse: bool = False
     ) -> dict[K, V]:
-        """The first `limit` rows, as a dictionary that a query can return. It is empty after the last page.
+        """Return the first `limit` rows, as a dictionary that a query can return. It is empty after the last page.
 
         after: the last key of the previous page, which need not exist any more.
         before: the first key of a page, in place of `after`. The result has the last `limit` rows before it.
@@ -216,7 +216,8 @@ class Table(TableView[K, V], MutableMapping[K, V]):
             checks: Table[UUID, Check] = Table()
             by_ping = checks.index(lambda c: (c.account, c.last_ping))
 
-        Each node derives it from the rows. So you can add, change and remove it without a migration.
+        Each node derives it from the rows. So you can add, change and remove it without a migration, unless stored rows
+        lack an indexed field that `__post_init__` fills in.
         """
         raise ConfigurationError(_ONLY_IN_CLASS)
 
@@ -266,7 +267,7 @@ class Table(TableView[K, V], MutableMapping[K, V]):
         return draft.scan_all(reverse=reverse)
 
     def setdefault(self, key: K, default: Any = None) -> V:
-        """The value of a row, which is added first if it does not exist::
+        """Return the value of a row, which is added first if it does not exist::
 
             self.accounts.setdefault("ann", Account()).cents += 5
 
@@ -298,7 +299,7 @@ class Table(TableView[K, V], MutableMapping[K, V]):
             return value
 
     def popitem(self) -> tuple[K, V]:
-        """Delete the last row, and return its key and value. Raises KeyError, with the text that a dictionary has."""
+        """Delete the last row, and return its key and value. Raises KeyError if the table is empty."""
         for key in reversed(self):
             return key, self.pop(key)
         raise KeyError("popitem(): dictionary is empty")

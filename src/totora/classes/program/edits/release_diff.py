@@ -313,7 +313,7 @@ def late_marks(logged: Catalog, release: Release) -> Iterator[kinds.Problem]:
 
 
 def lacked_names(logged: Catalog, agreed: Mapping[Name, Agreed], release: Release) -> tuple[str, ...]:
-    """The objects, attributes, fields, commands and parameters of a log that a release does not have."""
+    """Return the objects, attributes, fields, commands and parameters of a log that a release does not have."""
     names = Additions(logged, release.catalog_at(logged.version), logged.version).names
     for name, each in agreed.items():
         if (place := release.places.get(name)) is not None:
@@ -330,7 +330,7 @@ def _without_parts(names: set[str]) -> list[str]:
 
 
 def _types_in(catalog: Catalog) -> dict[str, Schema]:
-    """The types of the user's commands, attributes and values."""
+    """Return the types of the user's commands, attributes and values."""
     types = {name: each.schema for name, each in catalog.commands.items() if not each.is_builtin}
     for owner, stored in catalog.objects.items():
         types.update((f"{owner}.{name}", schema) for name, schema in stored.attributes.items())

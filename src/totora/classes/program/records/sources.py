@@ -180,7 +180,7 @@ class Source(ABC):
 
     @abstractmethod
     def frozen(self) -> Steps[Iterator[Record]]:
-        """The records as they are now. Later commands do not change them."""
+        """Return the records as they are now. Later commands do not change them."""
 
     @abstractmethod
     def prepared(self, record: Record, version: int) -> Callable[[], object]:

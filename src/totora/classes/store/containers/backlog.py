@@ -120,7 +120,7 @@ class Backlog(MutableMapping[K, V]):
         self.pop(key)
 
     def first(self) -> tuple[K, V]:
-        """The oldest item. There must be one."""
+        """Return the oldest item. There must be one."""
         return self._read(self._rows.first())[1:] if self._rows.count else next(iter(self._recent.items()))
 
     def popleft(self) -> tuple[K, V]:

@@ -14,7 +14,7 @@ PAGE_BYTES_MAX: Final = 1 << 20
 
 
 def page_of(items: Iterable[T], size: Callable[[T], int]) -> Iterator[T]:
-    """The first items, up to the limits of a page."""
+    """Yield the first items, up to the limits of a page."""
     size_bytes = 0
     for item in islice(items, PAGE_MAX):
         yield item

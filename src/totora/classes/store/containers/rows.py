@@ -114,7 +114,7 @@ class Rows:
         return chunk.rows[at] if at < len(keys) and keys[at] == key else None
 
     def existing(self, keys: list[Any]) -> list[bytes]:
-        """The rows of these keys, which must exist. This is faster than `get` for each."""
+        """Return the rows of these keys, which must exist. This is faster than `get` for each."""
         chunks = self._chunks
         bounds = self._bounds
         return [
@@ -122,7 +122,7 @@ class Rows:
         ]
 
     def first(self) -> bytes:
-        """The row with the smallest key. There must be one."""
+        """Return the row with the smallest key. There must be one."""
         return self._chunks[0].rows[0]
 
     def put(self, key: Any, row: bytes) -> None:

@@ -67,7 +67,7 @@ class Declaration:
 
 
 def declarations_in(kind: type) -> dict[str, Declaration]:
-    """The indexes of a class and its bases, by their names."""
+    """Return the indexes of a class and its bases, by their names."""
     members = {name: each for base in reversed(kind.__mro__) for name, each in vars(base).items()}
     return {name: each for name, each in members.items() if issubclass(type(each), Declaration)}
 

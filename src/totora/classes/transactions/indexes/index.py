@@ -191,7 +191,7 @@ class Index(Generic[K, V, *Fields]):
         return map(itemgetter(1), entries.spans(self._start, self._stop, reverse=reverse))
 
     def keys(self, *, reverse: bool = False) -> list[K]:
-        """The keys that the records have in their table. No record is decoded."""
+        """Return the keys that the records have in their table. No record is decoded."""
         return list(chain.from_iterable(self._keys(self._read()[1], reverse=reverse)))
 
     def __len__(self) -> int:

@@ -144,7 +144,7 @@ class Order(NamedTuple):
 
 
 def bare(info: mi.Type) -> mi.Type:
-    """The type without its metadata."""
+    """Return the type without its metadata."""
     return bare(info.type) if isinstance(info, mi.Metadata) else info
 
 
@@ -175,7 +175,7 @@ def _by_value(values: Iterable[object], enum: type | None) -> Order:
 
 
 def key_form(info: mi.Type) -> str:
-    """A name for the stored type of the keys of a table."""
+    """Return a name for the stored type of the keys of a table."""
     if isinstance(info := bare(info), mi.TupleType):
         return f"({' '.join(map(key_form, info.item_types))})"
     return order_of(info).stored.__name__

@@ -32,12 +32,15 @@ _UNTYPED: Final = Layout()
 
 
 def checks_of(rules: int) -> Checks:
-    """The checks for an entry that every node executes."""
+    """Choose how written values are checked in an entry of this feature level that every node executes."""
     return Checks.AS_WRITTEN if rules >= Rule.STORED_AS_WRITTEN else Checks.FORMER
 
 
 def encode_in_order(codec: EntryCodec[Any], value: Any, depth_max: int = DEPTH_MAX) -> bytes:
-    """Encode an event or the call of a timer, with sorted lists in place of sets. Raises InvalidRequest."""
+    """Encode an event or the call of a timer, with sorted lists in place of sets.
+
+    Raises InvalidRequest if the value has the wrong type, or is nested too deeply.
+    """
     encoded = codec.encode(value)
     if isinstance(value, str | bytes):
         return encoded
@@ -50,7 +53,7 @@ def encode_in_order(codec: EntryCodec[Any], value: Any, depth_max: int = DEPTH_M
 
 
 def job_encoder(hint: Any) -> Callable[[Any], bytes]:
-    """The function that encodes a job with all its fields set. It raises InvalidRequest."""
+    """Return a function that encodes a job with all its fields set, or raises InvalidRequest if it cannot."""
     codec: EntryCodec[Any] = EntryCodec(hint, are_members=True, name="value type")
     return lambda job: codec.encode(in_order(completed(codec.decode(encode_in_order(codec, job)))))
 
@@ -89,7 +92,7 @@ class _RowComparison:
             for each in layout.values()
             if (record := self._records.get(each)) is not None and not record.others
         }
-        """The function `plain_fields` for each class of rows in which `==` can compare all fields."""
+        """For each class of rows whose fields can all be compared with `==`, a function that returns those fields."""
         self._layout: Final = layout
 
     def of_row(self, written: Any, read: Any) -> Difference | None:
@@ -158,7 +161,7 @@ def _has_same_items(written: Any, read: dict[Any, Any] | list[Any] | tuple[Any, 
 
 
 def _items(read: Any, variant: Variant | None) -> Iterable[tuple[Any, Layout]]:
-    """The keys or indexes of a collection, each with the layout of its item."""
+    """Return the keys or indexes of a collection, each with the layout of its item."""
     keys = read if isinstance(read, dict) else range(len(read))
     branches = () if variant is None else variant.branches
     if branches and branches[0].access is Access.KEY:

@@ -36,7 +36,7 @@ CONVERTED_ITEMS_MAX: Final = 1 << 20
 
 _LEVEL_FRAMES: Final = 4
 _OTHER_FRAMES: Final = 50
-"""The most stack frames that the check needs for each level of a value, and in addition to those."""
+"""The stack frames that the check of a value needs in addition to `_LEVEL_FRAMES` for each level of nesting."""
 
 _TOO_DEEP: Final = (
     f"it has more than {DEPTH_MAX} levels, or contains itself: refer to other records by their keys"
@@ -46,13 +46,13 @@ _decoder_of: Final[Callable[[Any], Callable[[bytes], Any]]] = lru_cache(maxsize=
 
 
 class Checks(Enum):
-    """Which check decides about a value."""
+    """Selects the version of the check that a written value would be read back unchanged."""
 
     AS_WRITTEN = auto()
     FORMER = auto()
     """The check for entries with a feature level before `Rule.STORED_AS_WRITTEN` (`before_rules_7`)."""
     EITHER = auto()
-    """A value passes if either check accepts it.
+    """A value passes if the current check or that of earlier feature levels accepts it.
 
     The initial rows of an object need this, because they must be valid at all feature levels.
     """
@@ -78,7 +78,10 @@ It may be a view of a table, which then raises TypeError, because a table cannot
 
 
 def _plain(value: Any) -> Any:
-    """What msgspec encodes in place of a class that it does not know. `Comparison` decides whether the annotation allows it."""
+    """Convert a model or collection that msgspec cannot encode into built-in types.
+
+    `Comparison` decides later whether the annotation allows its class.
+    """
     is_collection = isinstance(value, Mapping | Sequence | AbstractSet) and not isinstance(value, str | bytes)
     if not is_collection or is_model(type(value)):
         return model_data(value)
@@ -100,8 +103,8 @@ class Check(NamedTuple):
     That depends only on the value, so all replicas decide alike.
 
     difference: compares the written value with the decoded one.
-    finish: makes the stored bytes from the encoded and the decoded value. None: they are the encoded value.
-    is_exact: recognizes values that can stand for their decoded copies.
+    finish: makes the stored bytes from the encoded and the decoded value. If it is None, the encoded value is stored.
+    is_exact: recognizes values that would certainly decode unchanged, so that decoding can be skipped.
     """
 
     decode: Callable[[bytes], Any]
@@ -114,7 +117,8 @@ class Check(NamedTuple):
     def stored(self, value: Any) -> bytes:
         """Check a value, and return the bytes to store.
 
-        Raises Unstorable, or RecursionError if the caller has left too little of the stack.
+        Raises Unstorable if it would not be read back as it is, or RecursionError if the caller has left too little of
+        the stack.
         """
         encoded = None
         finish = self.finish
@@ -150,7 +154,7 @@ class Check(NamedTuple):
         return frames < 0 or is_too_deep(encoded, frames // _LEVEL_FRAMES)
 
     def _without_encoding(self, value: Any) -> Difference:
-        """The place in a value that cannot be encoded or is too deep, and the reason."""
+        """Return the place in a value that cannot be encoded or is too deep, and the reason."""
         path = ""
         why = self._problem(value, 0) or _TOO_DEEP
         for level in range(1, PATH_STEPS_MAX + 1):
@@ -165,7 +169,7 @@ class Check(NamedTuple):
         return Difference(path, why)
 
     def _without_decoding(self, value: Any, error: BaseException) -> Difference:
-        """The place in a value whose decoding has raised this error, and the reason."""
+        """Return the place in a value whose decoding has raised this error, and the reason."""
         if isinstance(error, msgspec.ValidationError):  # The text of this error already has the path.
             return Difference("", _described(error))
         path = self._rejecting(value, type(error), 0)

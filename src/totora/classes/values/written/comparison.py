@@ -1,4 +1,4 @@
-"""`Comparison`: the definition of "stored as written". It finds where a decoded value differs from the one that was encoded."""
+"""`Comparison`: finds where a decoded value differs from the one that was encoded, so that the write is refused."""
 
 from __future__ import annotations
 
@@ -49,7 +49,9 @@ class _Place:
 
     interfaces: the abstract classes in the annotation, such as `Sequence`.
     inner: for each class, the places of its fields by their names, or those of its items by their positions in the annotation.
-    is_simple: `==` is enough. is_shallow: `==` and the outermost class are. is_plain: `==` and all classes are.
+    is_simple: whether `==` is enough to compare values here.
+    is_shallow: whether `==` and a comparison of the outermost class are enough.
+    is_plain: whether `==` and a comparison of all classes are enough.
     is_json: it is `Any`, or a list or dictionary of it.
     unsure: for each class, the branches in which `==` is not enough.
     """
@@ -236,13 +238,13 @@ def _is_interface(kind: Any) -> bool:
 
 
 def decoded_class(value: Any) -> type:
-    """The class that decoding gives for a value, if its annotation is an interface such as `Sequence`."""
+    """Return the class that decoding gives for a value, if its annotation is an interface such as `Sequence`."""
     found = (kind for kind, interface in _INTERFACES.items() if isinstance(value, interface))
     return type(value) if isinstance(value, str) else next(found, type(value))
 
 
 def _decoded_as(kind: Any) -> Any:
-    """The class that decoding gives for a class in an annotation."""
+    """Return the class that decoding gives for a class in an annotation."""
     if not _is_interface(kind):
         return kind
     return next((each for each, interface in _INTERFACES.items() if issubclass(kind, interface)), list)
@@ -324,7 +326,10 @@ def _is_literal(value: Any) -> bool:
 
 
 def _outline(value: Any) -> object:
-    """A key that is equal for two values if they have no difference. It needs no `__hash__` or `__eq__` of a record."""
+    """Return a key for pairing set members, which is equal for a value and its unchanged decoded copy.
+
+    It needs no `__hash__` or `__eq__` of a record.
+    """
     if (kind := type(value)) in (str, int):
         return value
     if isinstance(value, Mapping):

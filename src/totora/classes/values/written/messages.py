@@ -48,7 +48,8 @@ class MessageCodec:
         name: the method that has received the value, for messages.
         whole: what messages call the value. It is empty for a call, whose fields are arguments.
 
-        Raises InvalidRequest, or VersionTooNew for an addition that is not in force.
+        Raises InvalidRequest if it would not be read back as it is, or VersionTooNew if it uses an addition that is not
+        in force.
         """
         codec = self._codec
         try:
