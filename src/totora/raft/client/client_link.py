@@ -180,8 +180,8 @@ class ClientLink:
     ) -> None:
         """Append these entries. `resolve` is called once, later, with the outcome.
 
-        Raises Overloaded, InvalidRequest for a bad timeout, NodeStopped if the client is closed, and ConfigurationError
-        if all nodes reject it.
+        Raises Overloaded if too many requests are pending, InvalidRequest for a bad timeout, NodeStopped if the client
+        is closed, and ConfigurationError if all nodes reject it.
         """
         self._begin(at_any_node=True)
         self._sender.flush_soon()
@@ -400,8 +400,8 @@ class ClientLink:
 
     def change(self, change: Change, timeout_s: float | None) -> asyncio.Future[Membership]:
         """Change the members. The change names the version that it applies to, so it may be sent to several nodes."""
-        # The client stays at its own node, because a change may take minutes, and a switch to another node would have
-        # to wait for it.
+        # The client stops following the leader, because a membership change may take minutes, and a switch to another
+        # node would have to wait for it.
         self._begin()
         return self._awaited(lambda id, left_ns: ChangeMembers(id, left_ns, change), timeout_s, changes=True)
 
@@ -439,8 +439,8 @@ class ClientLink:
     def _begin(self, *, at_any_node: bool = False) -> None:
         """Prepare the connection for a new request.
 
-        at_any_node: whether the request needs the leader, and has the same outcome at every node. If not, the client
-            uses only its own node from now on.
+        at_any_node: whether the request needs the leader, and has the same outcome at every node. If not, the client no
+        longer switches to the leader, and returns to its previous node if it has done so.
         """
         self._check()
         if at_any_node:

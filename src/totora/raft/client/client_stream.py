@@ -35,7 +35,7 @@ ONLY_ID: Final = 1
 """The ID of a request that has a connection of its own."""
 
 STATUS_TIMEOUT_S: Final = 2.0
-"""Timeout for the status of a node."""
+"""How long a client waits for a node to report its status."""
 
 LATE: Final = "did not answer in time"
 """The reason that is given when an attempt to reach a node times out."""

@@ -14,8 +14,10 @@ from ..wire.client import AwaitCommit
 from .pending import PendingRequest, RequestQueue
 
 POLL_NS: Final = 750_000_000
-"""How long a node may delay its answer to a poll. This is less than `progress.ATTEMPT_NS`, so that a healthy node needs no
-other sign of life, and a node without contact to the leader is noticed soon."""
+"""How long a node may delay its answer to a client that waits for the next commit. This is less than
+`progress.ATTEMPT_NS`, so that a healthy node needs no other sign of life, and a node without contact to the leader is
+noticed soon.
+"""
 
 
 class CommitPolls:

@@ -55,7 +55,10 @@ BACKOFF_MIN_NS: Final = 20_000_000
 BACKOFF_MAX_NS: Final = 1_000_000_000
 
 REFUSED_PAUSE_NS: Final = 50_000_000
-"""The wait after all nodes have accepted the client and refused a request. It stays short, because other requests wait too."""
+"""The pause before a client connects again after each node has accepted its connection but refused a request.
+
+It stays short, because other requests wait too.
+"""
 
 FINAL: Final = frozenset(("version", "cluster", "entry_type", "value_type", "certificate"))
 """The codes of the handshake refusals that are permanent, so that a retry would not help."""
@@ -106,9 +109,9 @@ class ClusterConnection:
         self._has_moved = False
         """Whether the client has switched to the leader, and so may have seen entries that its previous node lacks."""
         self._catch_up_id: int | None = None
-        """The ID of the read that is sent in the stage `CatchingUp`.
+        """The ID of the read by which a client that has left the leader checks that its previous node has caught up.
 
-        It outlives that stage, because the answer may come too late.
+        It is kept after the stage `CatchingUp`, because the answer may come too late.
         """
         self.keeps_node = False
         self._changed = changed
@@ -191,7 +194,10 @@ class ClusterConnection:
             self._dial(self._own_address)
 
     def reconnect(self) -> None:
-        """Replace the stream at once with one to the client's own node, without counting a failure against any node."""
+        """Replace the stream at once, without counting a failure against any node.
+
+        The new one leads to the node that the client would use if it never switched to the leader.
+        """
         for end in self._streams():
             end.forget()
         self.progress = Progress(self._limits, self._own_address)
@@ -225,7 +231,8 @@ class ClusterConnection:
         return end
 
     def _on_welcome(self, end: ClientEnd, welcome: Welcome, *, is_leader: bool = False) -> None:
-        # `stay` was called while the client was connecting to another node, so it must connect to its own instead.
+        # While the client was connecting to the leader, a request has tied it to its previous node (`stay`). So it must
+        # connect to that node instead.
         if self.stays and end.address != self._own_address:
             self.reconnect()
             return
@@ -364,7 +371,7 @@ class ClusterConnection:
         return not self.checks.is_enabled
 
     def stay(self) -> None:
-        """Use only the client's own node from now on.
+        """Stop switching to the leader, and use only the node that the client would use without such switches.
 
         If the client has moved to the leader, it begins to return, and sends nothing until `welcomed` is called.
         """
@@ -502,7 +509,7 @@ class ClusterConnection:
         return "; ".join(reasons)
 
     def why_waiting(self) -> str:
-        """Why there is no answer yet, for users."""
+        """Return a sentence for users that says why a request has no answer yet."""
         stage = self.stage
         if isinstance(stage, Accepted):
             node = f"node {stage.welcome.node_id} at {stage.end.node_name}"

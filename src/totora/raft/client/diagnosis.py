@@ -31,7 +31,7 @@ These are the words of SQLite and of Python, not those of totora.
 """
 
 ASK_S: Final = 1.0
-"""Timeout for the status of a node."""
+"""How long to wait for each node's status when all nodes are asked."""
 
 
 def format_nodes(ids: list[NodeId]) -> str:
@@ -50,12 +50,12 @@ def format_point(index: int, time_s: float) -> str:
 
 
 def why_unreachable(error: RaftError) -> str:
-    """Why a node has no status."""
+    """Return the text that says why asking a node for its status has failed."""
     return error.why if isinstance(error, Unavailable) else str(error)
 
 
 def _unreachable(found: Statuses) -> list[str]:
-    """Why nodes did not answer. Nodes with the same reason share a sentence."""
+    """Return sentences that say why nodes did not answer. Nodes with the same reason share a sentence."""
     reasons: dict[str, list[NodeId]] = {}
     for id, status in found.items():
         if isinstance(status, RaftError):
@@ -77,13 +77,13 @@ def _answered(found: Statuses) -> list[NodeStatus]:
 
 
 def leader_of(found: Statuses) -> NodeStatus | None:
-    """The leader with the highest term, or None if no leader has answered."""
+    """Return the status of the leader with the highest term, or None if no leader has answered."""
     leaders = (status for status in _answered(found) if status.role == "leader")
     return max(leaders, key=lambda status: status.term, default=None)
 
 
 def why_unavailable(found: Statuses) -> str | None:
-    """Why the cluster cannot answer requests, or None if no reason is known."""
+    """Return why the cluster cannot answer requests, or None if no reason is known."""
     answered = _answered(found)
     if not answered:
         return f"no node answers ({'; '.join(_unreachable(found))})"
@@ -97,7 +97,8 @@ def why_unavailable(found: Statuses) -> str | None:
 
 
 def diagnose(found: Statuses, nodes: Mapping[NodeId, Address] | None = None) -> list[str]:
-    """Sentences about all problems, without repetitions. `totora status --check` fails if there is one.
+    """Return a sentence for each problem of the cluster, without repetitions. `totora status --check` fails if there is
+    one.
 
     nodes: the value of --nodes, which is checked too. It is None if a member has asked the other members.
     """
@@ -188,7 +189,8 @@ def _problems_of(status: NodeStatus, overruled: Mapping[NodeId, Reason]) -> Iter
 
 
 def _overruled(answered: list[NodeStatus], leader: NodeStatus | None) -> Iterator[tuple[NodeId, Reason]]:
-    """Yield each empty node about which the statuses disagree, with the reason of the sentences that are wrong.
+    """Yield each node with an empty log about which the statuses disagree, and the `Reason` code of the sentences about
+    it to leave out.
 
     An empty node says that it waits to be added, even if a cluster has it as a member.
     After a restore, a node of the former cluster may still claim it, so the leader's members count.
@@ -253,8 +255,8 @@ def _failed_migration(answered: list[NodeStatus]) -> Iterator[str]:
         for status in answered
         if (upgrade := status.upgrade) is not None and upgrade.version > upgrade.version_in_force
     ]
-    # Use any node that still reports the failure. A machine with its own storage forgets it at a restart, while the
-    # leader still waits for an operator.
+    # Use any node that still reports the failed migration. A machine with its own storage forgets it at a restart,
+    # while the leader still waits for an operator.
     in_force = max((upgrade.version_in_force for _, upgrade in waiting), default=0)
     failed = [each for each in waiting if each[1].failed_migration and each[1].version_in_force == in_force]
     if failed:
@@ -321,7 +323,9 @@ def by_history(found: Statuses) -> dict[NodeId, NodeStatus]:
 
 
 def describe_margins(found: Statuses) -> list[str]:
-    """How many failures the cluster survives, and how far back a mistake can be undone. Problems belong to `diagnose`."""
+    """Describe how many failures the cluster survives, and how far back its history reaches. Problems belong to
+    `diagnose`.
+    """
     if not _answered(found):
         return []
     if (spare := spare_voters(found)) is None:
@@ -336,7 +340,7 @@ def describe_margins(found: Statuses) -> list[str]:
 
 
 def spare_voters(found: Statuses) -> int | None:
-    """How many more voters may fail, as the leader or else a voter sees it, or None if no majority works.
+    """Return how many more voters may fail, as the leader or else a voter sees it, or None if no majority works.
 
     A node that cannot use its data still votes, but does not count, because it cannot answer in place of another one.
     """
@@ -444,7 +448,7 @@ def _list_errors(found: Statuses, nodes: Mapping[NodeId, Address]) -> Iterator[s
 
 
 def summarize(leader: NodeStatus) -> str:
-    """A sentence about a cluster that has a leader."""
+    """Describe a cluster in one sentence: its leader, its connected voters, and its uncommitted entries."""
     voters = [peer for peer in leader.peers if peer.member == "voter"]
     linked = 1 + sum(peer.linked for peer in voters)
     waiting = leader.last_index - leader.commit_index

@@ -18,10 +18,11 @@ from ..wire.entries import EntryCodec
 from ..wire.handshake import Refusal
 
 ENTRIES_MAX: Final = 64
-"""How many of the latest entries are looked at."""
+"""The number of a node's latest entries that a client decodes to check that they have its entry type."""
 
 _AGE_NS: Final = int(SECONDS_MAX * 1e9)
-"""The maximum staleness of the sample's read. It is huge, so that the node need not ask its leader.
+"""The maximum staleness of the read by which a client checks the type of a node's entries. It is huge, so that the node
+need not ask its leader.
 
 That is safe because committed entries stay committed.
 """
@@ -51,7 +52,7 @@ class EntrySample:
         return ReadRanges(self._request_id, self._node_timeout_ns, (self._first, self._last), _AGE_NS)
 
     def answered(self, message: codec.WireMessage) -> Refusal | Unavailable | None:
-        """Check the node's answer.
+        """Check that the entries in the node's answer have the client's entry type.
 
         Returns why the client must not use this node, or None if nothing is wrong so far.
         """

@@ -24,7 +24,11 @@ _Question: TypeAlias = Callable[[int], Finalize | Compare]
 async def finalize(
     ports: Ports, nodes: Mapping[NodeId, Address], deadline_ns: int, *, force: bool
 ) -> UpgradeStatus:
-    """Ask the leader to activate the new release. Raises ConfigurationError, and Unavailable at the deadline."""
+    """Ask the leader to activate the new release.
+
+    Raises ConfigurationError if the members run different releases or the upgrade fails, and Unavailable at the
+    deadline.
+    """
     answer = await _ask(ports, nodes, deadline_ns, lambda left_ns: Finalize(ONLY_ID, force), Finalized)
     return answer.status
 
@@ -32,7 +36,8 @@ async def finalize(
 async def compare(ports: Ports, nodes: Mapping[NodeId, Address], deadline_ns: int) -> str | None:
     """Have the members compare their states, and return a description of the difference, or None.
 
-    Raises ConfigurationError, and Unavailable at the deadline.
+    Raises ConfigurationError if the leader cannot compare states, for example without a state machine, and Unavailable
+    at the deadline.
     """
     # The leader gives up a little earlier, so that its reason arrives in time.
     answer = await _ask(

@@ -1,4 +1,5 @@
-"""`Loan`: the connection and the next numbers of an idle client, with which callers send one request at a time themselves.
+"""`Loan`: the connection and the next request numbers of an idle client, with which callers send one request at a time
+themselves.
 
     free -> claimed -> sent -> readable -> answered, and free again
       '--------'--------'---------'-----> ended: the `ClientLink` continues from there
@@ -37,7 +38,9 @@ from .routine import RoutineQueries
 _CLAIMED, _SENT, _READABLE, _READ, _READABLE_AGAIN, _READ_AGAIN = range(6)
 
 REPORTED: Final = object()
-"""The result of `Loan.receive` if the node has only reported that it begins the query, and the answer will follow."""
+"""The result of `Loan.receive` if the node has only reported that it has begun the query, and the answer will
+follow.
+"""
 
 _ENCODE: Final = msgspec.msgpack.Encoder().encode
 _DECODE_DONE: Final = msgspec.msgpack.Decoder(CommandsDone).decode
@@ -144,7 +147,7 @@ class Loan:
         If a caller was interrupted, this may still be the `Turn` of the previous request.
         """
         self.routine: Final = RoutineQueries()
-        """The queries that the node has reported as running and then answered during this loan.
+        """The queries that the node has reported as running and then answered while callers used the socket directly.
 
         All count as quick, because a slow query ends the loan before its answer arrives.
         """
@@ -153,9 +156,10 @@ class Loan:
         self._give_back: Final = give_back
         self._borrower: OwnRequest | None = None
         self.unread = b""
-        """The `QueryState` frame that the last caller has read before it released the socket.
+        """The node's report that a query has begun (`QueryState`), if a caller has read it from the socket but not the
+        answer.
 
-        The method `end` sets this field.
+        `end` sets this field, so that the client's event loop can handle that report.
         """
 
     # -- for callers
@@ -314,7 +318,7 @@ class Loan:
     def release(self, request: OwnRequest) -> bool:
         """Record that this request's caller no longer uses the socket.
 
-        Returns whether it had kept it beyond the loan.
+        Returns whether that caller still had the socket when the event loop ended its direct use (`end`).
         """
         if request is not self._borrower:
             return False

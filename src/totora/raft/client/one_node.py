@@ -20,7 +20,7 @@ from .progress import ATTEMPT_NS
 
 
 async def take_snapshot(ports: Ports, address: Address, deadline_ns: int) -> SnapshotStatus:
-    """Take a snapshot on the node at `address`. Raises the error of the node, or Unavailable."""
+    """Take a snapshot on the node at `address`. Raises the error of the node, or Unavailable if it does not answer."""
     left_ns = deadline_ns - ports.clock.now_ns()
     question = TakeSnapshot(ONLY_ID, left_ns - left_ns // 20)
     answer = await probe(ports, left_ns, address, ClientIdentity(b""), question, ATTEMPT_NS)
@@ -30,7 +30,10 @@ async def take_snapshot(ports: Ports, address: Address, deadline_ns: int) -> Sna
 
 
 async def repair(ports: Ports, address: Address, source: NodeId | None, deadline_ns: int) -> RepairStatus:
-    """Repair the node at `address`. Raises the error of the node, or Unavailable."""
+    """Have the node at `address` replace its state with that of another member, and return the outcome.
+
+    Raises the error of the node, or Unavailable if it does not answer.
+    """
     left_ns = deadline_ns - ports.clock.now_ns()
     question = RepairState(ONLY_ID, source)
     answer = await probe(ports, left_ns, address, ClientIdentity(b""), question, ATTEMPT_NS)
@@ -42,7 +45,7 @@ async def repair(ports: Ports, address: Address, source: NodeId | None, deadline
 async def check_file(ports: Ports, address: Address, deadline_ns: int) -> str | None:
     """Have the node at `address` check its database file. Returns a sentence about the fault, or None if there is none.
 
-    Raises the error of the node, or Unavailable.
+    Raises the error of the node, or Unavailable if it does not answer.
     """
     left_ns = deadline_ns - ports.clock.now_ns()
     answer = await probe(ports, left_ns, address, ClientIdentity(b""), CheckFile(ONLY_ID), ATTEMPT_NS)
@@ -54,7 +57,7 @@ async def check_file(ports: Ports, address: Address, deadline_ns: int) -> str | 
 async def acknowledge(ports: Ports, address: Address, deadline_ns: int) -> tuple[str, ...]:
     """Acknowledge the differences between states that the node at `address` reports, and return them.
 
-    Raises the error of the node, or Unavailable.
+    Raises the error of the node, or Unavailable if it does not answer.
     """
     status = await status_of(ports, address, (deadline_ns - ports.clock.now_ns()) / 1e9)
     if isinstance(status, RaftError):

@@ -29,7 +29,7 @@ Without a limit, a query that crashes or blocks its node would do that to one no
 
 
 def time_for_node(left_ns: int) -> int:
-    """The part of the remaining time that a node gets.
+    """Return the part of a request's remaining time that the client gives its node to answer.
 
     The node must give up first, because it knows why there is no answer.
     """
@@ -126,7 +126,7 @@ class RequestQueue:
         self._by_deadline.put(request_id, deadline_ns)
 
     def outgoing(self, now: int) -> Iterator[ClientMessage | RunStatement]:
-        """The messages to send now."""
+        """Yield the messages of the unsent requests, up to the limit of requests in flight, and count them as sent."""
         if self._parked and self._repeated not in self.requests:
             self._repeated, request = self._parked.popitem()
             self._unsent[self._repeated] = request
@@ -176,7 +176,7 @@ class RequestQueue:
             self._queued.add(state.request_id)
 
     def blocked_ns(self, now: int) -> int:
-        """For how long a running query of this client has kept other calls waiting at the node, or 0."""
+        """Return for how long a running query of this client has kept other calls waiting at the node, or 0."""
         return now - self.running.get(self._blocking_id, now)
 
     def remember(self, request_id: int, now: int) -> None:
@@ -326,7 +326,7 @@ class RequestQueue:
         return True
 
     def deadline(self) -> int:
-        """When to call `expire` next."""
+        """Return the earliest deadline of a request, at which `expire` must be called, or FAR_NS if there is none."""
         return FAR_NS if (earliest := self._by_deadline.earliest()) is None else earliest
 
     def expire(self, now: int, why: Callable[[], str]) -> None:

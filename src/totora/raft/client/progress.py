@@ -129,7 +129,11 @@ class Progress:
         self._accepted: set[int] = set()
         """The queries that are running or queued at the node."""
         self._blocking: set[int] = set()
-        """The queries that run on the node's event loop. While there is one, silence does not end the other queries."""
+        """The IDs of the queries that block the node's event loop.
+
+        While there is one, the node cannot send anything, so its other running or queued queries are no reason to leave
+        it.
+        """
         self._unordered: list[int] = []
         """The IDs of the unanswered commands that may be answered before earlier ones."""
         self._asked_ns = -FAR_NS
@@ -173,7 +177,9 @@ class Progress:
         self._accepted.add(request_id)
 
     def blocks(self, request_id: int) -> None:
-        """Record that the node runs a query on its event loop. Until it answers, its silence ends no other query."""
+        """Record that a query blocks the node's event loop, so that silence is expected of the node until that query is
+        answered.
+        """
         self._blocking.add(request_id)
 
     def in_transit(self, until_ns: int) -> None:
@@ -256,8 +262,8 @@ class Progress:
         self._commands.moved_ns = self._reads.moved_ns = self._waits.moved_ns = now
 
     def leads(self, now: int, last_index: LogIndex, commit_index: LogIndex) -> None:
-        """Count a leader's status as progress of the pending commands, while it commits the entries that it first
-        reported.
+        """Count a leader's status as progress of the pending commands, until it has committed the log that it had when
+        first asked.
 
         No other node could be faster until then.
         """
@@ -271,7 +277,9 @@ class Progress:
     # -- the judgement
 
     def commands_stall(self, now: int) -> bool:
-        """Whether commands have waited for so long that a node without a leader may be disconnected."""
+        """Whether commands have waited for so long that the client should leave a node that has no leader or cannot use
+        its data.
+        """
         return now >= self._commands.since_ns + ATTEMPT_NS // 2
 
     def deadline(self, leader_ns: int) -> int:

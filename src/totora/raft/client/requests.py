@@ -44,7 +44,7 @@ class Requests:
         self.polls: Final = CommitPolls(ports.clock, self.next_id)
         self.queues: Final = self.reads, self.queries, self.polls.queue
         self.open_reads: Final[list[RangeGroup]] = []
-        """The groups that accept further ranges until the next flush."""
+        """The groups of log ranges to read that are not sent yet, and so still accept further ranges."""
         self.commit_index: LogIndex = 0
         """The highest commit index that a node has reported."""
 

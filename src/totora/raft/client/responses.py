@@ -46,7 +46,10 @@ class Responses:
         """The first index and the results of the commands whose response is being handled now."""
 
     def handle(self, node: str, message: codec.WireMessage) -> None:
-        """Count a message as progress of its node, and pass it to its request. Raises ProtocolError."""
+        """Count a message as progress of its node, and pass it to its request.
+
+        Raises ProtocolError for a message that no correct node sends to a client.
+        """
         owed_ns = None
         is_still_owed = isinstance(message, ProposeRejected) and message.reason in _NOT_SERVED
         if not is_still_owed:

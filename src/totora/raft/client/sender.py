@@ -88,7 +88,9 @@ class Sender:
         self._flush()
 
     def _interface_for(self, end: ClientEnd) -> bytes:
-        """The description of this client's calls, or b"" if the node has the same calls, or does not compare them."""
+        """Return the description of this client's calls, or b"" if the node has the same calls, or does not compare
+        them.
+        """
         node_digest = 0 if end.welcome is None else end.welcome.interface
         if self._interface is None or node_digest in (0, self._interface.digest):
             return b""
@@ -182,7 +184,8 @@ class Sender:
         progress = self._connection.progress
         allowed_ns = max(ATTEMPT_NS, message.remaining_ns)
         kind: Kind | None = pending.kind_of(message.request_id)
-        # A poll gets extra time, because a node that has seen no commit during the poll then checks with the leader.
+        # A request that waits for the next commit gets extra time, because a node that has seen none then checks with
+        # the leader.
         if isinstance(message, AwaitCommit):
             kind = "wait"
             allowed_ns = POLL_NS + progress.limit_ns

@@ -39,7 +39,10 @@ class Counters:
 
 
 class LinkObserver(Protocol):
-    """The node, as its links see it. They call it on the event loop, never during a call to the links."""
+    """Receives the events and messages of a node's connections, on its event loop.
+
+    A call that closes links, such as `set_peers`, may report their loss before it returns.
+    """
 
     def local(self) -> Local: ...
 

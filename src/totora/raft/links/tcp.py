@@ -150,7 +150,7 @@ class Links:
         self.counters = Counters()
 
     async def start(self, bind: Address) -> Address:
-        """Listen for peers and clients, and return the bound address. Raises OSError."""
+        """Listen for peers and clients, and return the bound address. Raises OSError if it cannot be bound."""
         self._listener = await self._network.listen(bind, self._accept)
         return self._listener.address
 
@@ -196,8 +196,8 @@ class Links:
                     self._encoded = message, codec.encode(message)
                 if end.welcomed:
                     end.write(self._encoded[1])
-                # Do not drop the message. The peer may already have accepted the stream and sent its requests again,
-                # and would not repeat them once more.
+                # Keep the message until the handshake is answered. The peer may already have accepted the stream and
+                # sent its requests again, and would not repeat them once more.
                 else:
                     end.hold(self._encoded[1])
                 self.counters.sent += 1
@@ -603,7 +603,7 @@ class Links:
                 self._forget(peer.id)
 
     def received_bytes(self) -> dict[NodeId, int]:
-        """The number of bytes that each peer has sent over TCP since the start."""
+        """Return the number of bytes that each peer has sent over TCP since the start."""
         total = Counter(self._received_bytes)
         # The dictionary is copied, because the metrics call this method from another thread.
         for end, hello in self._accepted.copy().items():

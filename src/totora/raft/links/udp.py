@@ -93,7 +93,7 @@ class UdpLinks(Links):
         self._refusals = RateLimiter(REFUSE_EVERY_NS)
 
     async def start(self, bind: Address) -> Address:
-        """Listen for clients over TCP and for peers over UDP, on one port. Raises OSError."""
+        """Listen for clients over TCP and for peers over UDP, on one port. Raises OSError if it cannot be bound."""
         address = await super().start(bind)
         self._datagrams = await self._network.datagrams((bind[0], address[1]), self._arrived)
         self._schedule_heartbeat()

@@ -1,4 +1,5 @@
-"""What a node has found out about its own state, in the file `AUDIT`. It has the format of `IDENTITY`.
+"""The file `AUDIT`, in which a node records where its state comes from, and whether it has differed from other
+replicas. It has the format of `IDENTITY`.
 
 The file exists only after a difference or a copy, or for a stored machine. Earlier releases ignore it. A checkpoint's label has
 some of the same facts, but a checkpoint may take minutes or find no space, and a crash may leave it ahead of the log.
@@ -94,7 +95,8 @@ class HistoryRecord(msgspec.Struct, frozen=True):
 
 
 class Accepted(msgspec.Struct, frozen=True):
-    """The differences of a replay that an operator has accepted, by starting `program` with `accept_replay=option`.
+    """The changed results of executing the log again (a replay) that an operator has accepted, by starting `program`
+    with `accept_replay=option`.
 
     start_index: where the replay began.
     results: a checksum of all results that differed, up to the checksum entry at `results_index`.
@@ -146,7 +148,8 @@ class Audit(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     snapshot_engine: str = ""
 
     def cause_of(self, mismatch: str) -> MismatchCause:
-        """Return the cause of the mismatch with which a node starts.
+        """Return whether a replay or a restore has made the state of a starting node differ from the checksums in its
+        log.
 
         If the mismatch comes from a checkpoint's label or an earlier release, only its sentence shows the cause.
         """
@@ -164,7 +167,10 @@ class AuditFile:
     """
 
     def __init__(self, disk: Disk) -> None:
-        """Read the file, if there is one. Raises StorageError, ConfigurationError."""
+        """Read the file `AUDIT`, if there is one.
+
+        Raises ConfigurationError if it is damaged, and StorageError if the disk fails.
+        """
         self._disk = disk
         self.stored, self.has_failed = Audit(), False
         with named(disk, AUDIT):
@@ -178,7 +184,7 @@ class AuditFile:
         self.stored = msgspec.json.decode(line, type=Audit)
 
     def update(self, **fields: object) -> None:
-        """Change these fields of `Audit`, atomically and durably. Raises StorageError."""
+        """Change these fields of `Audit`, atomically and durably. Raises StorageError if the write fails."""
         audit = msgspec.structs.replace(self.stored, **fields)
         self.has_failed = True
         with named(self._disk, AUDIT, need_bytes=NEED_BYTES, ends=False):

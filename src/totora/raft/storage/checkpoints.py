@@ -75,7 +75,7 @@ def state_of(parts: Iterator[T]) -> Iterator[T]:
 
 
 class CheckpointFiles(SnapshotFiles):
-    """The checkpoints in a directory. Calls block, and raise StorageError."""
+    """The checkpoints in a directory. Calls block, and raise StorageError if the disk fails."""
 
     def __init__(self, disk: Disk, suffix: str = "checkpoint") -> None:
         super().__init__(disk, suffix)
@@ -92,7 +92,7 @@ class CheckpointFiles(SnapshotFiles):
         writer.write_all(parts)
 
     def usable(self, recovered: Recovered, damaged: Callable[[StorageError], None]) -> Iterator[Labelled]:
-        """The intact checkpoints whose last entry is in this log, newest first.
+        """Yield the intact checkpoints whose last entry is in this log, newest first.
 
         A follower may execute an entry before it has stored it, so a checkpoint can be ahead of the log.
         """

@@ -19,7 +19,10 @@ from .segment import Footer, SegmentHeader, name_of, opened
 CLOSED: Final = "CLOSED"
 
 ENTRIES_MIN: Final = 4_096
-"""The number of entries in the newest segment from which CLOSED is written. Fewer are read quickly enough."""
+"""The number of entries in the newest segment from which a clean stop describes that segment in the file CLOSED.
+
+The next start reads fewer entries quickly enough without that file.
+"""
 
 _READ_BYTES: Final = 64 << 10
 

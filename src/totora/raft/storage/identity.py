@@ -141,7 +141,10 @@ class DataDirectory:
         )
 
     def take_fingerprint(self, fingerprint: bytes) -> None:
-        """Store the fingerprint that the nodes of release 0.1.0 in this cluster use, durably. Raises StorageError."""
+        """Store the fingerprint that the nodes of release 0.1.0 in this cluster use, durably.
+
+        Raises StorageError if the write fails.
+        """
         self._replace(fingerprint=fingerprint.hex(), takes_fingerprint=False, commands=None, schemas=b"")
 
     def check_commands(self, version: int, *, may_add: bool = False) -> None:
@@ -155,9 +158,10 @@ class DataDirectory:
 
     def check_without_version(self) -> None:
         """Check the program's types before the log is recovered, if the result does not depend on the log."""
-        # After version 1, the advice in the error depends on the active version, unless the program is older than the
-        # former one. With transactional classes, the log may also show that the former program was the wrong one, or
-        # that its additions needed no version annotations.
+        # Leave the check until the log is recovered if the log can change its result. After version 1, the advice in
+        # the error depends on the active version, unless the program is older than the former one. With transactional
+        # classes, the log may also show that the former program was the wrong one, or that its additions needed no
+        # version annotations.
         catalog = self.identity.catalog or Catalog()
         is_transactional = any(each.is_transactional for each in catalog.objects.values())
         if not is_transactional and not 1 < catalog.version <= self.types.catalog.version:
@@ -185,7 +189,7 @@ class DataDirectory:
     ) -> None:
         """Count this start, durably. Call this when the log is open, before the node sends anything.
 
-        From now on the log may contain all commands of the program. Raises StorageError.
+        From now on the log may contain all commands of the program. Raises StorageError if the write fails.
 
         version: the active version of the state machine.
         decoding: the checksums of this program for `Catalog.decoding`.
@@ -205,21 +209,30 @@ class DataDirectory:
         )
 
     def record_removal(self) -> None:
-        """Store that this node was removed from its cluster, durably. Raises StorageError."""
+        """Store that this node was removed from its cluster, durably. Raises StorageError if the write fails."""
         self._replace(was_added=False)
 
     def record_refusal(self) -> None:
-        """Store durably that this program could not use its first snapshot. Raises StorageError."""
+        """Store durably that this program could not use its first snapshot.
+
+        Raises StorageError if the write fails.
+        """
         self._replace(was_refused=True)
 
     def promise(self, members: Iterable[Member]) -> None:
-        """Agree to start a cluster with these members, durably. This can never be changed. Raises StorageError."""
+        """Agree to start a cluster with these members, durably. This can never be changed.
+
+        Raises StorageError if the write fails.
+        """
         assert self.identity.may_begin, "a node that knows a cluster does not bootstrap another"
         assert not self.identity.promised, "a promise is never changed"
         self._replace(promised=_written(members))
 
     def keep_promise(self) -> None:
-        """Start the cluster with the promised members, durably. All of them must have agreed. Raises StorageError."""
+        """Start the cluster with the promised members, durably. All of them must have agreed.
+
+        Raises StorageError if the write fails.
+        """
         assert self.identity.promised, "a node votes before it starts a cluster"
         self._replace(nodes=self.identity.promised, promised=())
 
@@ -254,7 +267,8 @@ def open_directory(
 ) -> DataDirectory:
     """Open the data directory of node `node_id`, or create it.
 
-    Raises ConfigurationError, StorageError. The messages say what to do.
+    Raises ConfigurationError if it is in use, belongs to another node or cannot be a data directory, and StorageError
+    if the disk fails or is full. The messages say what to do.
     """
     path = disk.path
     try:
@@ -305,7 +319,7 @@ def _open(
 
 
 def _with_list(disk: Disk, identity: Identity, configuration: Configuration) -> Identity:
-    """Use the given members, if no others were agreed and the node was never started."""
+    """Store the given members as those of a new cluster, if no others were agreed and the node was never started."""
     if not configuration.members or not identity.may_begin:
         return identity
     if identity.promised:
@@ -330,7 +344,7 @@ def _unusable(disk: Disk, error: OSError) -> RaftError:
 
 
 def foreign_files(names: Iterable[str]) -> list[str]:
-    """The files that show that this is not a new data directory.
+    """Return the files that show that this is not a new data directory.
 
     An interrupted first start leaves only the lock file and an unfinished identity.
     """
@@ -367,7 +381,10 @@ def require_same_list(path: str, identity: Identity, configuration: Configuratio
 
 
 def read_identity(disk: Disk) -> Identity:
-    """Read the IDENTITY file. Raises OSError, and ConfigurationError if the file is damaged or has a newer format."""
+    """Read the IDENTITY file.
+
+    Raises OSError if it cannot be read, and ConfigurationError if it is damaged or has a newer format.
+    """
     path = f"{disk.path}/{IDENTITY}"
     if (line := read_checked(disk, IDENTITY)) is None:
         raise ConfigurationError(f"{path} is damaged: restore it from a copy of this directory")
@@ -385,7 +402,10 @@ def read_identity(disk: Disk) -> Identity:
 
 
 def read_checked(disk: Disk, name: str) -> bytes | None:
-    """Read the line that `write_checked` has written, or return None if the file is damaged. Raises OSError."""
+    """Read the line that `write_checked` has written, or return None if the file is damaged.
+
+    Raises OSError if it cannot be read.
+    """
     file = disk.open(name)
     try:
         text = file.pread(file.size(), 0)

@@ -98,9 +98,9 @@ def batches_of(
     first_index: LogIndex,
     last_index: LogIndex,
 ) -> Generator[Batch]:
-    """The batches of a segment from the one that contains `first_index` to the one that contains `last_index`.
+    """Yield the batches of a segment from the one that contains `first_index` to the one that contains `last_index`.
 
-    Truncated batches are skipped. Raises StorageError.
+    Truncated batches are skipped. Raises StorageError if the segment is damaged or cannot be read.
     """
     if not sparse:
         return

@@ -48,7 +48,7 @@ _SALT_BYTES: Final = 4
 
 TAIL_BYTES_MAX: Final = 4 << 20
 SETTLE_BATCHES: Final = 1_024
-"""Each time this many batches were read, the summary drops the data for undoing those that are committed."""
+"""The number of batches after which recovery frees the data for reverting committed ones, to limit its memory."""
 
 Scan: TypeAlias = list[tuple[Record, Batch | None]]
 
@@ -150,7 +150,10 @@ class LogContents:
     base: Base | None = None
 
     def recovered(self) -> Recovered:
-        """The state for the start of the node. If the log must begin again, this is the state after that."""
+        """Return the log and the hard state with which the node starts.
+
+        If the log must begin again after a snapshot, this describes the new, empty log.
+        """
         if self.base is not None:
             return Recovered(
                 hard_state=self.hard_state,
@@ -183,7 +186,9 @@ class LogContents:
 
 
 def term_at(extents: Sequence[Extent], base: tuple[LogIndex, Term], index: LogIndex) -> Term | None:
-    """The term of the entry at `index`. None if it is neither in these segments nor at `base`, the last entry before them."""
+    """Return the term of the entry at `index`, or None if it is neither in these segments nor at `base`, the entry
+    before them.
+    """
     for extent in reversed(extents):
         if extent.first_index <= index <= extent.last_index:
             return extent.runs[bisect_right(extent.runs, index, key=lambda run: run[0]) - 1][1]
@@ -199,7 +204,8 @@ def recover(
 ) -> LogContents | None:
     """Read the log on `disk` and change nothing. Returns None if there are no segments.
 
-    Raises StorageError, ConfigurationError.
+    Raises StorageError for damaged or missing files, and ConfigurationError for files of another directory or a later
+    release.
     """
     with named(disk, ""):
         names = disk.list()
@@ -254,7 +260,10 @@ def _as_closed(disk: Disk, extents: list[Extent], reach: LogIndex) -> tuple[LogC
 def _read(
     disk: Disk, extents: list[Extent], configuration: Configuration, kept: Kept | None, threshold: Threshold
 ) -> tuple[LogContents, LogIndex]:
-    """Read the records that no footer describes. Also returns the commit index that the log itself contains."""
+    """Recover the log by reading the records that no usable footer describes.
+
+    Returns its content, and the commit index that the log itself has stored, regardless of the snapshot.
+    """
     reach = kept[0].last_included_index if kept else 0
     newest, tail = _scan_newest(disk, extents[-1])
     scans = {len(extents) - 1: newest}
@@ -416,7 +425,8 @@ def _start_of_fold(
     configuration: Configuration,
     kept: Kept | None,
 ) -> _Begin:
-    """Choose the summary to continue: that of the snapshot, or the newest committed one in a footer.
+    """Choose the `LogSummary` to which recovery adds the later records: that of the snapshot, or the newest committed
+    one in a footer.
 
     The summary that includes more entries is used.
     """
@@ -441,7 +451,8 @@ def _start_of_fold(
 
 
 def valid_records(data: bytes, header: SegmentHeader, start: int = FIRST_RECORD) -> tuple[Scan, int]:
-    """The valid records from the beginning, and the offset at which the next one should begin. Batches are verified and decoded.
+    """Return the records of a segment up to the first invalid one, and the offset after them. Batches are verified and
+    decoded.
 
     data: the content of the segment, from the record at `start` on.
     """
@@ -465,9 +476,9 @@ def _read_records(disk: Disk, extent: Extent) -> bytes:
 
 
 def _scan(disk: Disk, extent: Extent) -> tuple[bytes, Scan, int]:
-    """Return the data after the header, its valid records, and the offset where they end.
+    """Return a segment's data after its header, its valid records, and the offset where they end.
 
-    Raises StorageError, ConfigurationError.
+    Raises StorageError if the file cannot be read, and ConfigurationError for a record of a later release.
     """
     data, header = _read_records(disk, extent), extent.header
     records, end = valid_records(data, header)
@@ -518,7 +529,9 @@ def _last_salt_end(data: bytes, header: SegmentHeader, filled: int) -> int:
 
 
 def _filled(data: bytes) -> int:
-    """The position after which no record begins, because only zeros follow. Searching them for records would take much longer."""
+    """Return the position in a segment's data after which no record begins, because only zeros follow. Searching them
+    for records would take much longer.
+    """
     end = len(data)
     while data.endswith(_ZEROS, 0, end):
         end -= len(_ZEROS)
@@ -559,7 +572,8 @@ def _fold(
         extent = extents[at]
         if at - 1 not in scans:
             batches = []
-        # A segment before `begin` is read only because it has no valid footer.
+        # The summary already includes the segments before `begin`. Such a segment is read only because it has no valid
+        # footer.
         folds = at >= begin.at
         extent.runs, extent.sparse, extent.last_index, extent.cut = [], [], extent.first_index - 1, False
         hard_state = extent.header.hard_state

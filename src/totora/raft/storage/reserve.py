@@ -56,7 +56,8 @@ class Reserve:
             self.ready = RESERVE in names
 
     def extend(self) -> None:
-        """Allocate the file if necessary, and fill one slice with zeros. Slices are small, because writes wait.
+        """Allocate the file for the next segment if necessary, and fill one slice with zeros. Slices are small, because
+        writes wait.
 
         After a shortage of disk space or file descriptors, the unfinished file is removed. The call may be repeated later.
         """
@@ -96,7 +97,7 @@ class Reserve:
             filling.close()
 
     def need_bytes(self, size_bytes: int) -> int:
-        """The free space that is needed for a segment of this size and the prepared file for its successor."""
+        """Return the free space that is needed for a segment of this size and the prepared file for its successor."""
         return max(size_bytes, self._segment_bytes) + self._segment_bytes + SPARE_BYTES
 
     def _named(self, name: str, size_bytes: int, *, ends: bool = True) -> AbstractContextManager[None]:

@@ -67,7 +67,7 @@ class ScriptsFile:
         return _Record(version, {each: text for each, text in self._checksums.items() if each <= version})
 
     def record(self, version: int) -> None:
-        """Store durably that the scripts up to this version have run. Raises StorageError."""
+        """Store durably that the SQL scripts up to this version have run. Raises StorageError if the write fails."""
         # Rebuilding the tables runs the earlier scripts again, which must not lower the stored version.
         if version <= self._version:
             return

@@ -33,7 +33,7 @@ from .record import Record, RecordType, read_record
 
 FIRST_RECORD: Final = 4096
 SPARSE_BYTES: Final = 64 << 10
-"""The distance between two entries of the sparse index, approximately."""
+"""The approximate distance between two batches whose offsets are recorded in the index of their segment."""
 
 FORMAT_VERSION: Final = 1
 _MAGIC: Final = b"TOTORAWL"
@@ -200,7 +200,7 @@ def name_of(number: int) -> str:
 
 
 def number_of(name: str) -> int | None:
-    """The number in the name of a segment, from 1. None if this is not the name of a segment."""
+    """Return the number in a segment's file name, from 1, or None if this is not the name of a segment."""
     stem, _, end = name.partition(".")
     if end != "log" or len(stem) != 12 or not (stem.isascii() and stem.isdigit()):
         return None
@@ -261,7 +261,7 @@ def read_footer(file: File, header: SegmentHeader) -> tuple[Footer, int] | None:
 
 
 def records_of(data: bytes, header: SegmentHeader, base: int) -> Iterator[Record]:
-    """The valid records in `data`, up to the first invalid one. base: the offset of `data` in the segment."""
+    """Yield the records in `data` up to the first invalid one. `base` is the offset of `data` in the segment."""
     view = memoryview(data)
     at = 0
     while (record := read_record(view, at, header.salt, header.number, base + at)) is not None:

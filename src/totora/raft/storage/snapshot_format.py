@@ -54,7 +54,7 @@ Compressing such a part would take ten times as long as everything else.
 """
 
 BEGINNING_BYTES: Final = 512
-"""How much is read of a part to decide whether the rest is needed.
+"""How much is read of a part of a snapshot to decide whether the rest is needed.
 
 It has room for the code table of a compressed part, and for a key.
 """
@@ -103,7 +103,7 @@ def encode_header(index: LogIndex, term: Term, summary: bytes) -> bytes:
 
 
 def read_header(file: File) -> Header:
-    """Read and check the header. Raises Damage, NewerFormat."""
+    """Read the header of a snapshot file. Raises Damage if it is invalid, and NewerFormat for a later format."""
     data = file.pread(READ_BYTES, 0)
     if len(data) < _HEADER_BYTES:
         raise Damage(len(data), "the file is cut off here")
@@ -130,7 +130,7 @@ def decode_summary(header: Header) -> LogSummary:
 
 
 def encode_part(part: bytes) -> tuple[bytes, bytes]:
-    """Return the header of the part, and the data that follows it."""
+    """Encode a part of a snapshot, and return its header and its data, which is compressed if that is worthwhile."""
     data = zlib.compress(part, _LEVEL) if _compresses(part) else part
     if len(data) >= len(part):
         data = part
@@ -174,7 +174,9 @@ def encode_end(
 
 
 def read_end(file: File, magic: bytes = _END_MAGIC) -> tuple[bytes, bytes]:
-    """Return the end block, and the digest in it. Raises Damage."""
+    """Read the end block of a file, and return it with its digest. Raises Damage if it is invalid or the size
+    is wrong.
+    """
     size = file.size()
     offset = max(0, size - END_BYTES)
     data = file.pread(END_BYTES, offset)
@@ -187,7 +189,8 @@ def read_end(file: File, magic: bytes = _END_MAGIC) -> tuple[bytes, bytes]:
 
 
 def parts_of(file: File, snapshot: Snapshot) -> Generator[bytes]:
-    """Yield the parts of a snapshot file, verified and decompressed. Raises Damage or NewerFormat.
+    """Yield the parts of a snapshot file, verified and decompressed. Raises Damage for invalid data, and NewerFormat
+    for a later format.
 
     After the last part, it is verified that the whole file is this snapshot.
     """
@@ -238,7 +241,10 @@ class UnreadPart(NamedTuple):
 
 
 def unread_parts(file: File, snapshot: Snapshot) -> Generator[UnreadPart]:
-    """Yield the parts of a snapshot file, reading only their beginnings. Raises Damage or NewerFormat."""
+    """Yield the parts of a snapshot file, reading only their beginnings.
+
+    Raises Damage for invalid data, and NewerFormat for a later format.
+    """
     offset, stop = require(file, snapshot).end, snapshot.size_bytes - END_BYTES
     count = total = 0
     while offset < stop:
@@ -271,7 +277,10 @@ def _expanded(read: Callable[[], memoryview], raw_bytes: int, offset: int) -> by
 
 
 def require(file: File, snapshot: Snapshot) -> Header:
-    """Return the header. Raises Damage if the header or the end block does not belong to this snapshot, and NewerFormat."""
+    """Check by its header and its end block that the file is this snapshot, and return the header.
+
+    Raises Damage if it is not, and NewerFormat for a later format.
+    """
     header = read_header(file)
     found = Snapshot(header.last_included_index, header.last_included_term, file.size(), read_end(file)[1])
     if found != snapshot:

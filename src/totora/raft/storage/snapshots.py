@@ -43,7 +43,9 @@ from .snapshot_format import (
 )
 
 SYNC_BYTES: Final = 8 << 20
-"""The file is synced each time this many bytes were written. A longer flush would delay the syncs of the log."""
+"""The number of bytes after which a snapshot file that is being written is synced. A longer flush would delay the syncs
+of the log.
+"""
 
 REWRITTEN: Final = "rewritten.tmp"
 _RECEIVED: Final = "incoming.tmp"
@@ -55,7 +57,7 @@ def snapshot_name(last_included_index: LogIndex, suffix: str = "snapshot") -> st
 
 
 def index_of(name: str, suffix: str = "snapshot") -> LogIndex | None:
-    """The index in the name of a snapshot, from 1. None if this is not the name of a snapshot."""
+    """Return the log index in a snapshot's file name, from 1, or None if this is not the name of a snapshot."""
     stem, _, end = name.partition(".")
     if end != suffix or len(stem) != _DIGITS or not (stem.isascii() and stem.isdigit()):
         return None
@@ -146,7 +148,7 @@ class _Unfinished:
             raise
 
     def abandon(self) -> None:
-        """Remove the file if it is not finished. May be called again. Raises StorageError."""
+        """Remove the file if it is not finished. May be called again. Raises StorageError if the disk fails."""
         file, self._file = self._file, None
         disk = self._files.disk
         with self._named(self._name):
@@ -286,7 +288,10 @@ class SnapshotFiles:
         """The time of the last entry in each snapshot, see `time_in`."""
 
     def open(self) -> None:
-        """Find the snapshots, and remove unfinished files. Raises StorageError, ConfigurationError."""
+        """Find the snapshots, and remove unfinished files.
+
+        Raises StorageError if the directory cannot be used, and ConfigurationError for a file with a later format.
+        """
         self.inspect()
         for name in (f"{self.suffix}.tmp", _RECEIVED, REWRITTEN):
             with named(self.disk, name):
@@ -294,7 +299,10 @@ class SnapshotFiles:
                     self.disk.remove(name)
 
     def inspect(self) -> None:
-        """Find the snapshots, and change nothing. Raises StorageError, ConfigurationError."""
+        """Find the snapshots, and change nothing.
+
+        Raises StorageError if the directory cannot be read, and ConfigurationError for a file with a later format.
+        """
         with named(self.disk, ""):
             names = self.disk.list()
         for name in names:
@@ -335,13 +343,14 @@ class SnapshotFiles:
         return next((each for each in usable if each.last_included_index >= base_index > 0), None)
 
     def found(self) -> list[Snapshot]:
-        """The snapshots with a valid header and end block, newest first. `parts` verifies the rest of a file."""
+        """Return the snapshots with a valid header and end block, newest first. `parts` verifies the rest of a file."""
         return [snapshot for _, snapshot in sorted(self._known.copy().items(), reverse=True)]
 
     def begin(
         self, last_included_index: LogIndex, last_included_term: Term, summary: bytes
     ) -> SnapshotWriter:
-        """Begin to write a snapshot. Only one can be written at a time. Raises StorageError.
+        """Begin to write a snapshot. Only one can be written at a time. Raises StorageError if the disk fails or is
+        full.
 
         summary: `LogSummary.encode` of the log up to the last included entry.
         """
@@ -352,13 +361,16 @@ class SnapshotFiles:
         )
 
     def receive(self, snapshot: Snapshot) -> Incoming:
-        """Begin to receive a snapshot in chunks. Only one can be received at a time. Raises StorageError."""
+        """Begin to receive a snapshot in chunks. Only one can be received at a time.
+
+        Raises StorageError if the disk fails or has no room for it.
+        """
         return Incoming(self, snapshot)
 
     def read(self, snapshot: Snapshot, offset: int, max_bytes: int) -> bytes:
         """Read bytes of the file, to send them unchanged. Returns no bytes after the end. The receiver verifies them.
 
-        Raises StorageError, also if the snapshot was removed or replaced in the meantime.
+        Raises StorageError if the read fails, or if the snapshot was removed or replaced in the meantime.
         """
         name = self.name_of(snapshot)
         if self._known.get(snapshot.last_included_index) != snapshot:
@@ -369,7 +381,8 @@ class SnapshotFiles:
             return file.pread(max_bytes, offset)
 
     def parts(self, snapshot: Snapshot) -> Iterator[bytes]:
-        """The parts as they were written, each verified. After the last part, the whole file is verified.
+        """Yield the parts of a snapshot as they were written, each verified. After the last part, the whole file is
+        verified.
 
         Keeps one part at a time in memory. Raises StorageError with file and offset for damage, and ConfigurationError for a
         newer format.
@@ -383,7 +396,7 @@ class SnapshotFiles:
             yield from unread_parts(file, snapshot)
 
     def summary(self, snapshot: Snapshot) -> LogSummary:
-        """The summary of the log up to the last included entry. Raises StorageError with file and offset for damage."""
+        """Read the summary of the log from a snapshot's header. Raises StorageError with file and offset for damage."""
         with _file_of(self.disk, self.name_of(snapshot)) as file:
             return decode_summary(require(file, snapshot))
 
@@ -399,7 +412,9 @@ class SnapshotFiles:
             return decode_summary(require(file, snapshot))
 
     def newest(self, damaged: Callable[[StorageError], None]) -> tuple[Snapshot, LogSummary] | None:
-        """Return the newest valid snapshot and its summary, or None. The whole file is verified. Raises ConfigurationError.
+        """Return the newest snapshot that passes `check`, and its summary, or None.
+
+        Raises ConfigurationError for a file with a later format.
 
         damaged: called with the error of each newer snapshot that is damaged. Such a snapshot is not used any more. Its file
             stays until there is a valid snapshot that is at least as new.

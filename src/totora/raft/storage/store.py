@@ -26,7 +26,7 @@ class LogStore(Protocol):
         """Read the log, and erase what a crash has left of an unfinished write (a torn tail).
 
         Erasing it is safe, because that write was never acknowledged. Call this once, before all other methods. Raises
-        StorageError.
+        StorageError if the log is damaged or the disk fails.
         """
         ...
 
@@ -36,9 +36,9 @@ class LogStore(Protocol):
         If a write has a `base`, its snapshot must be on stable storage already. The write discards the log, so a crash
         would otherwise leave neither. The summary in the base is copied, and must not change during the call.
 
-        Raises StorageError. The store cannot be used after that, and the node stops. A failed sync is never retried,
-        because the kernel may have marked the unwritten pages as clean, so that a second sync would succeed without
-        writing them.
+        Raises StorageError if a write or sync fails. The store cannot be used after that, and the node stops. A failed
+        sync is never retried, because the kernel may have marked the unwritten pages as clean, so that a second sync
+        would succeed without writing them.
         """
         ...
 
@@ -49,8 +49,8 @@ class LogStore(Protocol):
         truncated or compacted since the read was requested. May run at the same time as `write` and `compact`, but only for
         entries that were written before.
 
-        Raises StorageError. After a shortage (`segment.is_shortage`) the call may be repeated. After damage the store cannot be
-        used any more.
+        Raises StorageError if the read fails. After a shortage (`segment.is_shortage`) the call may be repeated. After
+        damage the store cannot be used any more.
         """
         ...
 
@@ -59,14 +59,17 @@ class LogStore(Protocol):
 
         Returns whether it must be called again: a long log is removed in parts, so that writes can run in between.
 
-        A snapshot on stable storage must include these entries. Raises StorageError. After a shortage (`segment.is_shortage`) the
-        store can still be used, and a later call removes the rest. After other errors it cannot be used any more.
+        A snapshot on stable storage must include these entries. Raises StorageError if a file cannot be removed. After
+        a shortage (`segment.is_shortage`) the store can still be used, and a later call removes the rest. After other
+        errors it cannot be used any more.
         """
         ...
 
     @property
     def reserve_due(self) -> bool:
-        """Whether `reserve` should be called. Call it between writes until this is False."""
+        """Whether space for later writes of the log should be prepared now. Call `reserve` between writes until this is
+        False.
+        """
         ...
 
     def reserve(self) -> None:

@@ -40,7 +40,10 @@ class SummaryFiles(SnapshotFiles):
         return SummaryFiles(self.disk, "oldest")
 
     def copy_oldest(self, oldest: Snapshot) -> None:
-        """Keep a copy of the snapshot with which followers begin, and of no earlier one. Raises StorageError."""
+        """Keep a copy of the oldest snapshot, with which new followers begin, and remove earlier copies.
+
+        Raises StorageError if the disk fails or is full.
+        """
         try:
             if oldest not in self._copies.found() and oldest in self.found() and not self._has_parts(oldest):
                 self._copies.log_needs_bytes = self.log_needs_bytes

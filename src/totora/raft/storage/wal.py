@@ -54,7 +54,10 @@ _INDEX_BYTES: Final = 2 * FOOTER_PAIR_BYTES
 """The most bytes that a batch can add to its segment's footer: one item for its term, and one for its offset."""
 
 SMALL_BYTES: Final = 32 << 10
-"""The largest group of records that counts as small: it takes longer to sync than to write."""
+"""The largest write of the log that takes longer to sync than to write.
+
+Only such writes gain from a file that is filled with zeros in advance, so only they count for `reserve_due`.
+"""
 
 REMOVAL_BYTES: Final = 32 << 20
 """The approximate size of the files that one call of `compact` removes.
@@ -63,7 +66,9 @@ Removing a gigabyte at once would delay writes for a second, and a leader would 
 """
 
 RECENT_BYTES_MAX: Final = 4 * SUMMARY_EVERY_BYTES
-"""The size of written batches above which they are added to the summary, without waiting for one from the core."""
+"""The size of written batches above which the log updates its `LogSummary` itself, instead of waiting for a copy from
+the core.
+"""
 
 
 @contextmanager
@@ -139,7 +144,9 @@ class WriteAheadLog:
     # -- opening
 
     def recover(self, kept: Kept | None = None) -> Recovered:
-        """Read the log and repair a torn tail. Must be called once, before the log is used. Raises StorageError.
+        """Read the log and repair a torn tail. Must be called once, before the log is used.
+
+        Raises StorageError if the log is damaged or the disk fails.
 
         kept: the newest valid snapshot and its summary. If the log ends before the snapshot or contradicts it, the log is
             replaced by an empty one that begins after the snapshot. If entries between the snapshot and the log are missing, that
@@ -154,7 +161,10 @@ class WriteAheadLog:
             raise
 
     def inspect(self, kept: Kept | None = None) -> Recovered:
-        """Return what `recover` would return, but change nothing. The log can only be read afterwards. Raises StorageError."""
+        """Return what `recover` would return, but change nothing. The log can only be read afterwards.
+
+        Raises StorageError if the log is damaged or cannot be read.
+        """
         found = recover(self._disk, self._store_id, self._configuration, kept, self._threshold)
         if found is None:
             return self._empty(kept)
@@ -173,7 +183,7 @@ class WriteAheadLog:
         return recovered
 
     def _empty(self, kept: Kept | None) -> Recovered:
-        """The state of a log without segments. Raises StorageError if the log should have segments."""
+        """Return the state of a log without segments. Raises StorageError if the log should have segments."""
         if kept is not None or not self._may_create:
             raise self._lost()
         return Recovered(
@@ -422,7 +432,7 @@ class WriteAheadLog:
             self._remove([extent.name for extent in extents])
 
     def _remove(self, names: Sequence[str]) -> None:
-        """Remove the files of segments that are no longer in the log. Raises StorageError.
+        """Remove the files of segments that are no longer in the log. Raises StorageError if that fails.
 
         A reader on another thread may still use one of them. `read` ignores the errors that this causes. After a shortage, the
         next call removes the remaining files: some file systems need free space to remove a file. The directory is not synced:
@@ -454,7 +464,8 @@ class WriteAheadLog:
         self._drop(dropped)
 
     def compact(self, base_index: LogIndex) -> bool:
-        """Remove segments at the start of the log that contain only entries up to `base_index`. Raises StorageError.
+        """Remove segments at the start of the log that contain only entries up to `base_index`. Raises StorageError if
+        that fails.
 
         Returns whether files remain for another call. After a shortage (`is_shortage`), a later call removes them too.
         """
@@ -571,7 +582,9 @@ class WriteAheadLog:
         self._segments.extents = (*before, extent)
 
     def missing_bytes(self) -> int:
-        """The disk space that the log still has to allocate for its next segment. May be called on any thread."""
+        """Return the disk space that the log still has to allocate for its next segment. May be called on any
+        thread.
+        """
         return self._reserve.missing_bytes
 
     @property
@@ -596,7 +609,8 @@ class WriteAheadLog:
     def reserve(self) -> None:
         """Prepare a part of the file for the next segment, so that a full disk is detected before an append needs the space.
 
-        Raises StorageError. After a shortage (`is_shortage`) the log can still be used, and the call may be repeated.
+        Raises StorageError if that fails. After a shortage (`is_shortage`) the log can still be used, and the call may
+        be repeated.
         """
         if self.wants_reserve:
             with self._last_failure_unless_short():
